@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from ringrift.node.health.observed import Observation
-from ringrift.node.health.stages import stage_ages
+from ringrift.node.health.stages import compute_stage_ages
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import Item, SelfplayWork
@@ -100,7 +100,7 @@ class AllocationSimulation(ToyLearner):
             commit_index=1, applied_index=1, applied_age_s=None, loops=(), progress={},
             local=SoftState(slots=SLOTS, slots_busy=SLOTS), history=self.history,
         )  # fmt: skip
-        for config, ages in stage_ages(self.ledger.state, observed).items():
+        for config, ages in compute_stage_ages(self.ledger.state, observed).items():
             for age in ages:
                 if age.age_s is not None and age.age_s > age.limit_s and not age.busy:
                     self.overdue[config, age.name] += 1

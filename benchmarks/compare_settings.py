@@ -4,7 +4,7 @@
         plain deep:full_simulations=64 slow:learning_rate=0.001
 
 A variant is a name plus overrides for fields of `learn.events.Settings` that
-`learn.start.node_settings` passes to the node. Each variant and seed runs on one core, so
+`learn.start.build_node_settings` passes to the node. Each variant and seed runs on one core, so
 `--minutes 20` corresponds to `ringrift learn --minutes 10` on two cores.
 
 Each final self-play model plays the heuristics and the first variant's model for the same seed.

@@ -117,12 +117,12 @@ def create_tls_contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
     """Return TLS contexts for the voter and the observers."""
     now = dt.datetime.now(dt.UTC)
     root = certificates.create_root(now)
-    key, signer = certificates.new_key(), certificates.new_signer(root, "voter", now)
+    key, signer = certificates.generate_key(), certificates.create_signer(root, "voter", now)
     chain = certificates.encode_certificates(
         certificates.issue_certificate(signer, "n", key.public_key(), now), signer.certificate
     )
     server, client = (
-        certificates.tls_context(
+        certificates.create_tls_context(
             server=side, root=root.certificate, chain=chain, key=certificates.encode_key(key)
         )
         for side in (True, False)

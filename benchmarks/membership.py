@@ -28,7 +28,7 @@ from functools import partial
 from fleet import Fleet
 
 from ringrift.node.membership.member_state import Peer
-from ringrift.node.membership.timing import GossipTiming, gossip_timing
+from ringrift.node.membership.timing import GossipTiming, derive_gossip_timing
 from ringrift.node.raft.timing import TIMINGS, Profile
 from ringrift.node.sim.network import NetworkConditions
 
@@ -62,7 +62,7 @@ def build_fleet(
 ) -> Fleet:
     fastest, slowest = DELAYS[profile]
     conditions = NetworkConditions(loss_rate=LOSS_RATE, min_delay=fastest, max_delay=slowest)
-    timing = timing or gossip_timing(TIMINGS[profile])
+    timing = timing or derive_gossip_timing(TIMINGS[profile])
     return Fleet(seed, build_member_table(setup), timing, conditions)
 
 
@@ -134,7 +134,7 @@ def run_starved_trial(
     profile: Profile, setup: str, local_health: bool, seed: int
 ) -> tuple[int, int]:
     """Return how often a CPU-starved node suspects healthy peers and declares them dead."""
-    timing = gossip_timing(TIMINGS[profile])
+    timing = derive_gossip_timing(TIMINGS[profile])
     if not local_health:
         timing = replace(timing, max_health_score=0, pause_threshold=math.inf)
     fleet = build_fleet(seed, setup, profile, timing)

@@ -43,7 +43,7 @@ from ringrift.node.pipeline.evaluation import (
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
 from ringrift.node.pipeline.retirement import retire
 from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
-from ringrift.node.pipeline.training import schedule_training, slots_required
+from ringrift.node.pipeline.training import count_required_slots, schedule_training
 from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.runtime.settings import NodeSettings, PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
@@ -198,9 +198,9 @@ class Simulation:
         offline = self.offline_nodes()
         for name in sorted(self.machines.keys() - offline):
             free = SLOTS - sum(
-                slots_required(item.kind, SLOTS) for item in self.state.work.claimed_by(name)
+                count_required_slots(item.kind, SLOTS) for item in self.state.work.claimed_by(name)
             )
-            if free > 0 and self.state.claimable(name, KINDS):
+            if free > 0 and self.state.filter_claimable_kinds(name, KINDS):
                 boot = self.machines[name].boot
                 claimed = self.propose(
                     name, c.ClaimWork(node=name, boot=boot, kinds=KINDS, slots=free)

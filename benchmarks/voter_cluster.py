@@ -152,7 +152,7 @@ class PermissiveLeaderApi(LeaderApi):
 def build_router(config: VoterConfig) -> tuple[PeerRouter, credentials.Credentials]:
     identity = credentials.read(Path(config.directory) / config.name)
     assert identity is not None
-    contexts = identity.contexts()
+    contexts = identity.create_tls_contexts()
     addresses = {name: [("127.0.0.1", port)] for name, port in config.links.items()}
     router = PeerRouter(
         p.Hello(config.name, int(time.time() * 1000), "0", 1),
@@ -230,7 +230,7 @@ class ControlServer:
 async def serve(config: VoterConfig) -> None:
     """Run a voter until stdin closes."""
     router, identity = build_router(config)
-    contexts = identity.contexts()
+    contexts = identity.create_tls_contexts()
     disk = CountingDisk(Path(config.directory) / config.name / "log", config.sync_ms / 1000)
     voter = await Voter.open(
         disk,
@@ -336,7 +336,7 @@ class Cluster:
         first, _ = credentials.create_cluster_credentials("v1", now)
         assert first.signer is not None
         for name in (*self.names, CLIENT_NAME):
-            key = certificates.new_key()
+            key = certificates.generate_key()
             certificate = certificates.issue_certificate(first.signer, name, key.public_key(), now)
             chain = [certificate, first.signer.certificate]
             credentials.write(directory / name, credentials.Credentials(first.root, key, chain))

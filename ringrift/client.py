@@ -28,7 +28,7 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
 from ringrift.wire.proxy import Proxy
-from ringrift.wire.text import printable_json
+from ringrift.wire.text import sanitize_json
 from ringrift.wire.tokens import TokensView, TokenView
 from ringrift.wire.views import (
     AuditLineView,
@@ -322,7 +322,7 @@ class EventParser:
 def _decode(body: bytes | bytearray, kind: type[T]) -> T:
     """Decode a response, removing control characters from text that may be displayed."""
     if kind not in (JoinReply, RenewReply):  # PEM certificates need their newlines
-        body = printable_json(body)
+        body = sanitize_json(body)
     try:
         return json_decoder(kind).decode(body)
     except _DECODE_ERRORS as error:
@@ -334,7 +334,7 @@ def _decode(body: bytes | bytearray, kind: type[T]) -> T:
 
 def _parse_error_response(status: int, body: bytes | bytearray) -> RefusedError:
     try:
-        view = json_decoder(ErrorView).decode(printable_json(body))
+        view = json_decoder(ErrorView).decode(sanitize_json(body))
         return RefusedError(view.error, status, view.code)
     except _DECODE_ERRORS:
         return RefusedError(f"The node returned HTTP status {status} with no message.", status)

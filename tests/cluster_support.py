@@ -364,7 +364,7 @@ def win_promotion(ledger: Ledger, model: str) -> None:
     for item in list(ledger.state.work.rows.values()):
         if item.live:
             ledger.do(c.CancelWork(item=item.id, by="n"))
-    while due := evaluation.remaining_opponents(ledger.state, ledger.state.models.rows[model]):
+    while due := evaluation.list_remaining_opponents(ledger.state, ledger.state.models.rows[model]):
         ledger.record(model, due[0], 0, 0, 20)
     (command,) = evaluation.decide_promotions(ledger.state, PromotionSettings())
     assert isinstance(command, c.Promote), command

@@ -18,7 +18,7 @@ import pytest
 from power_loss import PowerLoss, track_power_loss
 from replacing import ConstantPatcher, ObjectPatcher
 
-from ringrift.node.runtime.limits import usable_cores
+from ringrift.node.runtime.limits import detect_usable_cores
 
 hypothesis.settings.register_profile("suite", deadline=None, derandomize=True)
 hypothesis.settings.load_profile("suite")
@@ -32,7 +32,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 def pytest_xdist_auto_num_workers() -> int:
     # Many tests wait for the nodes that they started.
-    return 2 * usable_cores()
+    return 2 * detect_usable_cores()
 
 
 def _is_coroutine(item: pytest.Function) -> bool:

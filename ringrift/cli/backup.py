@@ -60,7 +60,7 @@ def now(
     target: Target = LOCAL_NODE,
 ) -> None:
     """Back up a running node and wait for the result. Exits 1 unless the backup is complete."""
-    with _backup_client(target) as client:
+    with _open_backup_client(target) as client:
         view = client.backup()
         if view.state == "disabled":
             fail(view.message, 2)
@@ -79,7 +79,7 @@ def now(
 @app.command
 def status(*, as_json: AsJson = False, target: Target = LOCAL_NODE) -> None:
     """Show a running node's backup status. Exits 1 unless its last backup was complete."""
-    with _backup_client(target) as client:
+    with _open_backup_client(target) as client:
         _print_status(client.backup(), as_json)
 
 
@@ -187,7 +187,7 @@ def exit_on_backup_error() -> Generator[None]:
 
 
 @contextmanager
-def _backup_client(target: Target) -> Generator["Client"]:
+def _open_backup_client(target: Target) -> Generator["Client"]:
     from ringrift.client import RefusedError
 
     with open_client(target) as client:
@@ -203,7 +203,7 @@ def _open_repository(
     location: str | None, machine_role: bool, profile: str, data: Path | None
 ) -> tuple["Repository", str | None]:
     from ringrift.node.data.backup.location import find_backup
-    from ringrift.node.data.backup.receipt import last_location
+    from ringrift.node.data.backup.receipt import read_last_location
     from ringrift.node.runtime.directory import NodePaths, read_profile_name
     from ringrift.node.runtime.profile import load_settings
     from ringrift.node.runtime.settings import SettingsError
@@ -216,7 +216,7 @@ def _open_repository(
             settings = load_settings(profile, os.environ).backup
         except SettingsError as error:
             fail(str(error), 2)
-        location = settings.to or last_location(directory)
+        location = settings.to or read_last_location(directory)
         machine_role = machine_role or settings.machine_role
         if location is None:
             fail("No backup is configured. Pass a backup directory or s3://BUCKET/PREFIX.", 2)

@@ -61,14 +61,14 @@ def set_values(
 @app.command(name="import")
 def import_profile(profile: Profile, /, *, target: Target = LOCAL_NODE) -> None:
     """Apply a profile's [pipeline] and [promotion] settings to the cluster."""
-    from ringrift.node.pipeline.shared import shared_values
+    from ringrift.node.pipeline.shared import list_shared_values
     from ringrift.node.runtime.profile import load_settings, read_setting_origins
     from ringrift.node.runtime.settings import SettingsError
 
     try:
         origins = read_setting_origins(profile)
         values = {
-            n: value for n, value in shared_values(load_settings(profile, {})) if n in origins
+            n: value for n, value in list_shared_values(load_settings(profile, {})) if n in origins
         }
     except SettingsError as error:
         fail(str(error), 2)
@@ -144,7 +144,7 @@ def _submit_settings(target: Target, values: dict[str, str]) -> None:
 
 def _parse_assignment(assignment: str) -> tuple[str, str]:
     """Parse `section.field=value` into a name and JSON, using environment variable syntax."""
-    from ringrift.node.pipeline.shared import shared_values
+    from ringrift.node.pipeline.shared import list_shared_values
     from ringrift.node.runtime.profile import parse_setting_value
     from ringrift.node.runtime.settings import InvalidValueError, Settings
 
@@ -152,7 +152,7 @@ def _parse_assignment(assignment: str) -> tuple[str, str]:
     name = name.strip().lower()
     if not equals:
         fail(f"Invalid assignment {assignment!r}: expected section.field=value", 2)
-    known = [each for each, _ in shared_values(Settings(profile=""))]
+    known = [each for each, _ in list_shared_values(Settings(profile=""))]
     if stored_name(name) not in known:
         fail(f"Unknown cluster setting {name!r}{_suggest_name(name, known)}", 2)
     try:

@@ -46,7 +46,7 @@ def begin_join(paths: NodePaths, source: TokenSource) -> Token:
     return source.read()
 
 
-def existing_member(paths: NodePaths, token: Token) -> Identity | None:
+def find_existing_member(paths: NodePaths, token: Token) -> Identity | None:
     """Return the directory's identity in the token's cluster, or None if it has no identity.
 
     Raises:

@@ -112,13 +112,13 @@ def _write_root_key(path: Path, pem: bytes) -> None:
 
 def _finish_setup(paths: "NodePaths", profile: str, data: Path | None) -> None:
     """Save a non-default profile name, and warn if this machine has other cluster memberships."""
-    from ringrift.node.lifecycle.locate import is_member, sibling_directories
+    from ringrift.node.lifecycle.locate import is_member, list_sibling_directories
     from ringrift.node.runtime.directory import save_profile_name
 
     if profile != DEFAULT_PROFILE:
         save_profile_name(paths, profile)
     if data is None and is_member(paths):
-        for other in filter(is_member, sibling_directories(paths.data)):
+        for other in filter(is_member, list_sibling_directories(paths.data)):
             warn(f"this machine has another membership in {other.data}. Use --data to choose one.")
 
 
@@ -137,22 +137,22 @@ def join(
     data: DataDirectory = None,
 ) -> None:
     """Join a cluster as a node, operator or viewer. Does nothing if already a member."""
-    from ringrift.cli.enroll import begin_join, enroll, existing_member
+    from ringrift.cli.enroll import begin_join, enroll, find_existing_member
     from ringrift.client import peer_url
     from ringrift.node.lifecycle import intent
     from ringrift.node.lifecycle.create import has_joined_with_token
-    from ringrift.node.lifecycle.locate import sibling_directories
+    from ringrift.node.lifecycle.locate import list_sibling_directories
     from ringrift.node.runtime.directory import NodePaths
 
     paths = NodePaths(resolve_profile_directory(profile, data))
     with exit_on_setup_error():
         parsed = begin_join(paths, TokenSource.take(join_file, " ".join(token) if token else None))
-        siblings = sibling_directories(paths.data) if data is None else []
+        siblings = list_sibling_directories(paths.data) if data is None else []
         for candidate in [
             paths,
             *(other for other in siblings if has_joined_with_token(other, parsed)),
         ]:
-            if member := existing_member(candidate, parsed):
+            if member := find_existing_member(candidate, parsed):
                 intent.clear(paths)
                 print(
                     f"{member.node_id} in {candidate.data} is already a member of this cluster; "

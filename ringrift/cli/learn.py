@@ -56,11 +56,11 @@ def learn(
     from ringrift.learn.run import LearnError, LearningRun
     from ringrift.learn.start import StartError, build_run_settings, create_or_resume_run
     from ringrift.node.runtime.clock import EventLoopClock, WorkingClock
-    from ringrift.node.runtime.limits import usable_cores
+    from ringrift.node.runtime.limits import detect_usable_cores
 
     if minutes is not None and not 0 < minutes < 1e6:
         fail(f"--minutes must be above 0 and below 1,000,000, got {minutes:g}.", 2)
-    count = usable_cores() if cores is None else cores
+    count = detect_usable_cores() if cores is None else cores
     if count < 1:
         fail(f"--cores must be at least 1, got {count}.", 2)
     config = config.lower()

@@ -47,7 +47,7 @@ def match(
     from ringrift.engine.config import Config, EngineError
     from ringrift.learn.match import MatchError, MatchPlan, MatchRunner
     from ringrift.node.runtime.clock import AwakeClock
-    from ringrift.node.runtime.limits import usable_cores
+    from ringrift.node.runtime.limits import detect_usable_cores
     from ringrift.train.stats.results import ResultsError
 
     if cores is not None and cores < 1:
@@ -88,7 +88,11 @@ def match(
     with tempfile.TemporaryDirectory() as directory:
         _run_matches(
             MatchRunner(
-                Path(directory), cores or usable_cores(), AwakeClock(), on_progress, on_result
+                Path(directory),
+                cores or detect_usable_cores(),
+                AwakeClock(),
+                on_progress,
+                on_result,
             ),
             plans,
         )

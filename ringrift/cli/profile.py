@@ -44,7 +44,7 @@ def show(
     """Show a profile's effective settings, including environment overrides."""
     from ringrift.node.runtime.profile import load_settings, read_setting_origins
     from ringrift.node.runtime.settings import SECTIONS, SettingsError
-    from ringrift.node.runtime.variables import setting_variables
+    from ringrift.node.runtime.variables import find_setting_variables
 
     try:
         settings, given = load_settings(profile, os.environ), read_setting_origins(profile)
@@ -56,7 +56,7 @@ def show(
         for field, value in msgspec.to_builtins(getattr(settings, section)).items()
     }
     values["peers.proxy"] = str(parse_proxy(settings.peers.proxy) or "")  # Hides credentials.
-    overrides = setting_variables(os.environ)
+    overrides = find_setting_variables(os.environ)
     origins = given | {".".join(field): f"variable {name}" for name, field in overrides.items()}
     _warn_about_variables()
     if as_json:
@@ -91,9 +91,9 @@ def check(profile: Profile, /) -> None:
 
 
 def _warn_about_variables() -> None:
-    from ringrift.node.runtime.variables import variable_warnings
+    from ringrift.node.runtime.variables import list_variable_warnings
 
-    for warning in variable_warnings(os.environ):
+    for warning in list_variable_warnings(os.environ):
         print(f"Warning: {warning}", file=sys.stderr)
 
 
@@ -105,13 +105,13 @@ def new(
     extends: Annotated[str, Parameter(help="Profile to inherit settings from.")] = "cpu",
 ) -> None:
     """Create a profile file from a template."""
-    from ringrift.node.runtime.profile import is_path, profile_path
+    from ringrift.node.runtime.profile import is_path, resolve_profile_path
     from ringrift.node.runtime.settings import SettingsError
 
     if not is_path(str(path)):
         fail(f"{path}: the file name must end in .toml", 2)
     try:
-        parent = profile_path(extends)
+        parent = resolve_profile_path(extends)
         if is_path(extends):  # The node may start in another working directory.
             extends = str(parent.resolve())
         quoted = json.dumps(extends, ensure_ascii=False)

@@ -37,7 +37,7 @@ from ringrift.cli.target import (
     warn,
 )
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
-from ringrift.node.data.backup.contents import required_files
+from ringrift.node.data.backup.contents import list_required_files
 from ringrift.node.data.backup.location import find_backup
 from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_games
 from ringrift.node.data.backup.store import ObjectLostError
@@ -238,7 +238,10 @@ class _Restore:
         """
         repository = None if self._catalog is None else self._catalog.repository
         failures = restore_files(self._paths, state, repository, show_progress)
-        present, required = len(list(state.needed_files())) - len(failures), required_files(state)
+        present, required = (
+            len(list(state.needed_files())) - len(failures),
+            list_required_files(state),
+        )
         failures = {sha256: reason for sha256, reason in failures.items() if sha256 in required}
         print(f"{present} of {present + len(failures)} files are present and verified.")
         if not failures:
@@ -270,7 +273,7 @@ class _Restore:
         catalog, flags = self._catalog, self._flags
         if catalog is None or key is None:
             fail(message, code)
-        older = catalog.latest_usable_before(key, lost)
+        older = catalog.find_latest_usable_before(key, lost)
         if older is None:
             fail(f"{message} The backup has no older complete snapshot of this cluster.", code)
         command = ["ringrift", "restore", catalog.repository.location, "--snapshot", older.id]

@@ -41,10 +41,10 @@ def sim(
         _replay(tier, replay, nodes, verbose=verbose)
     if verbose:
         fail("--verbose requires --replay SEED.", 2)
-    from ringrift.node.runtime.limits import usable_cores
+    from ringrift.node.runtime.limits import detect_usable_cores
 
     started = time.monotonic()
-    summary = _run_campaign(tier, range(first, first + seeds), nodes, jobs or usable_cores())
+    summary = _run_campaign(tier, range(first, first + seeds), nodes, jobs or detect_usable_cores())
     seconds = time.monotonic() - started
     if as_json:
         sys.stdout.write(_format_json(summary, nodes, tier, seconds) + "\n")

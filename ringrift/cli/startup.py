@@ -7,14 +7,14 @@ from pathlib import Path
 from ringrift.cli.join_token import TokenSource
 from ringrift.cli.target import exit_on_setup_error, fail, warn
 from ringrift.node.lifecycle import intent
-from ringrift.node.lifecycle.locate import sibling_directories
+from ringrift.node.lifecycle.locate import list_sibling_directories
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, TokenFormatError
 
 
 def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
     """Join the token's cluster unless already a member. Exit with code 2 on permanent failure."""
-    from ringrift.cli.enroll import begin_join, enroll, existing_member, has_joined
+    from ringrift.cli.enroll import begin_join, enroll, find_existing_member, has_joined
 
     paths = NodePaths(directory)
     with exit_on_setup_error():
@@ -25,7 +25,7 @@ def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
                 raise
             warn(f"ignoring the token because this node has already joined a cluster. {error}")
             return
-        if existing_member(paths, token) is not None:
+        if find_existing_member(paths, token) is not None:
             return
     reply = enroll(paths, token, profile, None, retry=True)
     print(f"Joined cluster {reply.incarnation[:8]} as {reply.node} ({reply.role}).", flush=True)
@@ -54,7 +54,7 @@ def check_start(directory: Path, *, is_default: bool) -> str | None:
         from ringrift.node.lifecycle.creation_guard import check_identity
 
         check_identity(paths, restarted=False)
-        for other in sibling_directories(directory) if is_default else ():
+        for other in list_sibling_directories(directory) if is_default else ():
             intent.require_none_pending(other)
     for name, value in os.environ.items():
         if name.startswith("RINGRIFT_") and "TOKEN" in name and PREFIX in value:

@@ -168,10 +168,10 @@ def resolve_directory(profile: str, data: Path | None, *, remote: bool = False) 
 
 def resolve_profile_directory(profile: str, data: Path | None) -> Path:
     """Return `--data` or the profile's own directory, for commands that set up a new member."""
-    from ringrift.node.runtime.directory import PathError, data_directory
+    from ringrift.node.runtime.directory import PathError, resolve_data_directory
 
     try:
-        return data_directory(profile, data)
+        return resolve_data_directory(profile, data)
     except PathError as error:
         fail(str(error), 2)
 

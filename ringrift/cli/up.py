@@ -280,7 +280,7 @@ class _SentinelProcess:
     log: Path
     log_offset: int
 
-    def last_message(self) -> str:
+    def read_last_message(self) -> str:
         """Return the last plain-text line of this run's log, or an empty string."""
         try:
             with self.log.open("rb") as file:
@@ -312,7 +312,7 @@ def up(
 ) -> None:
     """Start a node or attach to a running one, and show its progress until interrupted."""
     from ringrift.client import Client, node_socket_path
-    from ringrift.node.runtime.variables import variable_warnings
+    from ringrift.node.runtime.variables import list_variable_warnings
 
     token = TokenSource.take(join_file)
     directory, reason = resolve_directory(profile or DEFAULT_PROFILE, data), ""
@@ -332,7 +332,7 @@ def up(
                 )
             else:
                 _require_settings(profile, reason)
-                for warning in variable_warnings(os.environ):
+                for warning in list_variable_warnings(os.environ):
                     warn(warning)
                 notes = [f"Profile {profile}: {reason}."] if reason else []
                 if announcement := check_start(directory, is_default=data is None):
@@ -437,19 +437,20 @@ def _wait_for_startup(client: "Client", sentinel: _SentinelProcess) -> None:
             problem = str(error)
         else:
             return
-        if not error_logged and sentinel.last_message().startswith(ERROR_PREFIX):
+        if not error_logged and sentinel.read_last_message().startswith(ERROR_PREFIX):
             # The sentinel keeps retrying, which only helps if the error is transient.
             error_logged = True
             deadline = min(deadline, time.monotonic() + START_ERROR_GRACE_S)
         time.sleep(0.2)
     waited = time.monotonic() - started
-    fail(f"The node did not respond within {waited:.0f} s: {sentinel.last_message() or problem}", 1)
+    reason = sentinel.read_last_message() or problem
+    fail(f"The node did not respond within {waited:.0f} s: {reason}", 1)
 
 
 def _require_alive(sentinel: _SentinelProcess | None) -> None:
     code = None if sentinel is None else sentinel.process.poll()
     if sentinel is not None and code is not None:
-        last = sentinel.last_message() or f"no output; see {sentinel.log}."
+        last = sentinel.read_last_message() or f"no output; see {sentinel.log}."
         fail(f"The node exited with code {code}: {last}", 2 if code == 2 else 1)
 
 

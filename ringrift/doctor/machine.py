@@ -17,7 +17,7 @@ from ringrift.engine.caches import (
 )
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.runtime.limits import usable_cores, usable_memory
+from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
 
 GB = 1_000_000_000
 MIN_MEMORY_BYTES = 2 * GB  # A job process needs about 1 GB with PyTorch loaded.
@@ -26,7 +26,9 @@ MIN_DISK_BYTES = 2 * GB  # below this a node claims no work (node.disk_floor_byt
 RECOMMENDED_DISK_BYTES = 10 * GB
 
 
-def check_memory(available: Callable[[], int] = lambda: usable_memory().free_bytes) -> Finding:
+def check_memory(
+    available: Callable[[], int] = lambda: detect_usable_memory().free_bytes,
+) -> Finding:
     """Check that there is enough free memory for a node and a job process."""
     free = available()
     value = f"{free / GB:.1f} GB"
@@ -56,7 +58,7 @@ def check_disk(
 
 
 def _measure_load() -> tuple[float, int, int]:
-    return os.getloadavg()[0], os.cpu_count() or 1, usable_cores()
+    return os.getloadavg()[0], os.cpu_count() or 1, detect_usable_cores()
 
 
 def check_cpu(measure: Callable[[], tuple[float, int, int]] = _measure_load) -> Finding:

@@ -30,7 +30,7 @@ from ringrift.engine.caches import can_write
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
-from ringrift.node.runtime.variables import variable_warnings
+from ringrift.node.runtime.variables import list_variable_warnings
 from ringrift.wire.presets import CPU_PRESETS, TRUNKS
 from ringrift.wire.views import SentinelView, StatusView
 
@@ -142,7 +142,7 @@ def check_profile(
         if settings.worker.kinds
         else "runs no jobs"
     )
-    if unknown := variable_warnings(environment()):
+    if unknown := list_variable_warnings(environment()):
         return warning(
             f"{profile}: {work}", cause=" ".join(unknown), fix="unset or rename the variable"
         )

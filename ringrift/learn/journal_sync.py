@@ -23,16 +23,21 @@ from ringrift.node.state.work import EvaluationWork, Item, TrainingWork
 from ringrift.node.worker.kinds.selfplay import UNTRAINED
 
 
-def missing_events(state: ClusterState, progress: Progress, at_s: float) -> list[Event]:
+def find_missing_events(state: ClusterState, progress: Progress, at_s: float) -> list[Event]:
     """Return events for committed changes that are not yet in the journal, in order."""
-    events = [*_shard_events(state, progress, at_s), *_training_events(state, progress, at_s)]
+    events = [
+        *_build_shard_events(state, progress, at_s),
+        *_build_training_events(state, progress, at_s),
+    ]
     return [
         *(event for _, event in sorted(events, key=lambda each: each[0])),
-        *_evaluation_events(state, progress, at_s),
+        *_build_evaluation_events(state, progress, at_s),
     ]
 
 
-def _shard_events(state: ClusterState, progress: Progress, at_s: float) -> list[tuple[int, Event]]:
+def _build_shard_events(
+    state: ClusterState, progress: Progress, at_s: float
+) -> list[tuple[int, Event]]:
     """Return (Raft index, event) pairs for new and lost shards. Lost shards have index 0.
 
     The journal subtracts lost games from its totals, whereas the node does not.
@@ -43,7 +48,7 @@ def _shard_events(state: ClusterState, progress: Progress, at_s: float) -> list[
     if counted == len(recorded) and unreadable.isdisjoint(recorded):
         return []
     new = [
-        (shard.index, _shard_added_event(shard, at_s))
+        (shard.index, _build_shard_added_event(shard, at_s))
         for sha256, shard in shards.rows.items()
         if sha256 not in recorded and sha256 not in unreadable
     ]
@@ -59,7 +64,7 @@ def _shard_events(state: ClusterState, progress: Progress, at_s: float) -> list[
     return [*((0, ShardLost(sha256, at_s)) for sha256 in lost), *new]
 
 
-def _shard_added_event(shard: Shard, at_s: float) -> ShardAdded:
+def _build_shard_added_event(shard: Shard, at_s: float) -> ShardAdded:
     facts = shard.facts
     return ShardAdded(
         sha256=facts.sha256,
@@ -75,7 +80,7 @@ def _shard_added_event(shard: Shard, at_s: float) -> ShardAdded:
     )
 
 
-def _training_events(
+def _build_training_events(
     state: ClusterState, progress: Progress, at_s: float
 ) -> list[tuple[int, Event]]:
     """Return events for training jobs that started, finished or failed permanently."""
@@ -86,14 +91,16 @@ def _training_events(
         if model.sha256 not in known:
             if not is_training:
                 events.append((model.item, TrainingStarted(model.rows_seen, at_s)))
-            events.append((model.index, _training_finished_event(model, at_s)))
+            events.append((model.index, _build_training_finished_event(model, at_s)))
             is_training = False
     jobs = sorted(
         (item for item in state.work.rows.values() if isinstance(item.payload, TrainingWork)),
         key=lambda item: item.id,
     )
     if not is_training:
-        return events + (_training_started_events(jobs[-1], at_s) if jobs and jobs[-1].live else [])
+        return events + (
+            _build_training_started_events(jobs[-1], at_s) if jobs and jobs[-1].live else []
+        )
     # If games arrive quickly, the next job may be queued before this failure is noticed.
     started = next(
         (item for item in jobs if _rows_seen(item) >= (progress.training_rows or 0)), None
@@ -109,7 +116,7 @@ def _rows_seen(item: Item) -> int:
     return item.payload.rows_seen
 
 
-def _training_started_events(item: Item, at_s: float) -> list[tuple[int, Event]]:
+def _build_training_started_events(item: Item, at_s: float) -> list[tuple[int, Event]]:
     work = item.payload
     assert isinstance(work, TrainingWork)
     events: list[tuple[int, Event]] = [(item.id, TrainingStarted(work.rows_seen, at_s))]
@@ -118,7 +125,7 @@ def _training_started_events(item: Item, at_s: float) -> list[tuple[int, Event]]
     return events
 
 
-def _training_finished_event(model: Model, at_s: float) -> TrainingFinished:
+def _build_training_finished_event(model: Model, at_s: float) -> TrainingFinished:
     outcome = model.training
     assert outcome is not None, model
     return TrainingFinished(
@@ -138,7 +145,7 @@ def _training_finished_event(model: Model, at_s: float) -> TrainingFinished:
     )
 
 
-def _evaluation_events(state: ClusterState, progress: Progress, at_s: float) -> list[Event]:
+def _build_evaluation_events(state: ClusterState, progress: Progress, at_s: float) -> list[Event]:
     """Return events for failed matches and promotion decisions."""
     events: list[Event] = []
     undecided = {c.sha256: c for c in progress.candidates if c.verdict is None}

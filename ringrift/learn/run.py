@@ -28,16 +28,16 @@ from ringrift.learn.events import (
     TrainingFinished,
 )
 from ringrift.learn.journal import Journal
-from ringrift.learn.journal_sync import missing_events
+from ringrift.learn.journal_sync import find_missing_events
 from ringrift.learn.migrate import migrate_legacy_run
 from ringrift.learn.progress import Progress
-from ringrift.learn.start import node_settings
+from ringrift.learn.start import build_node_settings
 from ringrift.learn.view import JobActivity
 from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap, random_hex
 from ringrift.node.lifecycle.options import Options
 from ringrift.node.lifecycle.restarts import EXIT_STOPPED
 from ringrift.node.node import Node
-from ringrift.node.pipeline.training import slots_required
+from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.raft.replica import ReplicaStoppedError
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock
@@ -126,7 +126,7 @@ class LearningRun:
             raise self._failure
 
     async def _run_node(self, stack: ExitStack) -> None:
-        settings = node_settings(self.progress, self.cores, self.command)
+        settings = build_node_settings(self.progress, self.cores, self.command)
         options = Options(settings, NodePaths(self.directory), embedded=True)
         configure_worker = partial(
             replace, on_job_line=self._on_job_line, run_id=self._derive_run_id
@@ -163,7 +163,7 @@ class LearningRun:
             return
         activity = self.activities.get(item.id)
         if activity is None:
-            cores = slots_required(item.kind, self.cores)
+            cores = count_required_slots(item.kind, self.cores)
             activity = self.activities[item.id] = JobActivity(
                 item.kind, self._describe_work(item), cores
             )
@@ -222,7 +222,7 @@ class LearningRun:
         replica = node.replica
         if isinstance(replica, Voter) and replica.disk_is_full:
             self._fail(self._write_error(OSError(ENOSPC, os.strerror(ENOSPC))))
-        if failure := node.worker.failure_reason("selfplay"):
+        if failure := node.worker.describe_failing_kind("selfplay"):
             self._fail(LearnError(failure))
         if self._failure is not None:
             return str(self._failure)
@@ -249,7 +249,7 @@ class LearningRun:
         if any(model.imported is not UNSET for model in node.replica.state.models.rows.values()):
             self._fail(LearnError(_IMPORTED_MODELS_MESSAGE.format(self.directory)))
             return
-        events = missing_events(node.replica.state, self.progress, self.at_s)
+        events = find_missing_events(node.replica.state, self.progress, self.at_s)
         while self._pending_events:
             events.append(self._pending_events.popleft())
         if last or self.at_s - self._cpu_recorded_at_s >= CPU_TIME_RECORD_INTERVAL_S:

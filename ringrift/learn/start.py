@@ -73,7 +73,7 @@ Starting a new job takes as long as playing dozens of games.
 """
 
 
-def node_settings(progress: Progress, cores: int, command: tuple[str, ...]) -> node.Settings:
+def build_node_settings(progress: Progress, cores: int, command: tuple[str, ...]) -> node.Settings:
     """Return the run's node settings. A non-empty `command` overrides the job command."""
     run = progress.settings
     return node.Settings(

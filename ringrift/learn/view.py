@@ -92,7 +92,7 @@ def format_event(progress: Progress, event: Event) -> list[str]:
             pairing = candidate.pairings[event.opponent]
             against = progress.display_name(event.opponent)
             text = f"model {candidate.number} against {against}: {format_score(pairing)}"
-            text += _warm_start_label(progress)
+            text += _format_warm_start_label(progress)
         case PromotionDecided():
             number = progress.candidate(event.candidate).number
             text = f"model {number} {event.decision} ({event.reason})"
@@ -141,11 +141,11 @@ def format_status_line(progress: Progress, at_s: float) -> str:
 def _format_title(progress: Progress, at_s: float, limit_s: float | None) -> str:
     limit = "" if limit_s is None else f" of {format_elapsed(limit_s)}"
     settings = progress.settings
-    run = f"{settings.config}, seed {settings.seed}{_warm_start_label(progress)}"
+    run = f"{settings.config}, seed {settings.seed}{_format_warm_start_label(progress)}"
     return f"ringrift learn {run}: {format_elapsed(at_s)}{limit} elapsed"
 
 
-def _warm_start_label(progress: Progress) -> str:
+def _format_warm_start_label(progress: Progress) -> str:
     """Return the label that marks the results of a warm-started run."""
     teacher = progress.settings.warm_start
     return f" (warm start: {teacher})" if teacher else ""

@@ -22,7 +22,7 @@ from ringrift.node.runtime.clock import EventLoopClock, SystemClock
 from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
 from ringrift.node.runtime.reporting import print_error, print_warning
-from ringrift.node.runtime.variables import variable_warnings
+from ringrift.node.runtime.variables import list_variable_warnings
 from ringrift.node.state.commands import CommandError
 
 TRANSIENT_ERRORS = (errno.EAGAIN, errno.ENOMEM, errno.ENFILE, errno.ESTALE, errno.ETIMEDOUT)
@@ -39,7 +39,7 @@ def main(arguments: Sequence[str]) -> int:
     try:
         options = parse_node_options(arguments)
         if not options.end_with_stdin:  # Otherwise the sentinel has already warned.
-            for warning in variable_warnings(os.environ):
+            for warning in list_variable_warnings(os.environ):
                 print_warning(warning)
         require_usable(options.paths)
         return trio.run(run, options, clock=EventLoopClock())

@@ -9,7 +9,7 @@ import trio
 
 from ringrift.node.data.backup import fallback
 from ringrift.node.data.backup.location import open_destination
-from ringrift.node.data.backup.service import BackupService, request_route, status_route
+from ringrift.node.data.backup.service import BackupService, build_request_route, build_status_route
 from ringrift.node.data.backup.writer import BackupWriter
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.runtime.loops import Loop
@@ -40,7 +40,10 @@ class Backups:
         self.loops: list[Loop] = []
         enabled = base.settings.backup.to and not base.options.embedded
         service = self._enable(base, propose, full_disks) if enabled else None
-        self.status_route, self.request_route = status_route(service), request_route(service)
+        self.status_route, self.request_route = (
+            build_status_route(service),
+            build_request_route(service),
+        )
 
     def recovery_is_pending(self) -> bool:
         """Return whether any live node may still recover a lost file from its backup."""

@@ -35,9 +35,9 @@ from ringrift.node.runtime.loops import (
 )
 from ringrift.node.services import ClusterServices, StandaloneServices
 from ringrift.node.state.formats import GOSSIPED_BLOCKERS, GOSSIPED_CIRCUITS, REPLICA_TRACKING
-from ringrift.node.worker.admission import Admission, blocked_kinds, decide_admission
+from ringrift.node.worker.admission import Admission, decide_admission, find_blocked_kinds
 from ringrift.node.worker.devices import GpuAllocator
-from ringrift.node.worker.kinds import input_files
+from ringrift.node.worker.kinds import list_input_files
 from ringrift.node.worker.worker import Worker
 from ringrift.wire.peer import SoftState
 
@@ -122,7 +122,7 @@ class LocalNode:
         ):
             return None
         # Running jobs may read files that have since been retired.
-        in_use = [file for item in state.work.claimed_by(me) for file in input_files(item)]
+        in_use = [file for item in state.work.claimed_by(me) for file in list_input_files(item)]
         spare = 0 if me in self.find_full_disks() else node.spare_file_bytes
         if state.charter.current.format < REPLICA_TRACKING:
             spare = sys.maxsize  # In these formats any model can be selected again.
@@ -195,7 +195,7 @@ class LocalNode:
         """Return the status that this node gossips to its peers."""
         slots, loops = self._node.worker.slots, self._node.supervisor.views()
         marks, lag_ms = self._node.replica.state.marks, self._node.watchdog.lag_ms
-        blocked = blocked_kinds(self._node.base.settings.worker.kinds, self.check_admission())
+        blocked = find_blocked_kinds(self._node.base.settings.worker.kinds, self.check_admission())
         supported = self._node.replica.state.all_nodes_support
         soft = build_soft_state(
             self._node.host.host, loops, lag_ms, slots.total, slots.busy, marks,
@@ -234,7 +234,9 @@ class LocalNode:
             history=self._node.recorder,
             sole_replicas=self._node.replication.sole_copies,
             drained=self._node.replication.drained,
-            blocked=blocked_kinds(self._node.base.settings.worker.kinds, self.check_admission()),
+            blocked=find_blocked_kinds(
+                self._node.base.settings.worker.kinds, self.check_admission()
+            ),
             shares=self.compute_shares(),
             voters=replica.voters,
             heard_s=cluster.last_contact_ages(),

@@ -18,9 +18,9 @@ from starlette.routing import Route
 from ringrift.node.api import routes
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.api.cache import ViewCache
-from ringrift.node.api.probes import probe_app, probe_routes
+from ringrift.node.api.probes import build_probe_app, build_probe_routes
 from ringrift.node.api.settings import build_settings_view
-from ringrift.node.api.tokens import tokens_route
+from ringrift.node.api.tokens import build_tokens_route
 from ringrift.node.backups import Backups
 from ringrift.node.controllers import Controller, build_controllers, create_lease_table
 from ringrift.node.data import replication
@@ -42,7 +42,7 @@ from ringrift.node.lifecycle.shutdown import RequestTracker, step_down
 from ringrift.node.local import LocalNode
 from ringrift.node.net.certificates import root_fingerprint
 from ringrift.node.net.leader_api import LeaderApi
-from ringrift.node.net.server import Bind, bind_loopback, bind_unix, server_loop
+from ringrift.node.net.server import Bind, bind_loopback, bind_unix, build_server_loop
 from ringrift.node.net.server import bind as bind_address
 from ringrift.node.pipeline import shared
 from ringrift.node.raft.proposer import Proposer
@@ -223,20 +223,20 @@ class Node:
     def _build_loops(self) -> list[Loop]:
         node, worker = self.base.settings.node, self.base.settings.worker
         read_routes = [
-            *routes.monitoring_routes(self.views, self.recorded_events, self.recorder.recent),
-            routes.settings_route(
+            *routes.build_monitoring_routes(self.views, self.recorded_events, self.recorder.recent),
+            routes.build_settings_route(
                 lambda: build_settings_view(self.replica.state, self.base.settings)
             ),
-            routes.audit_route(self._state),
-            routes.day_route(self.day.view),
+            routes.build_audit_route(self._state),
+            routes.build_day_route(self.day.view),
             self.backups.status_route,
-            *probe_routes(self.views),
+            *build_probe_routes(self.views),
         ]
         member_routes = [
             *read_routes,
-            routes.actions_route(self.environment.guard(self.actions.act)),
+            routes.build_actions_route(self.environment.guard(self.actions.act)),
             self.backups.request_route,
-            tokens_route(self._state, self.clock),
+            build_tokens_route(self._state, self.clock),
         ]
         self.requests.track(member_routes)
         restart = self.environment.request_restart
@@ -263,7 +263,7 @@ class Node:
             Loop("membership", self.membership.run, 1.0),
             Loop("worker", self.worker.run, worker.claim_interval_s),
             *([Loop("template", self.fork_server.run)] if self._uses_fork_server else []),
-            *self.workplace.inference_loops(),
+            *self.workplace.build_inference_loops(),
             Loop("leases", leases, ttl_s / 3),
             Loop("copies", self.replication.run, replication.MAX_SCAN_INTERVAL_S),
             Loop("retention", self._build_retention().run, node.eviction_interval_s),
@@ -283,7 +283,7 @@ class Node:
         options, settings = self.base.options, self.base.settings
         bind_http = partial(bind_loopback, settings.http.port + options.port_offset)
         bind_socket = partial(bind_unix, self.base.paths.socket)
-        snapshot = routes.snapshot_route(self.replica.snapshot)
+        snapshot = routes.build_snapshot_route(self.replica.snapshot)
         self.requests.track([snapshot])
         return [
             Loop("ratings", self.ratings.run),
@@ -301,7 +301,11 @@ class Node:
         if not http.probe_port:
             return []
         listen = partial(bind_address, http.probe_listen, http.probe_port + offset)
-        return [Loop("probes", server_loop(probe_app(self.views), listen, http.keep_alive_s))]
+        return [
+            Loop(
+                "probes", build_server_loop(build_probe_app(self.views), listen, http.keep_alive_s)
+            )
+        ]
 
     def _build_duplicate_check(self) -> DuplicateCheck:
         base, cluster = self.base, self.cluster
@@ -455,7 +459,9 @@ class Node:
 
     def _build_server(self, served: Sequence[Route], bind: Bind) -> Body:
         http = self.base.settings.http
-        return server_loop(routes.build_app(served, http.max_body_bytes), bind, http.keep_alive_s)
+        return build_server_loop(
+            routes.build_app(served, http.max_body_bytes), bind, http.keep_alive_s
+        )
 
     def _state(self) -> ClusterState:
         return self.replica.state

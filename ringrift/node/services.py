@@ -19,21 +19,21 @@ from ringrift.node.api import routes
 from ringrift.node.data.evacuation import Evacuation
 from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.placement import is_ephemeral
-from ringrift.node.data.push import Pusher, Target, upload_targets
+from ringrift.node.data.push import Pusher, Target, rank_upload_targets
 from ringrift.node.data.receipts import UploadReceipts
-from ringrift.node.data.server import BlobServer, UploadHandler, blob_route, with_uploads
+from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.data.stranded import StrandedData, StrandedReporter
 from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.leader import build_autopilot_loop
 from ringrift.node.lifecycle.bootstrap import Bootstrap
-from ringrift.node.lifecycle.duplicates import contact_route, find_witness
+from ringrift.node.lifecycle.duplicates import build_contact_route, find_witness
 from ringrift.node.lifecycle.role_change import COMPARE_INTERVAL_S, StateDivergence
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.driver import GossipDriver
 from ringrift.node.membership.mdns import Announcement
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
-from ringrift.node.membership.timing import gossip_timing
+from ringrift.node.membership.timing import derive_gossip_timing
 from ringrift.node.net.access import AccessControl
 from ringrift.node.net.credentials import (
     MAX_BACKOFF_S,
@@ -41,7 +41,7 @@ from ringrift.node.net.credentials import (
     CertificateRenewer,
     send_peer_request,
 )
-from ringrift.node.net.joining import JoinHandler, join_route, renew_route
+from ringrift.node.net.joining import JoinHandler, build_join_route, build_renew_route
 from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
 from ringrift.node.net.peers import Peers
 from ringrift.node.net.reachability import ReachabilityMonitor
@@ -129,7 +129,7 @@ class ClusterServices:
         self._gossip = GossipDriver(
             me=identity.node_id,
             boot=identity.boot,
-            timing=gossip_timing(TIMINGS[identity.timing]),
+            timing=derive_gossip_timing(TIMINGS[identity.timing]),
             clock=clock,
             rng=_create_rng(),
             send=peers.router.send_gossip,
@@ -214,7 +214,7 @@ class ClusterServices:
     def _select_upload_targets(self) -> list[Target]:
         peers = self._peers
         available = peers.connected_peers() - peers.router.stopped_peers
-        return upload_targets(self._state(), peers.me, available, peers.addresses)
+        return rank_upload_targets(self._state(), peers.me, available, peers.addresses)
 
     def unconfirmed_nodes(self) -> Mapping[str, float]:
         """Map each node whose liveness is unknown to the seconds it has spent in that state."""
@@ -344,10 +344,10 @@ class ClusterServices:
             barrier=self.gateway.barrier,
         )
         all_routes = [
-            join_route(joining, clock.now),
-            renew_route(signing, self._state),
-            blob_route(BlobServer(base.blobs, base.bulk, clock)),
-            contact_route(self.last_contact_ages),
+            build_join_route(joining, clock.now),
+            build_renew_route(signing, self._state),
+            build_blob_route(BlobServer(base.blobs, base.bulk, clock)),
+            build_contact_route(self.last_contact_ages),
             *member_routes,
         ]
         app = routes.build_app(all_routes, base.settings.http.max_body_bytes, local=False)

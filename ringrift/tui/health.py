@@ -6,7 +6,7 @@ from typing import Final
 from ringrift.tui import rows, text
 from ringrift.tui.columns import Cell, Column, Listing
 from ringrift.tui.rows import listing
-from ringrift.wire.fixes import fix_lines
+from ringrift.wire.fixes import format_fix
 from ringrift.wire.text import printable
 from ringrift.wire.views import CircuitView, HealthView, ProblemView, ScoreComponentView, StatusView
 
@@ -85,7 +85,7 @@ def details(problem: ProblemView) -> list[str]:
     lines.append(f"  cause   {problem.because}")
     if problem.so:
         lines.append(f"  effect  {problem.so}")
-    for number, line in enumerate(fix_lines(problem)):
+    for number, line in enumerate(format_fix(problem)):
         lines.append(f"  {'' if number else 'fix':<8}{line}")
     return [printable(line) for line in lines]
 

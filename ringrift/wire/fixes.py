@@ -38,7 +38,7 @@ def resolve_fixes(status: StatusView, remote: RemoteAccess | None = None) -> Sta
     return replace(status, problems=tuple(map(resolve, status.problems)))
 
 
-def fix_lines(problem: ProblemView) -> list[str]:
+def format_fix(problem: ProblemView) -> list[str]:
     """Format a resolved fix with each command on its own line."""
     if not problem.fix:
         return [problem.cure] if problem.cure else []

@@ -27,7 +27,7 @@ def printable_lines(text: str) -> str:
     return "\n".join(map(printable, text.split("\n")))
 
 
-def printable_json(document: bytes | bytearray) -> bytes | bytearray:
+def sanitize_json(document: bytes | bytearray) -> bytes | bytearray:
     """Apply `printable` to every string in a JSON document. Invalid JSON stays invalid."""
     if not _JSON_CONTROL.search(document):
         return document

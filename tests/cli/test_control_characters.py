@@ -17,7 +17,7 @@ from ringrift.client import AsyncClient, Client, node_socket_path
 from ringrift.tui.app import Dashboard
 from ringrift.tui.frame import ScreenName
 from ringrift.tui.run import once
-from ringrift.wire.text import printable, printable_json
+from ringrift.wire.text import printable, sanitize_json
 
 UNSAFE = "[/x]\x1b[2J\x1b]0;title\x07\x9b31m\r\u202e"
 FREE_TEXT = {"name", "text", "reason", "error", "source", "cause", "fix", "by"}
@@ -57,7 +57,7 @@ def test_filtering_json_equals_filtering_each_string():
         clean = printable(text)
         assert not controls_in(clean)
         for document in (msgspec.json.encode({text: text}), json.dumps({text: text}).encode()):
-            assert msgspec.json.decode(printable_json(document)) == {clean: clean}
+            assert msgspec.json.decode(sanitize_json(document)) == {clean: clean}
 
 
 def test_text_screens_have_no_control_characters(socket):

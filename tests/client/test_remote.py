@@ -156,7 +156,7 @@ async def test_renewal_tries_next_voter_when_one_is_busy(tmp_path: Path, status:
         data = identity.save(tmp_path / "late")
         NodePaths(data).seeds.write_text(f'{{"first": [["127.0.0.1", {server.port}]]}}')
         voter = server.issue_identity("busy")
-        context = certificates.tls_context(
+        context = certificates.create_tls_context(
             server=True,
             root=server.credentials.root,
             chain=voter.chain,

@@ -4,7 +4,7 @@ from cluster_support import Ledger, sha, training
 from learn_support import SETTINGS
 
 from ringrift.learn.events import Event, RunCreated, TrainingFailed, TrainingStarted
-from ringrift.learn.journal_sync import missing_events
+from ringrift.learn.journal_sync import find_missing_events
 from ringrift.learn.progress import replay_events
 from ringrift.node.state.commands import FailWork
 
@@ -15,7 +15,7 @@ def test_training_failure_is_recorded_when_next_job_is_queued() -> None:
     def sync() -> list[Event]:
         progress = replay_events(journal)
         assert progress is not None
-        events = missing_events(ledger.state, progress, 0.0)
+        events = find_missing_events(ledger.state, progress, 0.0)
         journal.extend(events)
         return events
 

@@ -15,7 +15,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.fetch import Fetcher
-from ringrift.node.data.server import BlobServer, UploadHandler, blob_route, with_uploads
+from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.access import error_response
 from ringrift.node.net.certificates import Subject
@@ -60,7 +60,7 @@ class BlobNode:
         self.store = BlobStore(cluster.directory / name / "blobs")
         self.server = BlobServer(self.store, ThreadRunner(4), SystemClock())
         self.uploads = UploadHandler(self.store, ThreadRunner(4), SystemClock(), 0)
-        downloads = Starlette(routes=[blob_route(self.server)])
+        downloads = Starlette(routes=[build_blob_route(self.server)])
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.peer_port = PeerPort(
             self.listener,

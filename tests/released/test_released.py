@@ -16,7 +16,7 @@ from single_voter import open_single_voter
 
 from ringrift.engine.config import Config
 from ringrift.learn.journal import Journal
-from ringrift.learn.journal_sync import missing_events
+from ringrift.learn.journal_sync import find_missing_events
 from ringrift.learn.migrate import migrate_legacy_run
 from ringrift.learn.start import build_run_settings, create_or_resume_run
 from ringrift.node.api.settings import build_settings_view
@@ -274,7 +274,7 @@ def test_standalone_directory_keeps_its_games_models_and_history(tmp_path: Path)
 
     with closing(History(paths.history)) as history:
         assert history.applied_index == 65 and len(history.recent(1_000, None)) == 68
-        assert sum(count for _, _, count in history.games_since(0)) == 65
+        assert sum(count for _, _, count in history.list_games_since(0)) == 65
 
 
 def test_legacy_learn_run_migrates_without_data_loss(tmp_path: Path) -> None:
@@ -299,7 +299,7 @@ def test_legacy_learn_run_migrates_without_data_loss(tmp_path: Path) -> None:
         load_weights(run / f"models/{model.sha256}.safetensors", BOARD, model.sha256)
     for sha256, shard in state.shards.rows.items():
         assert len(read_shard(blobs.path(sha256), sha256)[1]) == shard.facts.games
-    assert missing_events(state, progress, 0.0) == []
+    assert find_missing_events(state, progress, 0.0) == []
 
 
 def test_node_starts_from_released_data_and_rejects_a_newer_format() -> None:

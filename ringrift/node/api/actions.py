@@ -28,7 +28,7 @@ from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands, formats
 from ringrift.node.state.commands import AddWork, Command, CommandError
-from ringrift.node.state.results import Done, Queued, Refused, result_message
+from ringrift.node.state.results import Done, Queued, Refused, format_result_message
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, payload_kind
@@ -158,7 +158,7 @@ class ActionHandler:
             while (
                 (state := self.state()).charter.current.format < formats.NEWEST
                 and self.leadership()[1] is not None
-                and not state.members.outdated_nodes(formats.NEWEST, state.voters)
+                and not state.members.find_outdated_nodes(formats.NEWEST, state.voters)
             ):
                 await self.clock.sleep(POLL_INTERVAL_S)
 
@@ -323,7 +323,7 @@ def _build_reply(command: Command, proposed: CommitResult) -> ActionReply:
             text = f"{payload_kind(command.payload)} for {command.config} is queued as #{item}"
             return ActionReply(proposed.index, text)
         case Done() | Queued() as result:
-            return ActionReply(proposed.index, str(result_message(result)))
+            return ActionReply(proposed.index, str(format_result_message(result)))
         case Refused(reason=reason, code=code):
             raise RequestError(409, reason, code)
         case result:

@@ -12,7 +12,7 @@ from ringrift.node.api.cache import ViewCache
 from ringrift.node.net.access import RequestGuard, json_response
 
 
-def probe_routes(views: ViewCache) -> list[Route]:
+def build_probe_routes(views: ViewCache) -> list[Route]:
     """Build the `/live` and `/ready` routes, which respond with 200 or 503."""
 
     async def live(request: Request) -> Response:
@@ -34,9 +34,9 @@ def probe_routes(views: ViewCache) -> list[Route]:
     return [Route("/live", live, methods=["GET"]), Route("/ready", ready, methods=["GET"])]
 
 
-def probe_app(views: ViewCache) -> ASGIApp:
+def build_probe_app(views: ViewCache) -> ASGIApp:
     """Return an app that serves only the probes, under any host name."""
-    return RequestGuard(Router(probe_routes(views), redirect_slashes=False), 0, local=False)
+    return RequestGuard(Router(build_probe_routes(views), redirect_slashes=False), 0, local=False)
 
 
 def _build_response(probe: str, reason: str) -> Response:

@@ -54,7 +54,7 @@ MAX_MATCH_CHARS = 200
 MAX_STORED_SETTINGS_CHARS = 200
 
 
-def snapshot_route(state: Callable[[], Iterator[bytes]]) -> Route:
+def build_snapshot_route(state: Callable[[], Iterator[bytes]]) -> Route:
     """Build the route for `GET /snapshot`. `state()` must encode its chunks lazily."""
 
     async def snapshot(request: Request) -> Response:
@@ -80,7 +80,7 @@ ActionCallback = Callable[[ActionRequest, str | None], Awaitable[ActionReply]]
 """Commits an action for a member ID, or for the Unix socket's user if the ID is None."""
 
 
-def monitoring_routes(
+def build_monitoring_routes(
     views: ViewCache, events: EventBus[EventView], recent: EventQuery
 ) -> list[Route]:
     """Build the read-only routes for status, health, models, events and metrics."""
@@ -106,7 +106,7 @@ def mark_truncation(result: str) -> str:
     return f"{result.rsplit(' ', 1)[0]} …" if len(result) >= MAX_TEXT else result
 
 
-def audit_route(state: Callable[[], ClusterState]) -> Route:
+def build_audit_route(state: Callable[[], ClusterState]) -> Route:
     """Build the route for `GET /audit`."""
 
     async def audit(request: Request) -> Response:
@@ -134,7 +134,7 @@ def audit_route(state: Callable[[], ClusterState]) -> Route:
     return Route("/audit", audit, methods=["GET"])
 
 
-def settings_route(view: Callable[[], SettingsView]) -> Route:
+def build_settings_route(view: Callable[[], SettingsView]) -> Route:
     """Build the route for `GET /settings`."""
 
     async def settings(request: Request) -> Response:
@@ -144,7 +144,7 @@ def settings_route(view: Callable[[], SettingsView]) -> Route:
     return Route("/settings", settings, methods=["GET"])
 
 
-def day_route(view: Callable[[], Awaitable[DayView]]) -> Route:
+def build_day_route(view: Callable[[], Awaitable[DayView]]) -> Route:
     """Build the route for `GET /day`."""
 
     async def day(request: Request) -> Response:
@@ -154,7 +154,7 @@ def day_route(view: Callable[[], Awaitable[DayView]]) -> Route:
     return Route("/day", day, methods=["GET"])
 
 
-def actions_route(act: ActionCallback) -> Route:
+def build_actions_route(act: ActionCallback) -> Route:
     """Build the route for `POST /actions`. The caller must restrict access to it."""
 
     async def actions(request: Request) -> Response:

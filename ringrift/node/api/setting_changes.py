@@ -6,7 +6,7 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.shared import (
     effective_settings,
     follows_profile,
-    shared_values,
+    list_shared_values,
     with_json_values,
 )
 from ringrift.node.runtime.conflicts import find_conflicts
@@ -30,7 +30,7 @@ def build_setting_commands(
         values = with_stored_names(values.items())
     except DuplicateSettingError as error:
         raise RequestError(400, str(error)) from error
-    defaults = dict(shared_values(profile))
+    defaults = dict(list_shared_values(profile))
     for name in values:
         if name not in defaults:
             known = ", ".join(map(display_name, defaults))

@@ -12,7 +12,7 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.shared import SHARED_SECTIONS, effective_settings, shared_values
+from ringrift.node.pipeline.shared import SHARED_SECTIONS, effective_settings, list_shared_values
 from ringrift.node.runtime.settings import Settings, describe_fields
 from ringrift.node.state.charter import AuditLine, SharedSetting
 from ringrift.node.state.state import ClusterState
@@ -27,7 +27,7 @@ _PAIR = re.compile(rf"(?:, )?\(({_TEXT}), ({_TEXT})\)")
 
 def build_settings_view(state: ClusterState, own: Settings) -> SettingsView:
     """Return the effective cluster settings, given this node's profile `own`."""
-    effective, profile = effective_settings(state, own), dict(shared_values(own))
+    effective, profile = effective_settings(state, own), dict(list_shared_values(own))
     known = {
         f"{section}.{each.field}": each
         for section, kind in SHARED_SECTIONS.items()
@@ -47,7 +47,7 @@ def build_settings_view(state: ClusterState, own: Settings) -> SettingsView:
                 meaning=known[name].description,
                 history=_build_history(name, row, audited) if row else (),
             )
-            for name, value in shared_values(effective)
+            for name, value in list_shared_values(effective)
             for row in [rows.get(name)]
             for before in [row.before if row else None]
         )

@@ -30,7 +30,7 @@ def build_tokens_view(state: ClusterState, now_ms: int) -> TokensView:
     return TokensView(tokens=tuple(sorted(views, key=lambda view: view.created_at)))
 
 
-def tokens_route(state: Callable[[], ClusterState], clock: Clock) -> Route:
+def build_tokens_route(state: Callable[[], ClusterState], clock: Clock) -> Route:
     """Return the route for `GET /tokens`."""
 
     async def tokens(request: Request) -> Response:

@@ -8,13 +8,18 @@ from typing import TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from ringrift.node.health.loop_failures import ignored_loops
+from ringrift.node.health.loop_failures import find_ignored_loops
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum
 from ringrift.node.health.reachability import has_direct_link
 from ringrift.node.health.readiness import readiness
-from ringrift.node.health.score import cluster_health, node_resilience
-from ringrift.node.health.stages import FETCH_UNIT, is_exporting, last_done_ms, stage_ages
+from ringrift.node.health.score import score_cluster_health, score_node_resilience
+from ringrift.node.health.stages import (
+    FETCH_UNIT,
+    compute_stage_ages,
+    find_last_done_ms,
+    is_exporting,
+)
 from ringrift.node.pipeline.training import count_new_samples
 from ringrift.node.state import formats
 from ringrift.node.state.members import NODE_ROLES, Member
@@ -107,7 +112,7 @@ def build_stage_views(state: ClusterState, observed: Observation) -> tuple[Stage
             name=name,
             state=stage_state,
             reason=reason,
-            last_done_age_s=observed.age_s(last_done_ms(name, observed.history)),
+            last_done_age_s=observed.age_s(find_last_done_ms(name, observed.history)),
             figures=metrics,
         )
         for name, (stage_state, reason, metrics) in stages.items()
@@ -206,7 +211,7 @@ def build_status_view(
     ratings = {model.sha256: model.rating for model in models.models}
     counts, stages = (
         Counter(item.state for item in state.work.rows.values()),
-        stage_ages(state, observed),
+        compute_stage_ages(state, observed),
     )
     status = StatusView(
         **asdict(process),
@@ -238,8 +243,8 @@ def build_status_view(
         work=tuple(build_work_view(item, observed) for item in select_work_items(state)),
         problems=problems,
         circuits=observed.circuits,
-        health=cluster_health(state, observed, problems),
-        resilience=node_resilience(state, observed),
+        health=score_cluster_health(state, observed, problems),
+        resilience=score_node_resilience(state, observed),
         feedback=observed.shares.loops,
         architectures=observed.shares.architectures,
         timing=state.charter.current.timing if state.index else None,
@@ -257,9 +262,9 @@ def _assess_local_health(
     state: ClusterState, observed: Observation, ready: Readiness
 ) -> tuple[bool | None, str]:
     """Return whether this node is healthy (None if not known yet), and the reason."""
-    excused = ignored_loops(state, observed)
+    excused = find_ignored_loops(state, observed)
     loops = tuple(it for it in observed.loops if it.healthy is not False or it.name not in excused)
-    healthy, reason = node_health(loops)
+    healthy, reason = assess_node_health(loops)
     if healthy is not False and ready == "no_leader":
         is_starting = not observed.joined and not observed.unreachable
         return (None, "starting: no leader yet") if is_starting else (False, "no leader")
@@ -268,7 +273,7 @@ def _assess_local_health(
     return healthy, reason
 
 
-def node_health(loops: tuple[LoopView, ...]) -> tuple[bool | None, str]:
+def assess_node_health(loops: tuple[LoopView, ...]) -> tuple[bool | None, str]:
     """Return a node's health and the reason, based on its background loops.
 
     The node is unhealthy if any loop is. Otherwise its health is None while a loop is starting.

@@ -84,7 +84,7 @@ class BlobStore:
 
     def hashes(self) -> set[str]:
         """Return the hashes of all stored blobs."""
-        return {entry.name for entry in self._entries()}
+        return {entry.name for entry in self._list_entries()}
 
     def files(self) -> list[StoredFile]:
         """Return the metadata of all stored blobs."""
@@ -92,14 +92,14 @@ class BlobStore:
             if not source.exists():
                 self._sources.pop(sha256, None)
         found: list[StoredFile] = []
-        for entry in self._entries():
+        for entry in self._list_entries():
             with suppress(FileNotFoundError):  # The file may be deleted during the scan.
                 status = entry.stat()
                 links = max(status.st_nlink, 2 if entry.name in self._sources else 1)
                 found.append(StoredFile(entry.name, status.st_size, status.st_mtime, links))
         return found
 
-    def _entries(self) -> Iterator[os.DirEntry[str]]:
+    def _list_entries(self) -> Iterator[os.DirEntry[str]]:
         for folder in self._root.glob("[0-9a-f][0-9a-f]"):
             with os.scandir(folder) as entries:
                 yield from (entry for entry in entries if is_sha256(entry.name))

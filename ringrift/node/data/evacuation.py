@@ -36,7 +36,7 @@ FILES_PER_CHECKPOINT = 250
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
 
-def durable_peers(state: ClusterState, me: str) -> set[str]:
+def list_durable_peers(state: ClusterState, me: str) -> set[str]:
     """Return peers that accept connections, excluding ephemeral nodes unless all are ephemeral."""
     others = [row for row in state.members.nodes() if row.id != me and row.reach.inbound]
     return {row.id for row in others if not is_ephemeral(row)} or {row.id for row in others}
@@ -95,7 +95,7 @@ class Evacuation:
                 await self._report()
 
     async def _report(self) -> StrandedData:
-        durable = durable_peers(self.state(), self.me)
+        durable = list_durable_peers(self.state(), self.me)
         if not durable and not self.may_vanish:
             return (
                 StrandedData()
@@ -125,7 +125,7 @@ class Evacuation:
         finished.set()
 
     async def _should_retry(self) -> bool:
-        durable = durable_peers(self.state(), self.me)
+        durable = list_durable_peers(self.state(), self.me)
         cluster_stopped = self.voter_stopped() and not self.pusher.targets()
         if not self.may_vanish or not durable or cluster_stopped:
             return False
@@ -134,7 +134,7 @@ class Evacuation:
     async def _upload_round(self) -> None:
         if not self.pusher.targets():
             return
-        durable = durable_peers(self.state(), self.me)
+        durable = list_durable_peers(self.state(), self.me)
         safe = durable & self.running() if self.may_vanish else durable
         files = await self._list_files_missing_from(safe)
         if not files:

@@ -253,7 +253,7 @@ class History:
         rows = self._db.execute(query, (after or 0, *words, limit)).fetchall()
         return tuple(_row_to_view(row) for row in (reversed(rows) if after is None else rows))
 
-    def games_since(self, at_ms: int) -> list[tuple[str, int, int]]:
+    def list_games_since(self, at_ms: int) -> list[tuple[str, int, int]]:
         """Return (config, at_ms, games) of the shards registered since `at_ms`, oldest first."""
         query = "SELECT config, at_ms, games FROM games WHERE at_ms >= ? ORDER BY at_ms"
         return self._db.execute(query, (at_ms,)).fetchall()
@@ -289,7 +289,7 @@ class History:
             found[name, None] = max(at_ms, found.get((name, None), 0))
         return found
 
-    def promotions(self) -> list[tuple[str, int]]:
+    def list_promotions(self) -> list[tuple[str, int]]:
         """Return (model, at_ms) for each promotion to champion, oldest first."""
         query = "SELECT fields, at_ms FROM events WHERE name = ? ORDER BY at_ms"
         found = self._db.execute(query, (PROMOTED,))
@@ -423,13 +423,13 @@ class Recorder:
         # Do this first, so that corruption found by the queries below causes exactly one restart.
         index = await self.execute(self.history.begin_replay)
         since_ms = self.clock.wall_ms() - RATE_WINDOW_MS
-        recorded = await self.execute(lambda: self.history.games_since(since_ms))
+        recorded = await self.execute(lambda: self.history.list_games_since(since_ms))
         self._games.clear()  # If this loop restarted, `recorded` already includes these games.
         for config, at_ms, games in recorded:
             self._count_games(config, at_ms, games)
         self._last_at_ms |= await self.execute(self.history.last_at_ms)
         self.promoted = {}
-        for model, at_ms in await self.execute(self.history.promotions):
+        for model, at_ms in await self.execute(self.history.list_promotions):
             self._count_promotion(model, at_ms)
         reporter.ready("following the Raft log")
         try:

@@ -41,7 +41,7 @@ Target = tuple[str, Address]
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 
 
-def upload_targets(
+def rank_upload_targets(
     state: ClusterState,
     me: str,
     available: AbstractSet[str],

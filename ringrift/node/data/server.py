@@ -158,7 +158,7 @@ def parse_range_start(header: str | None) -> int | None:
     return parse_unsigned(digits) if unit == "bytes" and dash and not end else None
 
 
-def blob_route(server: BlobServer) -> Route:
+def build_blob_route(server: BlobServer) -> Route:
     return Route("/blobs/{sha256:path}", server, methods=["GET"])
 
 

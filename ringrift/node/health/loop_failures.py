@@ -24,7 +24,7 @@ REMOTE_CAUSES = {
 """The cause to report for each unhealthy monitoring loop. Gossip carries only the loop's name."""
 
 
-def ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
+def find_ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
     """Return the loops whose failure does not currently indicate a fault on their node."""
     # The gossip loop flags unreachable peers, which are already reported as separate problems.
     ignored = {"gossip"}
@@ -36,7 +36,7 @@ def ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
     return frozenset(ignored - crashed)
 
 
-def self_reported_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
+def diagnose_local_loops(observed: Observation, name: str) -> Iterator[ProblemView]:
     """Report failing local loops that supply a cause and a fix. `name` is this node's name."""
     for loop in observed.loops:
         if loop.healthy is False and (advice := loop.advice) is not None:
@@ -56,9 +56,9 @@ def self_reported_problems(observed: Observation, name: str) -> Iterator[Problem
             )
 
 
-def leaderless_problems(observed: Observation, name: str) -> Iterator[ProblemView]:
+def diagnose_without_leader(observed: Observation, name: str) -> Iterator[ProblemView]:
     """Report the local failures that remain meaningful without a leader."""
-    yield from self_reported_problems(observed, name)
+    yield from diagnose_local_loops(observed, name)
     failing = [
         loop.name
         for loop in observed.loops
@@ -68,16 +68,16 @@ def leaderless_problems(observed: Observation, name: str) -> Iterator[ProblemVie
         yield _build_loop_problem(observed, observed.me, name, failing)
 
 
-def loop_problems(
+def diagnose_loops(
     state: ClusterState,
     observed: Observation,
     names: Mapping[str, str],
     explained: AbstractSet[tuple[str, str]],
 ) -> Iterator[ProblemView]:
     """Report failing loops on all nodes, except the (node, loop) pairs in `explained`."""
-    yield from self_reported_problems(observed, names.get(observed.me, observed.me))
+    yield from diagnose_local_loops(observed, names.get(observed.me, observed.me))
     explained = {*explained, *((observed.me, view.name) for view in observed.loops if view.advice)}
-    ignored = ignored_loops(state, observed)
+    ignored = find_ignored_loops(state, observed)
     for row in state.members.nodes():
         failing = [
             loop

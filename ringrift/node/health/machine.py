@@ -15,7 +15,7 @@ import psutil
 
 from ringrift.node.health.resilience import MemoryPressure, Tier
 from ringrift.node.runtime.clock import BlockingRunner, Clock
-from ringrift.node.runtime.limits import get_open_file_limit, usable_memory
+from ringrift.node.runtime.limits import detect_usable_memory, get_open_file_limit
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.processes import PYTHON, existing_cwd
@@ -309,7 +309,7 @@ class HostMonitor:
         # psutil.cpu_percent keeps one baseline per thread, and this runs in a thread pool.
         before, self._cpu_times = self._cpu_times, psutil.cpu_times()._asdict()
         cpu = None if before is None else cpu_percent(before, self._cpu_times)
-        memory, disk = usable_memory().used_percent, shutil.disk_usage(self._data).free
+        memory, disk = detect_usable_memory().used_percent, shutil.disk_usage(self._data).free
         readings, visible = query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE)
         used = [device for device in readings if visible is None or device.is_selected_by(visible)]
         open_files = psutil.Process().num_fds()

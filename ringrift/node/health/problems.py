@@ -14,24 +14,24 @@ from msgspec.structs import replace
 
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.loop_failures import (
+    diagnose_loops,
+    diagnose_without_leader,
     find_stranded_files,
-    leaderless_problems,
-    loop_problems,
 )
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import (
-    consensus_problem,
+    diagnose_consensus,
+    diagnose_signers,
+    diagnose_unreachable_node,
     has_quorum,
-    signer_problems,
-    unreachable_node_problem,
 )
 from ringrift.node.health.readiness import DUPLICATE_NODE, readiness
 from ringrift.node.health.stalls import (
-    configs_expecting_games,
+    find_configs_expecting_games,
+    find_missing_nodes,
     find_stalls,
     merge_stalls,
-    missing_nodes,
     newest_shard_hash,
 )
 from ringrift.node.pipeline.expiry import TimeoutTracker
@@ -146,7 +146,7 @@ class ProblemTracker:
             return reported or self._reported
         self._record_outages(observed, now, quorum_held=True)
         self._leaderless_timers.clear()
-        expecting = configs_expecting_games(state, observed)
+        expecting = find_configs_expecting_games(state, observed)
         if expecting:
             self._no_games_timers.overdue(expecting, now)
         else:  # Pause rather than reset: an evaluation or low memory does not end a stall.
@@ -284,21 +284,24 @@ def find_problems(
     if not state.voters:  # This node has not received the cluster state yet.
         return
     names = member_names(state)
-    unreachable = missing_nodes(state, observed)
+    unreachable = find_missing_nodes(state, observed)
     for row in unreachable:
-        yield unreachable_node_problem(state, observed, row, names)
+        yield diagnose_unreachable_node(state, observed, row, names)
     if not unreachable:
         yield from find_stranded_files(state, observed, names)
     yield from _find_resource_problems(state, observed, names)
     explained = set[tuple[str, str]]()
-    for found in (*find_stalls(state, observed, quiet_s), *signer_problems(state, observed, names)):
+    for found in (
+        *find_stalls(state, observed, quiet_s),
+        *diagnose_signers(state, observed, names),
+    ):
         if found.kind == "work_failed":
             nodes = state.work.rows[int(found.about)].excluded
             explained.update((node, "worker") for node in nodes)
         elif found.kind == "no_signer":
             explained.update((node, "credentials") for node in names if node != observed.me)
         yield found
-    yield from loop_problems(state, observed, names, explained)
+    yield from diagnose_loops(state, observed, names, explained)
 
 
 def _is_cut_off(state: ClusterState, observed: Observation) -> bool:
@@ -307,11 +310,13 @@ def _is_cut_off(state: ClusterState, observed: Observation) -> bool:
 
 def _find_cut_off_problems(state: ClusterState, observed: Observation) -> list[ProblemView]:
     """Return the problems that a node can report while its view of the cluster may be stale."""
-    local = list(leaderless_problems(observed, member_names(state).get(observed.me, observed.me)))
+    local = list(
+        diagnose_without_leader(observed, member_names(state).get(observed.me, observed.me))
+    )
     # Voters that reject this node only appear to be down.
     if rejected := [each for each in local if each.kind in REJECTION_KINDS]:
         return rejected
-    consensus = consensus_problem(state, observed)
+    consensus = diagnose_consensus(state, observed)
     return local if consensus is None else [consensus, *local]
 
 
@@ -352,7 +357,9 @@ def _find_root_causes(
         else:  # A draining node would not claim the item anyway, so it counts only if it is down.
             is_relevant = row.is_schedulable or ("node_away", row.id) in causes
             is_candidate = (
-                is_relevant and row.life and state.claim_rejection(row.id, item) in (None, "same")
+                is_relevant
+                and row.life
+                and state.explain_claim_rejection(row.id, item) in (None, "same")
             )
         if is_candidate:
             node_causes = ((kind, row.id) for kind in ROOT_CAUSE_KINDS)

@@ -16,7 +16,7 @@ SET_SEEDS = FixStep(
 )
 
 
-def failure_tolerance(state: ClusterState, observed: Observation) -> int:
+def compute_failure_tolerance(state: ClusterState, observed: Observation) -> int:
     """Return how many more voters may fail. The result is negative if the quorum is lost."""
     voters = observed.current_voters(state)
     return sum(not observed.is_down(voter) for voter in voters) - (len(voters) // 2 + 1)
@@ -26,7 +26,7 @@ def has_quorum(state: ClusterState, observed: Observation) -> bool:
     """Return whether there is a leader and a majority of voters is reachable."""
     if observed.leader_id is None:
         return False
-    return not observed.current_voters(state) or failure_tolerance(state, observed) >= 0
+    return not observed.current_voters(state) or compute_failure_tolerance(state, observed) >= 0
 
 
 def is_planned_outage(state: ClusterState, observed: Observation) -> bool:
@@ -34,19 +34,19 @@ def is_planned_outage(state: ClusterState, observed: Observation) -> bool:
     if observed.planned_boot and not observed.joined and observed.uptime_s < FIRST_CONTACT_S:
         return True
     voters = observed.current_voters(state)
-    if failure_tolerance(state, observed) < 0 and any(
+    if compute_failure_tolerance(state, observed) < 0 and any(
         observed.is_alive(v) is False for v in voters
     ):
         return False
     return not observed.restarting.isdisjoint((*voters, observed.me))
 
 
-def consensus_problem(state: ClusterState, observed: Observation) -> ProblemView | None:
+def diagnose_consensus(state: ClusterState, observed: Observation) -> ProblemView | None:
     """Report a lost quorum or missing leader. Return None if there is no unplanned outage."""
     if has_quorum(state, observed) or is_planned_outage(state, observed):
         return None
     voters = observed.current_voters(state)
-    if voters and failure_tolerance(state, observed) < 0:
+    if voters and compute_failure_tolerance(state, observed) < 0:
         return _explain_quorum_loss(state, observed, voters)
     if voters:
         because = "a majority of voters is reachable, but this node has not heard from a leader"
@@ -120,7 +120,7 @@ def _suggest_recovery(observed: Observation, node: str, name: str) -> FixStep:
     return FixStep(text=f"Start {name} if it is stopped", command=("node",), node=node)
 
 
-def unreachable_node_problem(
+def diagnose_unreachable_node(
     state: ClusterState, observed: Observation, row: Member, names: Mapping[str, str]
 ) -> ProblemView:
     """Report a node that is down while the cluster has a quorum."""
@@ -128,7 +128,7 @@ def unreachable_node_problem(
     revoke = ("operator", "revoke", name)
     removal = [FixStep(text="If it is permanently lost, revoke it", command=revoke, voter=True)]
     if row.id in state.voters:
-        total, spare = len(state.voters), failure_tolerance(state, observed)
+        total, spare = len(state.voters), compute_failure_tolerance(state, observed)
         effect = (
             f"{spare + total // 2 + 1} of {total} voters are up, which tolerates "
             f"{spare or 'no'} more failure{'' if spare == 1 else 's'}"
@@ -153,7 +153,7 @@ def unreachable_node_problem(
     )
 
 
-def signer_problems(
+def diagnose_signers(
     state: ClusterState, observed: Observation, names: Mapping[str, str]
 ) -> Iterator[ProblemView]:
     """Warn if a multi-node cluster has fewer than two voters that can sign certificates."""

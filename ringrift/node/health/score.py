@@ -5,7 +5,7 @@ The cluster score is derived from replicated state and gossip, so it is similar 
 
 from collections.abc import Iterable
 
-from ringrift.node.health.loop_failures import ignored_loops
+from ringrift.node.health.loop_failures import find_ignored_loops
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum, is_planned_outage
 from ringrift.node.health.readiness import readiness
@@ -26,7 +26,7 @@ STALLED_WORK_KINDS = ("nobody_can", "work_failed", "work_late", "work_waits")
 """Problem kinds that indicate stalled work. These cap the health score even as warnings."""
 
 
-def cluster_health(
+def score_cluster_health(
     state: ClusterState, observed: Observation, problems: Iterable[ProblemView]
 ) -> HealthView:
     """Score the cluster's health.
@@ -53,10 +53,10 @@ def cluster_health(
     return HealthView(score=score, level=classify_score(score), parts=parts)
 
 
-def node_resilience(state: ClusterState, observed: Observation) -> HealthView:
+def score_node_resilience(state: ClusterState, observed: Observation) -> HealthView:
     """Return the resilience score that this node's sentinel reports, with reasons."""
     tier, has_leader = observed.local.memory_tier, observed.leader_id is not None
-    quorum, ignored = has_quorum(state, observed), ignored_loops(state, observed)
+    quorum, ignored = has_quorum(state, observed), find_ignored_loops(state, observed)
     healthy = tuple(loop.name in ignored or loop.healthy for loop in observed.loops)
     result = compute_resilience(tier, has_leader, quorum, healthy)
     unhealthy = sum(each is False for each in healthy)
@@ -156,7 +156,7 @@ def _score_loops(state: ClusterState, observed: Observation) -> ScoreComponentVi
     """Score background loops by node, because peers do not report how many loops they run."""
     alive = [row.id for row in state.members.nodes() if observed.is_alive(row.id) is True]
     unhealthy = {node: observed.get_soft_state(node).sick_loops for node in alive}
-    ignored = ignored_loops(state, observed)
+    ignored = find_ignored_loops(state, observed)
     known = {
         node: [loop for loop in loops if loop not in ignored]
         for node, loops in unhealthy.items()

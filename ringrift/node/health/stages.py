@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from ringrift.node.health.observed import HistorySource, Observation
 from ringrift.node.health.stalls import PLATEAU_S
 from ringrift.node.pipeline.deadlines import (
-    evaluation_deadline_s,
-    selfplay_deadline_s,
-    training_deadline_s,
+    compute_evaluation_deadline_s,
+    compute_selfplay_deadline_s,
+    compute_training_deadline_s,
 )
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind
@@ -32,7 +32,7 @@ TRAINING_STAGES = ("SYNC", "NPZ_EXPORT", "NPZ_COMBINATION", "TRAINING")
 _STAGE_BY_KIND: Mapping[Kind, str] = {"selfplay": "SELFPLAY", "evaluation": "EVALUATION"}
 
 
-def last_done_ms(stage: str, past: HistorySource, config: str | None = None) -> int | None:
+def find_last_done_ms(stage: str, past: HistorySource, config: str | None = None) -> int | None:
     """Return when a stage last completed, for one configuration or for any."""
     times = [past.last_at_ms(event, config) for event in COMPLETION_EVENTS.get(stage, ())]
     return max((time for time in times if time is not None), default=None)
@@ -52,7 +52,9 @@ def _get_progress_unit(item: Item, observed: Observation) -> str | None:
     return None if progress is None else progress.unit
 
 
-def stage_ages(state: ClusterState, observed: Observation) -> dict[str, tuple[StageAgeView, ...]]:
+def compute_stage_ages(
+    state: ClusterState, observed: Observation
+) -> dict[str, tuple[StageAgeView, ...]]:
     """Return the ages of the seven stages of each configuration, in pipeline order."""
     busy = {(item.config, _get_stage(item, observed)) for item in state.work.claimed()}
     alive = (row for row in state.members.nodes() if observed.is_alive(row.id))
@@ -80,16 +82,16 @@ def _build_stage_ages(
     uptime_s: float,
 ) -> tuple[StageAgeView, ...]:
     limits = {
-        "SELFPLAY": selfplay_deadline_s(state, config),
-        **dict.fromkeys(TRAINING_STAGES, training_deadline_s(state, config)),
-        "EVALUATION": evaluation_deadline_s(state, config),
+        "SELFPLAY": compute_selfplay_deadline_s(state, config),
+        **dict.fromkeys(TRAINING_STAGES, compute_training_deadline_s(state, config)),
+        "EVALUATION": compute_evaluation_deadline_s(state, config),
         "PROMOTION": PLATEAU_S,
     }
     return tuple(
         StageAgeView(
             name=name,
             age_s=observed.age_s(
-                last_done_ms(
+                find_last_done_ms(
                     "TRAINING" if name in TRAINING_STAGES else name, observed.history, config
                 )
             ),

@@ -11,13 +11,13 @@ from ringrift.node.health.codes import BlockCode
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.deadlines import (
-    evaluation_deadline_s,
-    median_interval_s,
+    compute_evaluation_deadline_s,
+    compute_median_interval_s,
+    compute_selfplay_deadline_s,
+    compute_training_deadline_s,
     recent_shard_times_ms,
-    selfplay_deadline_s,
-    training_deadline_s,
 )
-from ringrift.node.pipeline.training import count_new_samples, slots_required
+from ringrift.node.pipeline.training import count_new_samples, count_required_slots
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind
@@ -105,7 +105,7 @@ def merge_stalls(state: ClusterState, problems: Iterable[ProblemView]) -> Iterat
         )
 
 
-def missing_nodes(state: ClusterState, observed: Observation) -> list[Member]:
+def find_missing_nodes(state: ClusterState, observed: Observation) -> list[Member]:
     """Return the unreachable nodes, excluding ephemeral ones."""
     return [
         row
@@ -121,7 +121,7 @@ def _format_configs(configs: list[str]) -> str:
     return " and ".join(configs)
 
 
-def configs_expecting_games(
+def find_configs_expecting_games(
     state: ClusterState, observed: Observation
 ) -> dict[tuple[str, str], float]:
     """Return the configurations that should be producing games, as input for a `TimeoutTracker`.
@@ -151,7 +151,7 @@ def _can_run_selfplay(state: ClusterState, observed: Observation, row: Member) -
         return False
     abilities, hindered = row.life.abilities, dict(observed.get_soft_state(row.id).hindered or ())
     others = (item for item in state.work.claimed_by(row.id) if item.kind != "selfplay")
-    taken = sum(slots_required(item.kind, abilities.slots) for item in others)
+    taken = sum(count_required_slots(item.kind, abilities.slots) for item in others)
     return "selfplay" in abilities.kinds and "selfplay" not in hindered and taken < abilities.slots
 
 
@@ -221,7 +221,7 @@ def _get_ineligibility(
     """Return why a node cannot claim an item, or None if it can once it has a free slot."""
     if observed.is_alive(row.id) is False or row.life is None:
         return "unreachable"
-    reason = state.claim_rejection(row.id, item)
+    reason = state.explain_claim_rejection(row.id, item)
     if reason not in (None, "same"):  # Undraining this node would not help.
         return reason
     if not row.is_schedulable:
@@ -371,13 +371,15 @@ def _check_training_overdue(
     Training is not overdue if its inputs are on unreachable nodes, which are reported instead.
     """
     due, samples = observed.shares.required_samples.get(config), count_new_samples(state, config)
-    unreachable = frozenset(row.id for row in missing_nodes(state, observed))
+    unreachable = frozenset(row.id for row in find_missing_nodes(state, observed))
     if due is None or samples < due or not _has_training_inputs(state, config, unreachable):
         return None
     models = [model.at_ms for model in islice(state.models.newest_first(config), 1)]
     games = [state.shards.rows[sha256].at_ms for sha256 in state.shards.by_age(config)[:1]]
     since_ms = next(iter(models or games), None)
-    if since_ms is None or (observed.age_s(since_ms) or 0.0) < training_deadline_s(state, config):
+    if since_ms is None or (observed.age_s(since_ms) or 0.0) < compute_training_deadline_s(
+        state, config
+    ):
         return None
     return since_ms, f"{samples:,} new samples are ready, but no training job is queued"
 
@@ -405,7 +407,7 @@ def _check_evaluation_overdue(
         return None
     ended = (item.ended_at_ms or 0 for item in state.work.matching(config, "evaluation"))
     since_ms = max(waiting[0].at_ms, *ended, 0)
-    if newest.at_ms - since_ms < 1000 * evaluation_deadline_s(state, config):
+    if newest.at_ms - since_ms < 1000 * compute_evaluation_deadline_s(state, config):
         return None
     return since_ms, f"no evaluation is queued for generation {waiting[0].generation}"
 
@@ -414,9 +416,9 @@ def _detect_no_games(
     state: ClusterState, config: str, quiet_s: Mapping[str, float]
 ) -> ProblemView | None:
     """Report an unusually long time without new games while self-play is possible."""
-    if quiet_s.get(config, 0.0) < selfplay_deadline_s(state, config):
+    if quiet_s.get(config, 0.0) < compute_selfplay_deadline_s(state, config):
         return None
-    usual_s = median_interval_s(recent_shard_times_ms(state, config))
+    usual_s = compute_median_interval_s(recent_shard_times_ms(state, config))
     running = [job for job in state.work.live(config, "selfplay") if job.state == "claimed"]
     return ProblemView(
         kind="no_games",

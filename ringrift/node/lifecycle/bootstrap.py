@@ -145,12 +145,12 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
         save_profile_name(paths, options.profile)
     peers, circuits = None, CircuitBreakers()
     if credentials is not None:
-        contexts = await log_thread(credentials.contexts)
+        contexts = await log_thread(credentials.create_tls_contexts)
         peers = Peers(identity, credentials, contexts, load_seeds(paths), address, clock, circuits)
     disk = GuardedDisk(paths.log) if peers is None or identity.votes else None
     replica, log_error = await _open_replica(disk, identity, peers, clock, log_thread)
     if standalone and not replica.state.members.is_open:
-        raise creation_guard.missing_credentials_error(paths)
+        raise creation_guard.build_missing_credentials_error(paths)
     if is_new:
         log.warning("created a new cluster", cluster=identity.incarnation, data=str(paths.data))
     history = await log_thread(partial(open_history, paths.history))

@@ -18,7 +18,7 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from ringrift.node.lifecycle.creation_guard import check_standalone, missing_credentials_error
+from ringrift.node.lifecycle.creation_guard import build_missing_credentials_error, check_standalone
 from ringrift.node.lifecycle.recovery import (
     RecoveryError,
     finish_cluster_switch,
@@ -55,7 +55,7 @@ def convert_standalone(
                 disk, identity.incarnation, identity.node_id, (identity.node_id,)
             )
     if not inspect_log(paths).state.members.is_open:
-        raise missing_credentials_error(paths)
+        raise build_missing_credentials_error(paths)
     now_ms = int(now.timestamp() * 1000)
     own, root = credentials.create_cluster_credentials(identity.node_id, now)
     identity = replace(identity, timing=timing, boot=identity.boot + 1)

@@ -29,7 +29,7 @@ def require_unused(paths: NodePaths) -> None:
             f"{paths.data} already belongs to a cluster. Choose another directory with --data."
         )
     if paths.history.exists():
-        raise _missing_identity_error(paths)
+        raise _build_missing_identity_error(paths)
 
 
 def prepare_to_join(paths: NodePaths) -> None:
@@ -42,10 +42,10 @@ def prepare_to_join(paths: NodePaths) -> None:
         if vote is not None and vote.term == 0:  # written by `complete_join` and never used
             disk.remove(storage.VOTE_FILE)
         if storage.is_bootstrapped(disk):
-            raise _missing_identity_error(paths)
+            raise _build_missing_identity_error(paths)
 
 
-def _missing_identity_error(paths: NodePaths) -> PathError:
+def _build_missing_identity_error(paths: NodePaths) -> PathError:
     return PathError(
         f"{paths.data} holds the data of a node whose identity.json is missing. Restore that file, "
         "or choose another directory with --data."
@@ -102,7 +102,7 @@ def _read_interrupted_ids(paths: NodePaths, disk: RealDisk) -> tuple[str, str] |
         return None
     if vote is not None and (vote.term, vote.voted_for) == (storage.BOOTSTRAP_TERM, None):
         return vote.node, vote.incarnation
-    raise _missing_identity_error(paths)
+    raise _build_missing_identity_error(paths)
 
 
 def build_join_request(paths: NodePaths, token: Token, name: str) -> JoinRequest:
@@ -110,7 +110,7 @@ def build_join_request(paths: NodePaths, token: Token, name: str) -> JoinRequest
     create_directory(paths.tls, 0o700)
     path = paths.tls / own.KEY
     if not path.exists():
-        own.write_private_file(path, certificates.encode_key(certificates.new_key()))
+        own.write_private_file(path, certificates.encode_key(certificates.generate_key()))
     request = certificates.create_csr(certificates.read_key(path.read_bytes()), name).decode()
     return JoinRequest(token.secret.hex(), request, name)
 

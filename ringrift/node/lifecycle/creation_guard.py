@@ -50,7 +50,7 @@ def check_standalone(paths: NodePaths, *, restarted: bool) -> bool:
     check_identity(paths, restarted=restarted)
     identity = read_identity(paths)
     if identity is not None and (not identity.votes or list_membership_files(paths)):
-        raise missing_credentials_error(paths)
+        raise build_missing_credentials_error(paths)
     if storage.is_bootstrapped(OverlayDisk(paths.log)):
         return False
     # An interrupted first start leaves an identity and part of a log, but nothing else.
@@ -59,7 +59,7 @@ def check_standalone(paths: NodePaths, *, restarted: bool) -> bool:
     return True
 
 
-def missing_credentials_error(paths: NodePaths) -> PathError:
+def build_missing_credentials_error(paths: NodePaths) -> PathError:
     """Build the error for a cluster member that has lost its certificate."""
     return PathError(
         f"This node belongs to a cluster, but its credentials in {paths.tls} are missing. {_FIX}"

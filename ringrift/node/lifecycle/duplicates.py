@@ -82,7 +82,7 @@ class Contact(msgspec.Struct, frozen=True):
     heard_s: float | None
 
 
-def contact_route(heard_s: Callable[[], Mapping[str, float]]) -> Route:
+def build_contact_route(heard_s: Callable[[], Mapping[str, float]]) -> Route:
     """Return the `/contact` route of the peer port."""
 
     async def contact(request: Request) -> Response:

@@ -35,7 +35,7 @@ def locate(profile: str, given: Path | None, *, remote: bool = False) -> Locatio
         PathError: Several directories qualify, or the home directory is unknown.
     """
     own = NodePaths(resolve_directory(profile, given))
-    others = [] if given is not None else sibling_directories(own.data)
+    others = [] if given is not None else list_sibling_directories(own.data)
     if not others or is_member(own):
         return Location(own.data)
     candidates = [other.data for other in others if is_member(other)]
@@ -51,7 +51,7 @@ def locate(profile: str, given: Path | None, *, remote: bool = False) -> Locatio
     return Location(candidates[0] if candidates else own.data)
 
 
-def sibling_directories(data: Path) -> list[NodePaths]:
+def list_sibling_directories(data: Path) -> list[NodePaths]:
     """List the default directories of all other profiles, counting symlinked ones once."""
     try:
         entries = sorted(data.parent.iterdir())

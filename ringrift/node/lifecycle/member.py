@@ -18,7 +18,7 @@ from ringrift.build import build_id
 from ringrift.node.health.machine import GpuReading, query_gpus, torch_can_use_gpus
 from ringrift.node.raft.replica import CommitResult, Replica, ReplicaError
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.limits import usable_cores, usable_memory
+from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.runtime.profile import sanitize_name
 from ringrift.node.runtime.settings import Settings, WorkerSettings
@@ -37,8 +37,8 @@ POLL_INTERVAL_S = 1.0
 
 def detect_slots(settings: WorkerSettings) -> Slots:
     """Return the job slots that this machine's cores and memory allow."""
-    memory = usable_memory().total_bytes
-    return plan_slots(usable_cores(), settings.slots, settings.threads_per_slot, memory)
+    memory = detect_usable_memory().total_bytes
+    return plan_slots(detect_usable_cores(), settings.slots, settings.threads_per_slot, memory)
 
 
 def find_gpu_model(
@@ -88,8 +88,8 @@ def build_boot(settings: Settings, boot: int, reach: Reach) -> Boot:
     abilities = Abilities(
         kinds=settings.worker.kinds,
         slots=detect_slots(settings.worker).total,
-        cores=usable_cores(),
-        memory_bytes=usable_memory().total_bytes,
+        cores=detect_usable_cores(),
+        memory_bytes=detect_usable_memory().total_bytes,
         gpu=gpu,
     )
     return Boot(

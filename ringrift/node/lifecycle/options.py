@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
 
-from ringrift.node.runtime.directory import NodePaths, data_directory
+from ringrift.node.runtime.directory import NodePaths, resolve_data_directory
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import Settings, SettingsError
 from ringrift.wire.text import printable_lines
@@ -86,5 +86,5 @@ def load_options(parsed: argparse.Namespace, *, end_with_stdin: bool) -> Options
             f"--port-offset {offset}: the highest port would be {highest}; "
             f"expected a number from 0 to {MAX_PORT - highest + offset}"
         )
-    paths = NodePaths(data_directory(profile, parsed.data))
+    paths = NodePaths(resolve_data_directory(profile, parsed.data))
     return Options(settings, paths, offset, end_with_stdin, profile=profile)

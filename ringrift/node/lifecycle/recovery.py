@@ -375,7 +375,7 @@ def renew_expired_certificate(
         return False  # `authorize_signer` reports the error
     if all(certificates.is_valid_at(certificate, now) for certificate in credentials.chain):
         return False
-    signer = certificates.new_signer(root, identity.node_id, now)
+    signer = certificates.create_signer(root, identity.node_id, now)
     new = certificates.issue_certificate(
         signer, identity.node_id, credentials.key.public_key(), now
     )
@@ -407,7 +407,7 @@ def authorize_signer(
         credentials.signer.certificate, now
     ):
         return False, credentials.signer.certificate.not_valid_after_utc
-    signer = certificates.new_signer(root, identity.node_id, now)
+    signer = certificates.create_signer(root, identity.node_id, now)
     # A key without a certificate is ignored, so a crash cannot leave a mismatched pair.
     (paths.tls / own.SIGNER).unlink(missing_ok=True)
     own.write_private_file(paths.tls / own.SIGNER_KEY, certificates.encode_key(signer.key))

@@ -62,7 +62,7 @@ def check_restore_target(paths: NodePaths, inputs: Sequence[Path]) -> None:
     """
     if os.path.lexists(paths.log) and (not paths.log.is_dir() or any(paths.log.iterdir())):
         raise TargetInUseError(f"{paths.data} contains a Raft log, but no identity.json.")
-    known = {*vars(paths).values(), *_node_files(paths), paths.data / JOURNAL_FILE}
+    known = {*vars(paths).values(), *_list_node_files(paths), paths.data / JOURNAL_FILE}
     for entry in sorted(set(paths.data.iterdir()) - known):
         is_input = any(path.resolve().is_relative_to(entry.resolve()) for path in inputs)
         if not (is_input or _HARMLESS.fullmatch(entry.name)):
@@ -83,7 +83,7 @@ def archive_node_files(paths: NodePaths, keep_blobs: set[str] | None) -> Path | 
     Returns:
         The archive directory, or None if there were no files to move.
     """
-    files = [path for path in _node_files(paths) if os.path.lexists(path)]
+    files = [path for path in _list_node_files(paths) if os.path.lexists(path)]
     if not files:
         return None
     folder = _choose_archive_directory(paths, files)
@@ -119,7 +119,7 @@ def _move_blobs(paths: NodePaths, folder: Path, keep: set[str]) -> None:
             blob.rename(target / blob.name)
 
 
-def _node_files(paths: NodePaths) -> list[Path]:
+def _list_node_files(paths: NodePaths) -> list[Path]:
     # The identity moves first, so that no node can start from the remaining files.
     return [
         paths.identity,

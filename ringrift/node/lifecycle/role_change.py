@@ -77,7 +77,7 @@ class RoleChange:
     async def run(self, reporter: LoopReporter) -> None:
         """Watch for role and timing changes until cancelled."""
         me, before, since = self.identity, -1, self.clock.now()
-        advice = _damaged_log_advice(me.node_id)
+        advice = _build_damaged_log_advice(me.node_id)
         while True:
             state = self.replica.state
             desired, index = desired_identity(me, state), state.index
@@ -137,13 +137,13 @@ class RoleChange:
 
     def _format_status(self) -> str:
         if self.log_error:
-            fix = resync_instructions(self.identity.node_id)
+            fix = format_resync_instructions(self.identity.node_id)
             return f"not voting: {self.log_error} Recommended fix: {fix}"
         role = "voter" if self.identity.votes else "non-voter"
         return f"{role}, {self.identity.timing} timing"
 
 
-def _damaged_log_advice(node: str) -> Advice:
+def _build_damaged_log_advice(node: str) -> Advice:
     set_role = ("operator", "role", node)
     return Advice(
         kind="log_lost",
@@ -156,7 +156,7 @@ def _damaged_log_advice(node: str) -> Advice:
     )
 
 
-def resync_instructions(node: str) -> str:
+def format_resync_instructions(node: str) -> str:
     """Return instructions for making a voter download the cluster state again."""
     return f"run `ringrift operator role {node} node`, then `ringrift operator role {node} voter`"
 
@@ -214,7 +214,11 @@ class StateDivergence:
     def _format_status(self, result: DivergenceReport) -> str:
         if self.reason:
             observes = isinstance(self._replica, Observer)
-            return self.reason if observes else f"{self.reason}; {resync_instructions(self._me)}"
+            return (
+                self.reason
+                if observes
+                else f"{self.reason}; {format_resync_instructions(self._me)}"
+            )
         if result.diverged:
             return f"nodes with diverged state: {', '.join(sorted(result.diverged))}"
         if result.split is not None:

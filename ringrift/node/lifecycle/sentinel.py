@@ -44,7 +44,7 @@ from ringrift.node.runtime.preflight import SENTINEL_LOG, describe_os_error, req
 from ringrift.node.runtime.profile import absolute_profile, load_settings
 from ringrift.node.runtime.reporting import logging_to, print_error, print_warning
 from ringrift.node.runtime.settings import SettingsError
-from ringrift.node.runtime.variables import variable_warnings
+from ringrift.node.runtime.variables import list_variable_warnings
 from ringrift.processes import PYTHON, existing_cwd
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import NodeView, SentinelView, StatusView
@@ -101,7 +101,7 @@ class _Liveness(msgspec.Struct):
     pid: int
 
 
-def node_environment(inherited: Mapping[str, str], paths: NodePaths) -> dict[str, str]:
+def build_node_environment(inherited: Mapping[str, str], paths: NodePaths) -> dict[str, str]:
     """Return the node's environment, with NumPy limited to one thread for rating calculations.
 
     Jobs occupy the cores and set their own limits. Multithreaded BLAS on busy cores is many times
@@ -130,7 +130,7 @@ class Sentinel:
         for option, value in (("--profile", self._profile), ("--data", str(options.paths.data))):
             if value not in arguments:
                 self._arguments += [option, value]
-        self._environment = node_environment(os.environ, options.paths)
+        self._environment = build_node_environment(os.environ, options.paths)
         self._profile_error: str | None = None
         self._responsive = False
         self._clock = clock
@@ -325,7 +325,7 @@ def main(arguments: Sequence[str]) -> int:
         options = load_options(
             build_parser("ringrift node").parse_args(arguments), end_with_stdin=False
         )
-        for warning in variable_warnings(os.environ):
+        for warning in list_variable_warnings(os.environ):
             print_warning(warning)
         require_usable(options.paths)
         make_directory(options.paths)

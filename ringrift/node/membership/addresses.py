@@ -148,7 +148,7 @@ class AddressBook:
         """Return a node's addresses in dial order."""
         return self._select_addresses(node, lambda entry: entry.is_fresh(now))
 
-    def unidentified_addresses(self, now: float) -> tuple[Address, ...]:
+    def list_unidentified_addresses(self, now: float) -> tuple[Address, ...]:
         """Return the addresses that should be dialed now to find out which node is listening.
 
         An address is excluded only if a connection has verified its node; a hint is not enough.

@@ -378,7 +378,7 @@ class Gossip:
     def _compute_suspicion_deadline(self, member_state: MemberState) -> float:
         others = len(self._topology.probers(member_state.statement.about)) - 1
         wanted = max(0, min(CONFIRMATIONS, others))
-        timeout = self.timing.suspicion_timeout(
+        timeout = self.timing.compute_suspicion_timeout(
             len(self._topology.table), len(member_state.accusers) - 1, wanted
         )
         return member_state.since_active + (

@@ -60,9 +60,11 @@ class GossipTiming:
         for members in (2, 50, 1_000):
             # A broadcast's reach triples each round, and a refutation must travel back as far.
             round_trip = 2 * self.gossip_interval * math.log(members, 3)
-            assert round_trip < self.suspicion_timeout(members, CONFIRMATIONS, CONFIRMATIONS), self
+            assert round_trip < self.compute_suspicion_timeout(
+                members, CONFIRMATIONS, CONFIRMATIONS
+            ), self
 
-    def suspicion_timeout(self, members: int, confirmed: int, expected: int) -> float:
+    def compute_suspicion_timeout(self, members: int, confirmed: int, expected: int) -> float:
         """Return the suspicion timeout, given `confirmed` of `expected` confirmations."""
         minimum = SUSPICION_MULTIPLIER * max(1.0, math.log10(members)) * self.probe_interval
         if confirmed >= expected:
@@ -71,7 +73,7 @@ class GossipTiming:
         return minimum * (MAX_SUSPICION_MULTIPLIER - (MAX_SUSPICION_MULTIPLIER - 1.0) * fraction)
 
 
-def gossip_timing(timing: Timing) -> GossipTiming:
+def derive_gossip_timing(timing: Timing) -> GossipTiming:
     """Derive gossip timing from the Raft timing profile."""
     # Even on a fast network, a node on a busy machine may wait this long for a CPU.
     ping_timeout = max(0.3, timing.heartbeat)

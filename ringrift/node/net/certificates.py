@@ -57,7 +57,7 @@ class Subject:
     fingerprint: str
 
 
-def new_key() -> PrivateKey:
+def generate_key() -> PrivateKey:
     return ec.generate_private_key(ec.SECP256R1())
 
 
@@ -77,15 +77,15 @@ def create_root(now: dt.datetime) -> Authority:
     """
     if now < EARLIEST_VALID_TIME:
         raise CertificateError(f"The system clock reads {now:%Y-%m-%d}; set the correct date.")
-    key = new_key()
+    key = generate_key()
     name = _build_name("ringrift root")
     builder = _create_builder(name, name, key.public_key(), now, now + dt.timedelta(days=ROOT_DAYS))
     return Authority(key, _add_ca_extensions(builder, 1).sign(key, hashes.SHA256()))
 
 
-def new_signer(root: Authority, node: str, now: dt.datetime) -> Authority:
+def create_signer(root: Authority, node: str, now: dt.datetime) -> Authority:
     """Create the intermediate authority that a voter uses to sign member certificates."""
-    key, name = new_key(), _build_name(f"voter {node}")
+    key, name = generate_key(), _build_name(f"voter {node}")
     expires_at = min(
         now + dt.timedelta(days=INTERMEDIATE_DAYS), root.certificate.not_valid_after_utc
     )
@@ -228,7 +228,7 @@ def read_certificates(pem: bytes) -> list[x509.Certificate]:
         raise CertificateError("Cannot parse the certificate.") from error
 
 
-def tls_context(
+def create_tls_context(
     *, server: bool, root: x509.Certificate, chain: bytes, key: bytes, alpn: str = ALPN_PEER
 ) -> ssl.SSLContext:
     """Create a TLS 1.3 context for connections within a cluster.

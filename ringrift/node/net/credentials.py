@@ -100,13 +100,13 @@ class Credentials:
             ) from error
         return replace(self, chain=new)
 
-    def contexts(self) -> TlsContexts:
+    def create_tls_contexts(self) -> TlsContexts:
         """Create the TLS contexts. This does blocking file I/O."""
         chain, key = (
             certificates.encode_certificates(*self.chain),
             certificates.encode_key(self.key),
         )
-        context = partial(certificates.tls_context, root=self.root, chain=chain, key=key)
+        context = partial(certificates.create_tls_context, root=self.root, chain=chain, key=key)
         return TlsContexts(
             server=context(server=True),
             client=context(server=False),
@@ -126,7 +126,7 @@ def create_voter_credentials(
     root: certificates.Authority, node: str, now: dt.datetime
 ) -> Credentials:
     """Use the root key to create a voter's credentials, including a signing certificate."""
-    signer, key = certificates.new_signer(root, node, now), certificates.new_key()
+    signer, key = certificates.create_signer(root, node, now), certificates.generate_key()
     certificate = certificates.issue_certificate(signer, node, key.public_key(), now)
     return Credentials(root.certificate, key, [certificate, signer.certificate], signer)
 
@@ -357,7 +357,7 @@ class CertificateRenewer:
         return json_decoder(RenewReply).decode(response).chain.encode()
 
     async def _install(self, new: Credentials) -> None:
-        contexts = await self.blocking(new.contexts)
+        contexts = await self.blocking(new.create_tls_contexts)
         chain = certificates.encode_certificates(*new.chain)
         await self.blocking(lambda: write_private_file(self.directory / CHAIN, chain))
         # Open connections keep using the old certificate, which has not expired yet.

@@ -151,7 +151,7 @@ class JoinRateLimiter:
         return self._count <= MAX_JOINS_PER_MINUTE
 
 
-def join_route(handler: JoinHandler, now: Callable[[], float]) -> Route:
+def build_join_route(handler: JoinHandler, now: Callable[[], float]) -> Route:
     """Build the rate-limited route for clients without a certificate."""
     usable, unusable = JoinRateLimiter(now), JoinRateLimiter(now)
     busy = "too many join requests; try again in a minute"
@@ -183,7 +183,7 @@ _renew_decoder = json_decoder(RenewRequest)
 credentials_log: structlog.stdlib.BoundLogger = structlog.get_logger("credentials")
 
 
-def renew_route(signing: CertificateIssuer, state: Callable[[], ClusterState]) -> Route:
+def build_renew_route(signing: CertificateIssuer, state: Callable[[], ClusterState]) -> Route:
     """Build the renewal route. It must run behind `AccessControl`, which requires a subject."""
 
     async def renew(request: Request) -> Response:

@@ -336,7 +336,7 @@ class LogSubscription:
         """Follow the log until cancelled. Raises `ReplicaStoppedError` if the observer stops."""
         delay = MIN_BACKOFF_S
         while True:
-            link = self._next_source()
+            link = self._choose_source()
             if link is None:
                 await self._wakeup.wait(MAX_BACKOFF_S)
                 continue
@@ -353,7 +353,7 @@ class LogSubscription:
             delay = MIN_BACKOFF_S if succeeded else min(2 * delay, MAX_BACKOFF_S)
             await self._clock.sleep(delay)
 
-    def _next_source(self) -> Link | None:
+    def _choose_source(self) -> Link | None:
         """Return the least recently used source, breaking ties by preference."""
         links = self._sources()
         peers = {link.peer for link in links}
@@ -372,7 +372,7 @@ class LogSubscription:
             raise FeedError(f"Cannot subscribe to {link.peer}: the send queue is full.")
         processed = acked = 0
         while True:
-            message = await self._next_message(link)
+            message = await self._receive_message(link)
             await observer.apply(message)
             if isinstance(message, p.LogSnapshotChunk):
                 # Time spent loading the snapshot does not count toward the source's timeout.
@@ -381,7 +381,7 @@ class LogSubscription:
             if processed - acked >= p.MAX_UNACKED_MESSAGES // 2 and link.send(p.LogAck(processed)):
                 acked = processed
 
-    async def _next_message(self, link: Link) -> p.LogBatch | p.LogSnapshotChunk:
+    async def _receive_message(self, link: Link) -> p.LogBatch | p.LogSnapshotChunk:
         while True:
             if self._lost:
                 raise FeedError(f"The log stream from {link.peer} was interrupted.")

@@ -405,7 +405,7 @@ class Peers:
         configured = self.address.reach
         if self.reachability != "unreachable":
             return configured
-        relays = choose_relays(self._state(), self.me, self.unreachable_peers())
+        relays = choose_relays(self._state(), self.me, self.find_unreachable_peers())
         if not relays:
             return configured
         # Voters keep their addresses: without a quorum, they could not publish them again.
@@ -416,7 +416,7 @@ class Peers:
         """Return a node's advertised and discovered addresses, most recently working first."""
         return self.book.addresses(node, self._clock.now())
 
-    def unreachable_peers(self) -> frozenset[str]:
+    def find_unreachable_peers(self) -> frozenset[str]:
         """Return the peers whose dials have failed for at least `UNREACHABLE_AFTER_S`."""
         since = self._clock.now() - UNREACHABLE_AFTER_S
         return frozenset(node for node, at in self._failing_since.items() if at <= since)
@@ -469,7 +469,7 @@ class Peers:
             nursery.start_soon(self.router.run)
             while True:
                 self._update_member_addresses()
-                for address in self.book.unidentified_addresses(self._clock.now())[
+                for address in self.book.list_unidentified_addresses(self._clock.now())[
                     :MAX_PROBES_PER_POLL
                 ]:
                     if address not in self._probing:

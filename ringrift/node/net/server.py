@@ -129,7 +129,7 @@ def build_server_config() -> Config:
 Bind = Callable[[], socket.socket]
 
 
-def server_loop(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
+def build_server_loop(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
     """Return a loop that serves `app`, and binds a Unix socket again if its file is removed."""
 
     async def body(pulse: LoopReporter) -> None:

@@ -17,11 +17,11 @@ from ringrift.node.pipeline.feedback import (
     EffectTracker,
     FeedbackInputs,
     compute_feedback,
+    compute_share_factors,
     group_by_config,
-    share_factors,
 )
 from ringrift.node.pipeline.shared import effective_section
-from ringrift.node.pipeline.training import needs_more_samples, required_new_samples
+from ringrift.node.pipeline.training import compute_required_new_samples, needs_more_samples
 from ringrift.node.runtime.settings import PipelineSettings, get_config_factor
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
@@ -93,7 +93,7 @@ class ShareAllocator:
             ratings = {model.sha256: model.rating for model in models}
             needs = {
                 config: _build_inputs(
-                    state, settings, ratings, config, now_ms, share_factors(loops, config)
+                    state, settings, ratings, config, now_ms, compute_share_factors(loops, config)
                 )
                 for config in active
             }
@@ -105,7 +105,10 @@ class ShareAllocator:
                 self._effects.add_durations(loops, now_ms),
                 _count_failed_games(state, active, now_ms - HOUR_MS),
                 summarize_architectures(state, active, ratings, seconds),
-                {config: required_new_samples(state, config, settings) for config in active},
+                {
+                    config: compute_required_new_samples(state, config, settings)
+                    for config in active
+                },
             )
         return self._shares
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.expiry import work_timeout_s
+from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.state.state import ClusterState
 
 INTERVAL_SAMPLES: Final = 8
@@ -18,7 +18,7 @@ MAX_SELFPLAY_DEADLINE_S, MAX_EVALUATION_DEADLINE_S = 6 * 3600.0, 24 * 3600.0
 """Upper bounds on deadlines, so that persistent starvation never counts as normal."""
 
 
-def median_interval_s(times_ms: Iterable[int]) -> float | None:
+def compute_median_interval_s(times_ms: Iterable[int]) -> float | None:
     """Return the median time between events, or None if there are too few."""
     gaps = [(after - before) / 1000 for before, after in pairwise(times_ms)]
     return median(gaps) if len(gaps) >= INTERVAL_SAMPLES else None
@@ -26,7 +26,7 @@ def median_interval_s(times_ms: Iterable[int]) -> float | None:
 
 def _compute_deadline_s(times_ms: Iterable[int], default_s: float, max_s: float) -> float:
     """Return a deadline of at most `max_s`, using `default_s` until the interval is known."""
-    interval_s = median_interval_s(times_ms)
+    interval_s = compute_median_interval_s(times_ms)
     return min(
         max_s,
         default_s if interval_s is None else max(MIN_DEADLINE_S, DEADLINE_FACTOR * interval_s),
@@ -45,32 +45,32 @@ def _recent_model_times_ms(state: ClusterState, config: str) -> list[int]:
     return [model.at_ms for model in newest if model.imported is UNSET][::-1]
 
 
-def selfplay_deadline_s(state: ClusterState, config: str) -> float:
+def compute_selfplay_deadline_s(state: ClusterState, config: str) -> float:
     """Return the time without new games after which self-play is overdue."""
     return _compute_deadline_s(
         recent_shard_times_ms(state, config),
-        work_timeout_s("selfplay", config, 1.0),
+        compute_work_timeout_s("selfplay", config, 1.0),
         MAX_SELFPLAY_DEADLINE_S,
     )
 
 
-def training_deadline_s(state: ClusterState, config: str) -> float:
+def compute_training_deadline_s(state: ClusterState, config: str) -> float:
     """Return the time without a new model after which training is overdue.
 
     The cap is 8 hours, or 16 and 20 hours on the large boards. When many configurations share the
     cluster, generating the samples for those boards can take as long as the training timeout.
     """
-    timeout_s = work_timeout_s("training", config, 1.0)
+    timeout_s = compute_work_timeout_s("training", config, 1.0)
     return _compute_deadline_s(_recent_model_times_ms(state, config), 2 * timeout_s, 4 * timeout_s)
 
 
-def evaluation_deadline_s(state: ClusterState, config: str) -> float:
+def compute_evaluation_deadline_s(state: ClusterState, config: str) -> float:
     """Return the time without a match after which evaluation is overdue.
 
     The deadline follows the interval between new models.
     """
     return _compute_deadline_s(
         _recent_model_times_ms(state, config),
-        work_timeout_s("evaluation", config, 1.0),
+        compute_work_timeout_s("evaluation", config, 1.0),
         MAX_EVALUATION_DEADLINE_S,
     )

@@ -29,7 +29,7 @@ def can_start_preset(
     return preset not in GPU_ONLY_PRESETS or has_gpu_node(state, "training", unreachable)
 
 
-def training_requirements(
+def build_training_requirements(
     state: ClusterState, parent: Model | None, unreachable: AbstractSet[str]
 ) -> Needs:
     """Require a GPU if `parent` is large and a reachable training node has one.

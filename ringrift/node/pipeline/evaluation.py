@@ -17,9 +17,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.deadlines import evaluation_deadline_s
-from ringrift.node.pipeline.expiry import work_timeout_s
-from ringrift.node.pipeline.training import slots_required
+from ringrift.node.pipeline.deadlines import compute_evaluation_deadline_s
+from ringrift.node.pipeline.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state.commands import (
     AddWork,
@@ -31,7 +31,7 @@ from ringrift.node.state.commands import (
     truncate_reason,
 )
 from ringrift.node.state.formats import PARTIAL_MATCHES
-from ringrift.node.state.models import Check, ConfigRow, Model, Verdict, eligible_models
+from ringrift.node.state.models import Check, ConfigRow, Model, Verdict, list_eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     EVALUATION_PRIORITY,
@@ -118,7 +118,7 @@ def _schedule_matches(
 ) -> list[Command]:
     """Queue a candidate's next matches, or abandon it if a required match did not complete."""
     due, matches = (
-        remaining_opponents(state, model),
+        list_remaining_opponents(state, model),
         _filter_matches(state.work.matching(model.config, "evaluation"), model),
     )
     retried = {item.retry_of for item, _ in matches}
@@ -138,7 +138,7 @@ def _schedule_matches(
     ]
 
 
-def remaining_opponents(state: ClusterState, model: Model) -> tuple[str, ...]:
+def list_remaining_opponents(state: ClusterState, model: Model) -> tuple[str, ...]:
     """Return the opponents that a candidate must still play before it gets a verdict.
 
     Concurrent chunks are analyzed only after all have finished, because a chunk's duration can
@@ -211,7 +211,7 @@ def _is_near_deadline(state: ClusterState, config: str) -> bool:
     last_ms = max(ended, default=state.models.for_config(config)[0].at_ms)
     newest = next(state.shards.newest_first(config), None)
     waited_ms = 0 if newest is None else newest.at_ms - last_ms
-    return waited_ms >= 1000 * DEADLINE_FRACTION * evaluation_deadline_s(state, config)
+    return waited_ms >= 1000 * DEADLINE_FRACTION * compute_evaluation_deadline_s(state, config)
 
 
 def _cores_per_item(state: ClusterState, node: str, kind: Kind) -> float:
@@ -220,7 +220,7 @@ def _cores_per_item(state: ClusterState, node: str, kind: Kind) -> float:
     if member is None or member.life is None:
         return 1
     abilities = member.life.abilities
-    return slots_required(kind, abilities.slots) * abilities.cores / abilities.slots
+    return count_required_slots(kind, abilities.slots) * abilities.cores / abilities.slots
 
 
 def _abandon(state: ClusterState, model: Model, reason: str) -> list[Command]:
@@ -277,7 +277,7 @@ def build_evaluation_item(
         config=config,
         priority=EVALUATION_PRIORITY,
         max_attempts=settings.max_attempts,
-        timeout_s=work_timeout_s("evaluation", config, factor),
+        timeout_s=compute_work_timeout_s("evaluation", config, factor),
         payload=work,
     )
 
@@ -310,7 +310,7 @@ def decide_promotions(state: ClusterState, settings: PromotionSettings) -> list[
         _decide_promotion(state, model, settings)
         for config in sorted(state.configs.rows)
         for model in state.models.with_verdict(config, None)
-        if not remaining_opponents(state, model)
+        if not list_remaining_opponents(state, model)
     ]
 
 
@@ -376,7 +376,7 @@ def choose_selfplay_models(
     for config in sorted(state.configs.rows):
         row = state.configs.rows[config]
         models = [model for model in state.models.for_config(config) if model.sha256 in available]
-        chosen = _find_newest_eligible_model(row, eligible_models(models, row))
+        chosen = _find_newest_eligible_model(row, list_eligible_models(models, row))
         if chosen is not None and chosen.sha256 != row.generator:
             reason = f"generation {chosen.generation} is the newest eligible model"
             commands.append(SetGenerator(config=config, model=chosen.sha256, reason=reason))

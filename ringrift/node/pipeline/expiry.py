@@ -35,7 +35,7 @@ WORK_TIMEOUTS_S: dict[Kind, dict[Board, int]] = {
 """Item timeouts by kind and board. Jobs on square19 and hexagonal can take hours."""
 
 
-def work_timeout_s(kind: Kind, config: str, factor: float) -> int:
+def compute_work_timeout_s(kind: Kind, config: str, factor: float) -> int:
     """Return an item's timeout, scaled by `factor` and capped at seven days."""
     base_s = next(s for board, s in WORK_TIMEOUTS_S[kind].items() if config.startswith(f"{board}_"))
     return max(1, min(int(base_s * factor), 7 * 86_400))
@@ -102,7 +102,7 @@ class LeaseTable:
     def expire_claims(self, term: int, state: ClusterState, now: float) -> list[Command]:
         """Return commands that expire claims whose lease was not renewed in time."""
         self._observe_term(term)
-        live = dict.fromkeys(_claim_timeouts(state), self.timeouts.claim_s)
+        live = dict.fromkeys(_compute_claim_timeouts(state), self.timeouts.claim_s)
         return [ExpireClaim(item=i, claim=claim) for i, claim in self._leases.overdue(live, now)]
 
     def reap_claims(self, term: int, state: ClusterState, now: float) -> list[Command]:
@@ -111,7 +111,9 @@ class LeaseTable:
         Workers enforce the timeout too, but a stuck worker can keep renewing its lease forever.
         """
         self._observe_term(term)
-        live = {key: t + self.timeouts.overrun_s for key, t in _claim_timeouts(state).items()}
+        live = {
+            key: t + self.timeouts.overrun_s for key, t in _compute_claim_timeouts(state).items()
+        }
         return [ReapClaim(item=i, claim=claim) for i, claim in self._running.overdue(live, now)]
 
     def relax_constraints(
@@ -210,7 +212,7 @@ def _choose_successor(state: ClusterState, config: str, available: AbstractSet[s
     )
 
 
-def _claim_timeouts(state: ClusterState) -> dict[ClaimKey, int]:
+def _compute_claim_timeouts(state: ClusterState) -> dict[ClaimKey, int]:
     """Return the item timeout of every active claim, in seconds."""
     return {
         (item.id, item.claim.index): item.timeout_s for item in state.work.claimed() if item.claim

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.growth import measure_plateau
 from ringrift.node.pipeline.quality import MAX_REUSE_FACTOR, MIN_REUSE_FACTOR, estimate_quality
-from ringrift.node.pipeline.training import check_regression, required_new_samples
+from ringrift.node.pipeline.training import check_regression, compute_required_new_samples
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
@@ -79,7 +79,7 @@ def compute_feedback(
     return tuple(_apply_enabled_setting(state, settings, row) for row in rows)
 
 
-def share_factors(rows: tuple[FeedbackView, ...], config: str) -> dict[str, float]:
+def compute_share_factors(rows: tuple[FeedbackView, ...], config: str) -> dict[str, float]:
     """Return the multipliers that enabled loops apply to a configuration's self-play share."""
     return {
         row.name: row.factor
@@ -143,7 +143,7 @@ def _measure_quality(
 ) -> FeedbackView:
     """Reduce sample reuse when games are repetitive or their policy targets are uninformative."""
     estimate = estimate_quality(
-        state, config, settings, required_new_samples(state, config, settings)
+        state, config, settings, compute_required_new_samples(state, config, settings)
     )
     return FeedbackView(
         name="quality",
@@ -205,7 +205,7 @@ def _measure_velocity(state: ClusterState, config: str, inputs: FeedbackInputs) 
     )
 
 
-def _recently_decided_models(state: ClusterState, config: str, now_ms: int) -> list[Model]:
+def _list_recently_decided_models(state: ClusterState, config: str, now_ms: int) -> list[Model]:
     """Return the last day's promoted and rejected models, oldest first."""
     newest = islice(state.models.newest_first(config), MAX_VERDICTS)
     return [
@@ -222,12 +222,15 @@ def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs
 
     Promotions also raise the share of similar configurations.
     """
-    decided, curriculum = _recently_decided_models(state, config, inputs.now_ms), CurriculumState()
+    decided, curriculum = (
+        _list_recently_decided_models(state, config, inputs.now_ms),
+        CurriculumState(),
+    )
     for model in decided:
         curriculum = after_promotion(curriculum) if model.promoted else after_failure(curriculum)
     for other in sorted(state.configs.rows.keys() - {config}):
         promotions = sum(
-            model.promoted for model in _recently_decided_models(state, other, inputs.now_ms)
+            model.promoted for model in _list_recently_decided_models(state, other, inputs.now_ms)
         )
         if promotions:
             lead = _compute_champion_elo_lead(state, other, config, inputs)

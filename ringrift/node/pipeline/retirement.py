@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.training import training_window
+from ringrift.node.pipeline.training import compute_training_window
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import (
     MAX_SHARDS_PER_COMMAND,
@@ -68,7 +68,9 @@ def _retire_shards(
 ) -> list[Command]:
     """Retire shards whose grace period began by `cutoff_ms`, and keep the schedule current."""
     rows, indexed = state.shards.rows, state.shards.by_age(config)
-    window = state.shards.newest(config, int(RESERVE * training_window(state, config, settings)))
+    window = state.shards.newest(
+        config, int(RESERVE * compute_training_window(state, config, settings))
+    )
     outside = indexed[: len(indexed) - len(window)]
 
     scheduled = state.configs.rows[config].retirement

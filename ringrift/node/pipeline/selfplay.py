@@ -5,7 +5,7 @@ from collections.abc import Set as AbstractSet
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.allocation import FairShareScheduler, Shares
-from ringrift.node.pipeline.expiry import work_timeout_s
+from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.pipeline.training import needs_warm_start
 from ringrift.node.runtime.settings import PipelineSettings
@@ -80,7 +80,7 @@ def _is_warm_start_upgrade_pending(state: ClusterState) -> bool:
     Items queued before the upgrade would be played without a teacher.
     """
     wanted = state.charter.current.format + 1
-    return wanted <= WARM_STARTS and not state.members.outdated_nodes(wanted, state.voters)
+    return wanted <= WARM_STARTS and not state.members.find_outdated_nodes(wanted, state.voters)
 
 
 def _build_next_item(
@@ -111,7 +111,7 @@ def build_selfplay_item(config: str, settings: PipelineSettings) -> AddWork:
         config=config,
         priority=SELFPLAY_PRIORITY,
         max_attempts=settings.max_attempts,
-        timeout_s=work_timeout_s("selfplay", config, settings.timeout_factor),
+        timeout_s=compute_work_timeout_s("selfplay", config, settings.timeout_factor),
         payload=SelfplayWork(
             games=settings.selfplay_games_per_item,
             parallel_games=settings.parallel_games,

@@ -100,7 +100,7 @@ def with_json_values(base: S, values: dict[str, str]) -> S:
     return convert(fields, type(base))
 
 
-def shared_values(settings: Settings) -> tuple[tuple[str, str], ...]:
+def list_shared_values(settings: Settings) -> tuple[tuple[str, str], ...]:
     """Return a profile's cluster settings as (`section.field`, JSON value) pairs."""
     return tuple(
         (f"{section}.{field}", msgspec.json.encode(getattr(part, field)).decode())
@@ -117,7 +117,7 @@ def share_leader_profile(state: ClusterState, settings: Settings) -> list[Comman
         return []
     missing = tuple(
         (name, value)
-        for name, value in shared_values(settings)
+        for name, value in list_shared_values(settings)
         if state.settings.value(name) in (None, FROM_PROFILE)
     )
     return [ShareSettings(values=missing, by=ADOPTED)] if missing else []

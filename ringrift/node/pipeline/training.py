@@ -7,11 +7,11 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.devices import (
+    build_training_requirements,
     can_start_preset,
     is_gpu_only,
-    training_requirements,
 )
-from ringrift.node.pipeline.expiry import work_timeout_s
+from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.growth import architecture_name, architectures_differ, measure_plateau
 from ringrift.node.pipeline.quality import estimate_quality
 from ringrift.node.runtime.settings import PipelineSettings
@@ -21,7 +21,7 @@ from ringrift.node.state.formats import (
     PRESET_SELECTION,
     WARM_STARTS,
 )
-from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model, eligible_models
+from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TRAINING_PRIORITY, Kind, Needs, TrainingWork
 from ringrift.train.feedback.regression import rollback_reason
@@ -69,7 +69,7 @@ def schedule_training(
     return list(islice(due, MAX_JOBS_PER_ROUND))
 
 
-def slots_required(kind: Kind, slots: int) -> int:
+def count_required_slots(kind: Kind, slots: int) -> int:
     """Return the slots that an item occupies: a quarter of the node for training, otherwise 1."""
     return training_core_count(slots) if kind == "training" else 1
 
@@ -94,7 +94,7 @@ def _is_training_due(state: ClusterState, config: str, settings: PipelineSetting
 
 def needs_more_samples(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
     """Return whether the next training job is waiting for more games."""
-    return count_new_samples(state, config) < required_new_samples(state, config, settings)
+    return count_new_samples(state, config) < compute_required_new_samples(state, config, settings)
 
 
 def needs_warm_start(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
@@ -103,7 +103,9 @@ def needs_warm_start(state: ClusterState, config: str, settings: PipelineSetting
     return settings.warm_start != "" and allowed and not state.models.for_config(config)
 
 
-def required_new_samples(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+def compute_required_new_samples(
+    state: ClusterState, config: str, settings: PipelineSettings
+) -> int:
     """Return the number of new samples that the next training job requires."""
     played = state.shards.totals_for(config).full_rows
     if played < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
@@ -163,7 +165,7 @@ def _can_start_training(
     unreachable.
     """
     available, stored = state.available_models(unreachable), state.available_models(frozenset())
-    models = eligible_models(models, row)
+    models = list_eligible_models(models, row)
     return any(model.sha256 in available for model in models) or not any(
         model.sha256 in stored for model in models
     )
@@ -181,7 +183,7 @@ def plan_training_job(
     if not _can_start_training(state, lineage, row, unreachable):
         return []
     totals = state.shards.totals_for(row.name)
-    samples = training_window(state, row.name, settings)
+    samples = compute_training_window(state, row.name, settings)
     window = state.shards.newest(
         row.name, samples, lambda shard: state.has_reachable_holder(shard.holders, unreachable)
     )
@@ -212,12 +214,12 @@ def plan_training_job(
         rollback=rollback,
         preset=preset if from_scratch else UNSET,
     )
-    timeout_s = work_timeout_s("training", row.name, settings.timeout_factor)
+    timeout_s = compute_work_timeout_s("training", row.name, settings.timeout_factor)
     # After a permanent failure, do not restrict the job to the same few GPU nodes.
     needs = (
         Needs()
         if failed is not None
-        else training_requirements(state, parent, unreachable | blocked)
+        else build_training_requirements(state, parent, unreachable | blocked)
     )
     if state.charter.current.format >= CPU_FALLBACK:
         needs = Needs(gpu=needs.gpu or is_gpu_only(state, row.name, job, timeout_s))
@@ -241,12 +243,12 @@ def _compute_max_reuse(state: ClusterState, config: str, settings: PipelineSetti
     if not settings.feedback_quality:
         return settings.max_reuse
     quality = estimate_quality(
-        state, config, settings, required_new_samples(state, config, settings)
+        state, config, settings, compute_required_new_samples(state, config, settings)
     )
     return settings.max_reuse * (1.0 if quality is None else quality.factor)
 
 
-def training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+def compute_training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """Return the size of a configuration's training window, in full-search samples."""
     seen = state.shards.totals_for(config).full_rows
     return min(window_rows(seen, settings.window_start_rows), MAX_WINDOW_SAMPLES)
@@ -275,7 +277,7 @@ def _choose_parent(
     """
     available = state.available_models(unreachable)
     candidates = [model for model in models if model.sha256 in available]
-    newest = next(reversed(eligible_models(candidates, row)), None)
+    newest = next(reversed(list_eligible_models(candidates, row)), None)
     if newest is None or row.champion is None or row.champion == newest.sha256 or not may_revert:
         return newest, None
     _, reason = check_regression(state, row.champion, newest.at_ms)

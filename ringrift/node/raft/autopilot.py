@@ -94,7 +94,7 @@ def plan_format_upgrade(state: ClusterState, dead: AbstractSet[str]) -> list[Rai
     target = state.charter.current.format + 1
     if target > formats.NEWEST:
         return []
-    behind = state.members.outdated_nodes(target, state.voters)
+    behind = state.members.find_outdated_nodes(target, state.voters)
     if any(node in state.voters or node not in dead for node in behind):
         return []
     return [RaiseFormat(format=target, without=tuple(behind) or UNSET, by=NAME)]

@@ -32,13 +32,13 @@ class Conflict:
 def find_conflicts(settings: Settings) -> list[Conflict]:
     """Return every conflict in the effective settings."""
     return [
-        *_promotion_conflicts(settings),
-        *_training_conflicts(settings.pipeline),
-        *_timeout_conflicts(settings),
+        *_find_promotion_conflicts(settings),
+        *_find_training_conflicts(settings.pipeline),
+        *_find_timeout_conflicts(settings),
     ]
 
 
-def _promotion_conflicts(settings: Settings) -> Iterator[Conflict]:
+def _find_promotion_conflicts(settings: Settings) -> Iterator[Conflict]:
     promotion, openings = settings.promotion, settings.pipeline.evaluation_openings
     config = min(map(Config.parse, settings.pipeline.configs), key=lambda each: each.players)
     games = openings * config.players
@@ -59,7 +59,7 @@ def _promotion_conflicts(settings: Settings) -> Iterator[Conflict]:
         )
 
 
-def _training_conflicts(pipeline: PipelineSettings) -> Iterator[Conflict]:
+def _find_training_conflicts(pipeline: PipelineSettings) -> Iterator[Conflict]:
     if pipeline.fit_first_rows > pipeline.fit_most_rows:
         yield Conflict(
             f"pipeline.min_new_samples ({pipeline.fit_first_rows}) has no effect because it "
@@ -77,7 +77,7 @@ def _training_conflicts(pipeline: PipelineSettings) -> Iterator[Conflict]:
         )
 
 
-def _timeout_conflicts(settings: Settings) -> Iterator[Conflict]:
+def _find_timeout_conflicts(settings: Settings) -> Iterator[Conflict]:
     if settings.pipeline.timeout_factor < MIN_TIMEOUT_FACTOR:
         yield Conflict(
             f"Jobs would time out while starting: pipeline.timeout_factor is "

@@ -53,7 +53,7 @@ class NodePaths:
         self.logs = data / "node.jsonl"  # the rotating log file
 
 
-def data_directory(profile: str, given: Path | None) -> Path:
+def resolve_data_directory(profile: str, given: Path | None) -> Path:
     """Return `given`, or the profile's default directory under ~/.local/share/ringrift.
 
     Raises `PathError` if the path cannot be resolved or is too long for a Unix socket.
@@ -118,7 +118,7 @@ def lock_data_directory(paths: NodePaths) -> Generator[DirectoryLock]:
     except LockError as error:
         raise PathError(str(error)) from error
     except OSError as error:
-        raise _unusable_directory_error(paths, error) from error
+        raise _build_unusable_directory_error(paths, error) from error
     with closing(lock):
         yield lock
 
@@ -128,7 +128,7 @@ def make_directory(paths: NodePaths) -> None:
     try:
         create_directory(paths.data, 0o700)
     except OSError as error:
-        raise _unusable_directory_error(paths, error) from error
+        raise _build_unusable_directory_error(paths, error) from error
 
 
 def start_next_boot(paths: NodePaths, name: str, hex_digits: Callable[[int], str]) -> Identity:
@@ -172,7 +172,7 @@ def read_profile_name(paths: NodePaths) -> str | None:
     return LEGACY_DEFAULT_PROFILE if identity is not None and identity.boot > 0 else None
 
 
-def _unusable_directory_error(paths: NodePaths, error: OSError) -> PathError:
+def _build_unusable_directory_error(paths: NodePaths, error: OSError) -> PathError:
     return PathError(
         f"the data directory {paths.data} cannot be used ({error.strerror}); "
         "choose another one with --data"

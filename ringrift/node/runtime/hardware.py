@@ -10,7 +10,7 @@ from pathlib import Path
 import psutil
 
 from ringrift.node.runtime.directory import NodePaths, read_profile_name
-from ringrift.node.runtime.limits import usable_cores, usable_memory
+from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
 from ringrift.node.runtime.profile_selection import GpuInfo, Machine, ProfileChoice, select_profile
 
 NVIDIA_SMI_TIMEOUT_S = 20.0
@@ -26,8 +26,8 @@ def choose_default_profile(paths: NodePaths) -> ProfileChoice:
 
 def _detect_machine(data: Path) -> Machine:
     return Machine(
-        cores=usable_cores(),
-        memory_bytes=usable_memory().total_bytes,
+        cores=detect_usable_cores(),
+        memory_bytes=detect_usable_memory().total_bytes,
         disk_free_bytes=get_free_disk_bytes(data),
         gpus=detect_gpus(),
         battery=_has_battery(),

@@ -45,7 +45,7 @@ class Memory:
         return round(100 * (1 - self.free_bytes / self.total_bytes), 1)
 
 
-def usable_cores() -> int:
+def detect_usable_cores() -> int:
     """Return the number of cores available to this process, rounded down but at least 1."""
     if hasattr(os, "sched_getaffinity"):
         bound = len(os.sched_getaffinity(0))
@@ -55,7 +55,7 @@ def usable_cores() -> int:
     return bound if allowed is None else max(1, min(bound, int(allowed)))
 
 
-def usable_memory() -> Memory:
+def detect_usable_memory() -> Memory:
     """Return the total and free memory, capped by cgroup and Slurm limits."""
     machine, allowed = psutil.virtual_memory(), read_resource_limits(os.environ)
     total = min(machine.total, allowed.memory_bytes or machine.total)

@@ -42,11 +42,11 @@ class DirectoryLock:
             try:
                 fcntl.flock(self._directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError as error:
-                raise self._held_error() from error
+                raise self._build_held_error() from error
             except OSError:
                 pass  # Some network file systems can lock only regular files.
             if _find_deleted_lock_holder(path) is not None:
-                raise self._held_error()
+                raise self._build_held_error()
             self._file = self._lock_file()
             on_failure.pop_all()
 
@@ -77,7 +77,7 @@ class DirectoryLock:
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError as error:
-                raise self._held_error() from error
+                raise self._build_held_error() from error
             except OSError as error:
                 raise LockError(
                     f"the file system of {self._path.parent} cannot lock files ({error.strerror}); "
@@ -89,7 +89,7 @@ class DirectoryLock:
             on_failure.pop_all()
         return descriptor
 
-    def _held_error(self) -> LockHeldError:
+    def _build_held_error(self) -> LockHeldError:
         pid = _find_deleted_lock_holder(self._path)
         if pid is None and self._path.is_file():
             with suppress(OSError, ValueError), self._path.open("rb") as file:

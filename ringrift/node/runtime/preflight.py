@@ -30,7 +30,7 @@ def find_unusable(paths: NodePaths, *, nested: bool) -> EnvironmentFault | None:
         paths: The data directory.
         nested: Also check the contents of subdirectories, which takes a few hundred system calls.
     """
-    for path, kind, access in _expected_entries(paths, nested=nested):
+    for path, kind, access in _iter_expected_entries(paths, nested=nested):
         if (found := _diagnose(path, kind, access)) is not None:
             stores_work = kind == "directory" and path != paths.tls
             code = "directory_unusable" if stores_work else "file_unusable"
@@ -48,7 +48,7 @@ def describe_os_error(error: OSError) -> str:
     )
 
 
-def _expected_entries(paths: NodePaths, *, nested: bool) -> Iterator[tuple[Path, Kind, int]]:
+def _iter_expected_entries(paths: NodePaths, *, nested: bool) -> Iterator[tuple[Path, Kind, int]]:
     for directory in (paths.data, paths.log, paths.blobs, paths.work):
         yield directory, "directory", READ_WRITE | os.X_OK
     yield paths.tls, "directory", os.R_OK | os.X_OK

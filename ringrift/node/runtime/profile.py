@@ -28,7 +28,7 @@ from ringrift.node.runtime.settings import (
     SettingsError,
     validate_settings,
 )
-from ringrift.node.runtime.variables import setting_variables
+from ringrift.node.runtime.variables import find_setting_variables
 from ringrift.processes import absolute_path
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import ConfigName
@@ -73,7 +73,7 @@ def list_builtin_profiles() -> dict[str, Path]:
     return {path.stem: path for folder in folders for path in sorted(folder.glob("*.toml"))}
 
 
-def profile_path(profile: str) -> Path:
+def resolve_profile_path(profile: str) -> Path:
     """Find a profile by name or by path."""
     if is_path(profile):
         try:
@@ -104,9 +104,9 @@ def load_settings(profile: str | Path, env: Mapping[str, str]) -> Settings:
 
     Raises `SettingsError` if the profile or a variable is invalid.
     """
-    path = profile_path(str(profile))
+    path = resolve_profile_path(str(profile))
     sections = _read_profile(path)
-    for name, (section, field) in setting_variables(env).items():
+    for name, (section, field) in find_setting_variables(env).items():
         sections[section][field] = (env[name], f"variable {name}")
     built: dict[str, Any] = {
         name: _build_section(SECTIONS[name], name, fields) for name, fields in sections.items()
@@ -121,7 +121,7 @@ def read_setting_origins(profile: str | Path) -> dict[str, str]:
 
     Raises `SettingsError` if a file cannot be parsed.
     """
-    sections = _read_profile(profile_path(str(profile)))
+    sections = _read_profile(resolve_profile_path(str(profile)))
     return {
         f"{section}.{field}": where
         for section, fields in sections.items()
@@ -177,7 +177,7 @@ def _resolve_base(path: Path, where: str, reference: object) -> Path:
     if is_path(reference) and sibling.exists():
         reference = str(sibling)
     try:
-        return profile_path(reference)
+        return resolve_profile_path(reference)
     except SettingsError as error:
         raise SettingsError(f"{where}: {EXTENDS}: {error}") from error
 

@@ -39,15 +39,15 @@ _SERVICE_NAME = re.compile(
 _SERVICE_URL = re.compile(r"(tcp|udp|sctp)://.+:\d+")
 
 
-def setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]:
+def find_setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]:
     """Return the section and field of each variable in `env` that overrides a setting.
 
     Raises:
         SettingsError: A variable is a likely misspelling, or a setting is set under both names.
     """
     for name in _find_unknown_names(env):
-        closest = min(PUBLIC, key=lambda known, name=name: _name_distance(name, known))
-        if _name_distance(name, closest) <= (
+        closest = min(PUBLIC, key=lambda known, name=name: _compute_name_distance(name, known))
+        if _compute_name_distance(name, closest) <= (
             2 if len(_normalize_name(closest)) >= LONG_NAME_LETTERS else 1
         ):
             raise SettingsError(f"unknown variable {printable(name)}; did you mean {closest}?")
@@ -60,7 +60,7 @@ def setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]:
     return {name: setting for setting, name in names.items()}
 
 
-def variable_warnings(env: Mapping[str, str]) -> list[str]:
+def list_variable_warnings(env: Mapping[str, str]) -> list[str]:
     """Return warnings that name the ``RINGRIFT_*`` variables that have no effect."""
     warnings = [
         f"Ignoring unknown variable {name}; {_suggest_fix(name)}"
@@ -98,7 +98,7 @@ def _normalize_name(name: str) -> str:
     return name.removeprefix(ENV_PREFIX).replace("_", "").upper()
 
 
-def _name_distance(first: str, second: str) -> int:
+def _compute_name_distance(first: str, second: str) -> int:
     """Count the unmatched letters of the longer name, ignoring case and underscores."""
     first, second = _normalize_name(first), _normalize_name(second)
     blocks = difflib.SequenceMatcher(None, first, second).get_matching_blocks()

@@ -6,7 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
-from ringrift.node.state.files import models_in_use
+from ringrift.node.state.files import find_models_in_use
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.models import MAX_MODELS, Imported, Model, Retirement
 from ringrift.node.state.results import Done, Effect, Refused
@@ -217,7 +217,7 @@ def retire_shards(tables: Tables, command: c.RetireShards, position: LogPosition
 
 
 def retire_models(tables: Tables, command: c.RetireModels, position: LogPosition) -> Effect:
-    in_use, _ = models_in_use(tables)
+    in_use, _ = find_models_in_use(tables)
     old = set(command.models).difference(model.sha256 for model in in_use)
     removed = sum(tables.models.remove(sha256) for sha256 in sorted(old))
     return Effect(Done.of("models_retired", count=removed))

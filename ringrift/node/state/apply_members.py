@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
-from ringrift.node.state.members import NODE_ROLES, Member, Role, departed_refusal
+from ringrift.node.state.members import NODE_ROLES, Member, Role, build_departed_refusal
 from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
@@ -156,7 +156,7 @@ def change_role(tables: Tables, command: c.ChangeRole, position: LogPosition) ->
     if row is None or row.revoked is not None:
         return Effect(Refused.of("member_inactive", member=member))
     if row.left is not None:
-        return Effect(departed_refusal(member))
+        return Effect(build_departed_refusal(member))
     if row.role == role:
         return Effect(Done.of("role_unchanged", member=member, role=role))
     if (row.role in NODE_ROLES) != (role in NODE_ROLES):
@@ -198,7 +198,7 @@ def transfer_leadership(
 def raise_format(tables: Tables, command: c.RaiseFormat, position: LogPosition) -> Effect:
     """Upgrade the state format. Raise `FormatError` first if this build does not support it."""
     skipped = set(command.without or ()) - set(position.current_voters)
-    outdated = tables.members.outdated_nodes(command.format, position.current_voters)
+    outdated = tables.members.find_outdated_nodes(command.format, position.current_voters)
     blocking = [node for node in outdated if node not in skipped]
     if blocking:
         return Effect(Refused.of("nodes_outdated", nodes=", ".join(blocking[:5])))

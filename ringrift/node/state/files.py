@@ -27,7 +27,7 @@ class NeededFile(NamedTuple):
 
 def iter_needed_files(tables: Tables) -> Iterator[NeededFile]:
     """Yield every required file, starting with those that are hardest to replace."""
-    weights, resumable = models_in_use(tables)
+    weights, resumable = find_models_in_use(tables)
     for model in weights:
         yield NeededFile(model.sha256, "network", model.holders)
     for model in resumable:
@@ -37,7 +37,7 @@ def iter_needed_files(tables: Tables) -> Iterator[NeededFile]:
         yield NeededFile(shard.facts.sha256, "shard", shard.holders)
 
 
-def models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
+def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
     """Return the models whose weights are needed, and those whose optimizer state is needed."""
     weights: dict[str, None] = {}
     resumable: dict[str, None] = {}

@@ -174,7 +174,7 @@ class Members:
         """Iterate over the cluster's current nodes in unspecified order."""
         return (row for row in self.rows.values() if row.is_node)
 
-    def outdated_nodes(self, target: int, voters: Iterable[str]) -> list[str]:
+    def find_outdated_nodes(self, target: int, voters: Iterable[str]) -> list[str]:
         """Return the nodes whose latest boot does not support state format `target`.
 
         Non-voters that never started are ignored, because they hold no state.
@@ -224,7 +224,7 @@ class Members:
                 return Refused.of("node_not_admitted", node=node)
             return self._validate_capacity()
         if not row.may_connect:
-            return _non_node_refusal(row)
+            return _build_non_node_refusal(row)
         if row.key != key:
             return Refused.of("key_mismatch", node=node)
         if life.boot < row.boot:
@@ -352,9 +352,9 @@ class Members:
         if row is None:
             return Refused.of("unknown_node", node=node)
         if row.left is not None:
-            return departed_refusal(node)
+            return build_departed_refusal(node)
         if not row.is_node:
-            return _non_node_refusal(row)
+            return _build_non_node_refusal(row)
         return row
 
     def _validate_capacity(self) -> Refused | None:
@@ -383,12 +383,12 @@ class Members:
                 self.rows[row.id] = replace(row, life=replace(row.life, reach=reach))
 
 
-def departed_refusal(node: str) -> Refused:
+def build_departed_refusal(node: str) -> Refused:
     """Return the refusal for a command whose target node has left the cluster."""
     return Refused.of("node_departed", node=node)
 
 
-def _non_node_refusal(row: Member) -> Refused:
+def _build_non_node_refusal(row: Member) -> Refused:
     if row.revoked is not None:
         return Refused.of("node_revoked", node=row.id)
     return Refused.of("member_not_a_node", member=row.id, role=row.role)

@@ -131,7 +131,7 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         return (self.maker,) if self.state_copies is UNSET else self.state_copies
 
 
-def eligible_models(models: list[Model], row: "ConfigRow") -> list[Model]:
+def list_eligible_models(models: list[Model], row: "ConfigRow") -> list[Model]:
     """Return the models that are eligible as self-play model and training parent.
 
     Superseded models, and imported models that were never promoted, are eligible only if no other

@@ -204,7 +204,7 @@ class WorkQueue:
         """Return a refusal unless `claim` is the item's current claim."""
         row = self.rows.get(item)
         if row is None:
-            return _unknown_item_refusal(item)
+            return _build_unknown_item_refusal(item)
         if row.state != "claimed" or row.claim is None:
             return Refused.of("item_not_claimed", item=item, state=row.state, claim=claim)
         if row.claim.index != claim:
@@ -253,7 +253,7 @@ class WorkQueue:
     def cancel(self, item: int, at_ms: int) -> Effect:
         row = self.rows.get(item)
         if row is None:
-            return Effect(_unknown_item_refusal(item))
+            return Effect(_build_unknown_item_refusal(item))
         if row.state == "cancelled":
             return Effect(Done.of("item_already_cancelled", kind=row.kind, item=item))
         if not row.live:
@@ -272,7 +272,7 @@ class WorkQueue:
         """Drop a pending item's target and exclusions, and optionally its GPU requirement."""
         row = self.rows.get(item)
         if row is None:
-            return Effect(_unknown_item_refusal(item))
+            return Effect(_build_unknown_item_refusal(item))
         if row.state != "pending":
             return Effect(Refused.of("item_not_pending", item=item, state=row.state))
         relaxed = replace(row, target=None, excluded=())
@@ -354,5 +354,5 @@ class WorkQueue:
         self.index_row(item)
 
 
-def _unknown_item_refusal(item: int) -> Refused:
+def _build_unknown_item_refusal(item: int) -> Refused:
     return Refused.of("unknown_item", item=item)

@@ -90,7 +90,7 @@ class ShardKept(msgspec.Struct, frozen=True, tag="shard_kept", tag_field="is", g
 Result = Done | Refused | SessionLost | SessionOpened | Queued | Claimed | ShardKept
 
 
-def result_message(result: Result) -> Text:
+def format_result_message(result: Result) -> Text:
     """Return the message for the result of an operator's command."""
     if isinstance(result, Queued):
         return Message.of("item_queued", item=result.item)

@@ -41,7 +41,7 @@ from ringrift.node.state.results import (
     Refused,
     Result,
     SessionLost,
-    result_message,
+    format_result_message,
 )
 from ringrift.node.state.snapshot import (
     Loader,
@@ -185,7 +185,7 @@ class ClusterState:
         effect = Effect(self._to_stored_result(effect.result), effect.events)
         actor = c.audit_actor(command)
         if actor is not None:
-            outcome = self.charter.store(result_message(effect.result))
+            outcome = self.charter.store(format_result_message(effect.result))
             line = AuditLine(
                 entry.at_ms,
                 actor,
@@ -262,7 +262,7 @@ class ClusterState:
                 checks.check_row(self._tables, row)
         checks.check_tables(self._tables, self.index)
 
-    def claimable(self, node: str, kinds: Iterable[Kind]) -> tuple[Kind, ...]:
+    def filter_claimable_kinds(self, node: str, kinds: Iterable[Kind]) -> tuple[Kind, ...]:
         """Return the subset of `kinds` for which the node could claim an item now."""
         kinds, member = tuple(kinds), self.members.rows.get(node)
         if member is None or not member.is_schedulable:
@@ -275,7 +275,7 @@ class ClusterState:
                     break
         return tuple(kind for kind in kinds if kind in found)
 
-    def claim_rejection(self, node: str, item: Item) -> Rejection | None:
+    def explain_claim_rejection(self, node: str, item: Item) -> Rejection | None:
         """Return why a node with a free slot cannot claim a pending item, or None if it can."""
         member = self.members.rows[node]
         return find_rejection(
@@ -296,7 +296,7 @@ class ClusterState:
         A node that missed the upgrade must still be able to decode messages to learn about it.
         """
         raised = self.charter.current.format >= state_format
-        return raised and not self.members.outdated_nodes(state_format, self.voters)
+        return raised and not self.members.find_outdated_nodes(state_format, self.voters)
 
     def needed_files(self) -> Iterator[NeededFile]:
         """Iterate over the files that the cluster still needs, with their holders."""
@@ -310,7 +310,7 @@ class ClusterState:
             self._available_models = (self.index, {})
         cache, key = self._available_models[1], frozenset(unreachable)
         if key not in cache:
-            kept, _ = files.models_in_use(self._tables)
+            kept, _ = files.find_models_in_use(self._tables)
             cache[key] = {
                 retained.sha256
                 for retained in kept

@@ -118,7 +118,7 @@ def choose_kinds(
     return closed or trials, not closed
 
 
-def blocked_kinds(kinds: tuple[Kind, ...], admitted: Admission) -> dict[str, str]:
+def find_blocked_kinds(kinds: tuple[Kind, ...], admitted: Admission) -> dict[str, str]:
     """Return the reason for each kind of work that this node cannot claim.
 
     `kinds` lists the kinds of work that are enabled in the node's settings.

@@ -19,7 +19,7 @@ from ringrift.node.health.stages import FETCH_UNIT
 from ringrift.node.pipeline.expiry import EVICTION_BATCH_SIZE
 from ringrift.node.raft.replica import CommitResult, Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
-from ringrift.node.runtime.limits import usable_memory
+from ringrift.node.runtime.limits import detect_usable_memory
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import (
     Command,
@@ -36,7 +36,7 @@ from ringrift.node.state.formats import LOST_FILES, REPLICA_TRACKING, SHARD_QUAL
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import Item, Kind, Payload
 from ringrift.node.worker.admission import Slots
-from ringrift.node.worker.kinds import HANDLERS, input_files
+from ringrift.node.worker.kinds import HANDLERS, list_input_files
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.node.worker.workspace import (
@@ -202,7 +202,7 @@ class Attempt:
                 return self._build_release(self.stop_reason)
             unavailable = () if self._download is None else self._download.failures
             self._verified_inputs = tuple(
-                sha256 for sha256 in input_files(self.item) if sha256 not in unavailable
+                sha256 for sha256 in list_input_files(self.item) if sha256 not in unavailable
             )
             job = await self._blocking(partial(self._build_job, payload, run_id))
         except (BlobError, JobError) as error:
@@ -226,7 +226,9 @@ class Attempt:
             BlobError: A required input is unavailable.
         """
         payload = self.item.payload
-        missing = await self._blocking(lambda: self._workspace.blobs.scrub(input_files(self.item)))
+        missing = await self._blocking(
+            lambda: self._workspace.blobs.scrub(list_input_files(self.item))
+        )
         if not missing:
             return payload
         download = self._download = InputDownload(
@@ -261,7 +263,7 @@ class Attempt:
             out_dir=self.claim_dir.out,
             cache_root=self._workspace.cache_directory,
             threads=min(self.slots * self._context.slots.threads, MAX_THREADS),
-            memory_bytes=usable_memory().free_bytes,
+            memory_bytes=detect_usable_memory().free_bytes,
             checkpoint=None if self.item.left is UNSET else self.item.left,
         )
         return self.handler.build_job(payload, context)

@@ -11,7 +11,7 @@ import structlog
 import trio
 
 from ringrift.node.pipeline.expiry import ClaimKey
-from ringrift.node.pipeline.training import slots_required
+from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock
@@ -129,7 +129,7 @@ class Worker:
             if (progress := attempt.progress) is not None
         }
 
-    def failure_reason(self, *kinds: Kind) -> str:
+    def describe_failing_kind(self, *kinds: Kind) -> str:
         """Describe the first of `kinds` whose jobs keep failing, or return an empty string."""
         now = self._clock.now()
         failing = (kind for kind in kinds if self._circuits.failures(kind) >= UNHEALTHY_THRESHOLD)
@@ -185,7 +185,7 @@ class Worker:
                 await self._release_orphaned_claims()
                 self._stop_unwanted_attempts()
                 status = await self._claim_work(nursery)
-                failure = self.failure_reason(*HANDLERS)
+                failure = self.describe_failing_kind(*HANDLERS)
                 reporter.report(self._collect_metrics(), failure or status, healthy=not failure)
                 await self._wakeup.wait(self._settings.claim_interval_s)
 
@@ -235,7 +235,9 @@ class Worker:
         if self._close_reason is not None or not admission.kinds:
             return self._close_reason or admission.reason
         # Check locally first, because even an empty claim adds an entry to the Raft log.
-        claimable = self._replica.state.claimable(self._workspace.node_id, admission.kinds)
+        claimable = self._replica.state.filter_claimable_kinds(
+            self._workspace.node_id, admission.kinds
+        )
         now = self._clock.now()
         circuits: dict[Kind, CircuitState] = {
             kind: self._circuits.state(kind, now) for kind in claimable
@@ -297,7 +299,7 @@ class Worker:
         total = self.slots.total
         running = [attempt for attempt in self._attempts.values() if attempt.slots]
         protected = sum(attempt.slots for attempt in running if not attempt.handler.preemptible)
-        slots = min(slots_required(kind, total), total - protected)
+        slots = min(count_required_slots(kind, total), total - protected)
         self.slots.busy += slots
         stopping = sum(attempt.stop_reason is not None for attempt in running)
         preemptible = [attempt for attempt in running if attempt.is_preemptible]

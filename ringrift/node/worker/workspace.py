@@ -187,7 +187,7 @@ class Workspace:
     devices: GpuAllocator = field(default_factory=lambda: GpuAllocator(()))
     check_environment: Callable[[], Awaitable[str | None]] = _assume_healthy
 
-    def inference_loops(self) -> list[Loop]:
+    def build_inference_loops(self) -> list[Loop]:
         """Return one background loop per GPU to manage its inference server."""
         # Name the loops by index, because some GPU UUIDs are too long for gossip.
         return [

@@ -11,7 +11,7 @@ import psutil
 import pytest
 import trio
 
-from ringrift.node.api.routes import actions_route, build_app, monitoring_routes
+from ringrift.node.api.routes import build_actions_route, build_app, build_monitoring_routes
 from ringrift.node.lifecycle.sentinel import ProbeError, get
 from ringrift.node.net import server
 from ringrift.node.net.access import RequestError
@@ -55,9 +55,9 @@ async def run_api(socket_path: Path | None = None) -> AsyncIterator[ApiServer]:
     with trio.fail_after(180):
         async with httpx.AsyncClient(base_url=url, transport=transport) as client:
             api = ApiServer(client, port)
-            routes = monitoring_routes(FakeViewCache(), api.events, api.recent)
+            routes = build_monitoring_routes(FakeViewCache(), api.events, api.recent)
             if socket_path is not None:
-                routes.append(actions_route(api.act))
+                routes.append(build_actions_route(api.act))
             app = build_app(routes, 1_000)
 
             async with trio.open_nursery() as nursery:

@@ -10,7 +10,7 @@ from prometheus_client import generate_latest
 
 from ringrift.cli.up import format_new_model
 from ringrift.node.api.metrics import StatusCollector
-from ringrift.node.api.views import build_stage_views, node_health
+from ringrift.node.api.views import assess_node_health, build_stage_views
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.stages import EXPORT_UNIT
 from ringrift.node.membership.member_state import SoftStateRecord
@@ -250,7 +250,7 @@ def test_model_without_matches_is_unrated() -> None:
 def test_node_health_reflects_least_healthy_background_loop(
     loops: tuple[LoopView, ...], healthy: bool | None, fragment: str
 ) -> None:
-    actual, reason = node_health(loops)
+    actual, reason = assess_node_health(loops)
     assert actual is healthy
     assert fragment in reason
 

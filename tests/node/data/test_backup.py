@@ -11,7 +11,7 @@ from cluster_support import join_command
 
 from ringrift.node.backups import Backups
 from ringrift.node.data.backup.fallback import LOOP_NAME
-from ringrift.node.data.backup.policy import expired_snapshots
+from ringrift.node.data.backup.policy import select_expired_snapshots
 from ringrift.node.data.backup.receipt import RECEIPT_FILE, DestinationLostError
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.service import BackupService
@@ -117,7 +117,7 @@ def test_file_retired_during_backup_does_not_make_it_incomplete(site: Site, monk
 
     monkeypatch.setattr(Repository, "upload", slow_upload)
     site.back_up()
-    assert site.open().manifest(site.latest).complete
+    assert site.open().read_manifest(site.latest).complete
 
 
 @pytest.mark.parametrize("case", ["empty", "swapped", "corrupt receipt"])
@@ -215,7 +215,7 @@ async def test_service_reports_a_lost_destination_and_resumes(site: Site, autoju
 
 def test_retention_keeps_six_snapshots_and_one_per_day() -> None:
     times = {SnapshotId("c", hour): 3600.0 * hour for hour in range(24 * 40)}
-    kept = sorted(times.keys() - set(expired_snapshots(times)))
+    kept = sorted(times.keys() - set(select_expired_snapshots(times)))
     assert [key.entry % 24 for key in kept] == [23] * 29 + list(range(18, 24))
 
 

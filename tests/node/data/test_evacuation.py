@@ -11,7 +11,7 @@ from trio.testing import MockClock
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.evacuation import Evacuation
-from ringrift.node.data.push import upload_targets
+from ringrift.node.data.push import rank_upload_targets
 from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.replication import Replication
 from ringrift.node.data.stranded import StrandedData, StrandedReporter
@@ -132,7 +132,7 @@ async def test_unsafe_replicas_do_not_prevent_an_upload(
     )
     worker.running |= {holder} - {"stopping"}
     await worker.propose(c.ReportFiles(node=holder, has=(worker.shard,)))
-    targets = upload_targets(worker.state(), "w", worker.running, lambda node: [(node, 1)])
+    targets = rank_upload_targets(worker.state(), "w", worker.running, lambda node: [(node, 1)])
     assert targets == [("n", ("n", 1))]
     assert not await worker.stop()
     assert worker.voter_has_everything()

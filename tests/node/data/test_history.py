@@ -60,7 +60,7 @@ def test_replay_is_idempotent(tmp_path: Path, restarts: list[tuple[int, int]]) -
         new += history.record(make_entry(i) for i in range(start + 1, start + 1 + length))
         history.close()
     history = History(path)
-    events, games = history.recent(1_000, None), history.games_since(0)
+    events, games = history.recent(1_000, None), history.list_games_since(0)
     history.close()
     assert len(events) == len(new) == len({(e.index, e.name) for e in events})
     assert sorted(new, key=lambda e: e.seq) == list(events)

@@ -70,6 +70,6 @@ async def test_view_covers_24_hours_and_older_data_expires(
         assert view.at * 1000 <= clock.wall_ms() < view.at * 1000 + STEP_MS
         await trio.sleep((STEPS + 1) * step_s)
         assert (await series.view()).games == {}
-        assert history.games_since(0) == []
+        assert history.list_games_since(0) == []
         nursery.cancel_scope.cancel()
     history.close()

@@ -23,7 +23,7 @@ from cluster_support import (
 from msgspec.structs import replace
 
 from ringrift.node.health.problems import ProblemTracker
-from ringrift.node.health.score import cluster_health
+from ringrift.node.health.score import score_cluster_health
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
 from ringrift.node.state.results import Claimed
@@ -187,7 +187,7 @@ class Scenario:
             now_ms=int(1000 * self.now),
         )
         found = self.tracker.update(self.ledger.state, here, self.now)
-        return found, cluster_health(self.ledger.state, here, found)
+        return found, score_cluster_health(self.ledger.state, here, found)
 
 
 def get_verdict(found: Problems, health: HealthView) -> str:

@@ -14,7 +14,7 @@ from ringrift.node.health.reachability import MAX_RESTART_DOWNTIME_S
 from ringrift.node.state import commands as c
 from ringrift.node.state.legacy_messages import render
 from ringrift.node.state.members import Reach
-from ringrift.node.state.results import result_message
+from ringrift.node.state.results import format_result_message
 from ringrift.node.state.state import ClusterState
 from ringrift.tui import learning
 from ringrift.tui.health import verdict
@@ -212,5 +212,7 @@ def test_cpu_usage_is_unknown_until_time_has_passed() -> None:
 def test_truncated_audit_line_ends_at_a_whole_setting() -> None:
     values = [(f"pipeline.setting_{number}", "128") for number in range(20)]
     assert "128, …" in mark_truncation(
-        render(result_message(Monitor().ledger.state.settings.update(values, "n", 1, 0).result))
+        render(
+            format_result_message(Monitor().ledger.state.settings.update(values, "n", 1, 0).result)
+        )
     )

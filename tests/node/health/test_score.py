@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringrift.node.health.observed import Observation
-from ringrift.node.health.score import cluster_health, node_resilience
+from ringrift.node.health.score import score_cluster_health, score_node_resilience
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import CircuitView, LoopView, ProblemView
@@ -17,12 +17,12 @@ HEALTHY = {node: SoftState(sick_loops=()) for node in ("n", "a", "b", "x")}
 
 
 def score_components(seen: Observation, *voters: str) -> dict[str, float | None]:
-    health = cluster_health(cluster(*voters).state, seen, ())
+    health = score_cluster_health(cluster(*voters).state, seen, ())
     return {part.name: part.value for part in health.parts}
 
 
 def test_cluster_with_all_voters_up_is_healthy() -> None:
-    health = cluster_health(
+    health = score_cluster_health(
         cluster("a", "b").state, observed(soft=HEALTHY, alive=("a", "b", "x")), ()
     )
     assert (health.score, health.level) == (pytest.approx(1.0), "HEALTHY")
@@ -59,7 +59,7 @@ def test_cluster_score_matches_the_documented_formula(
         tuple(down), soft | {"x": SoftState(sick_loops=())}, leader="n" if has_leader else None,
         alive=tuple(alive),
     )  # fmt: skip
-    score = cluster_health(cluster(*voters).state, replace(seen, circuits=circuits), ()).score
+    score = score_cluster_health(cluster(*voters).state, replace(seen, circuits=circuits), ()).score
     live, majority = len(alive) - 1, count // 2 + 1
     points = 20 * (len(alive) - 1) / count  # Gossip counts "x" but not this node.
     points += 20 * (1 - len(failing) / len(alive))
@@ -73,12 +73,12 @@ def test_cluster_score_matches_the_documented_formula(
 
 def test_missing_leader_is_always_critical() -> None:
     seen = observed(soft=HEALTHY, alive=("a", "b", "x"), leader=None)
-    health = cluster_health(cluster("a", "b").state, seen, ())
+    health = score_cluster_health(cluster("a", "b").state, seen, ())
     assert (health.score, health.level) == (0.44, "CRITICAL")
 
 
 def test_lost_majority_reports_the_required_quorum() -> None:
-    health = cluster_health(cluster("a", "b").state, observed(("a", "b"), soft=HEALTHY), ())
+    health = score_cluster_health(cluster("a", "b").state, observed(("a", "b"), soft=HEALTHY), ())
     assert health.level == "CRITICAL"
     assert health.parts[0].reason == "1 of 3 voters are up, but quorum is 2"
 
@@ -94,24 +94,24 @@ def test_lost_majority_reports_the_required_quorum() -> None:
 def test_problems_and_stalled_work_cap_the_score(kind: str, severity: str, level: str) -> None:
     found = ProblemView(kind=kind, severity=severity, what="", because="")
     seen = observed(soft=HEALTHY, alive=("a", "b", "x"))
-    assert cluster_health(cluster("a", "b").state, seen, (found,)).level == level
+    assert score_cluster_health(cluster("a", "b").state, seen, (found,)).level == level
 
 
 def test_unknown_component_makes_the_score_unknown() -> None:
-    health = cluster_health(cluster("a", "b").state, observed(), ())
+    health = score_cluster_health(cluster("a", "b").state, observed(), ())
     assert (health.score, health.level) == (None, None)
     assert health.parts[3].reason == "no node has reported yet"
 
 
 def test_node_resilience_explains_its_components() -> None:
     # Memory has not been measured yet.
-    assert node_resilience(cluster().state, observed()).level is None
+    assert score_node_resilience(cluster().state, observed()).level is None
     here = {"n": SoftState(memory_tier="WARNING")}
     loop = LoopView(
         name="backup", state="running", healthy=True, reason="", interval_s=None,
         last_run_age_s=None, runs=0, failures=0, restarts=0,
     )  # fmt: skip
-    found = node_resilience(cluster().state, observed(soft=here, loops=(loop,), leader=None))
+    found = score_node_resilience(cluster().state, observed(soft=here, loops=(loop,), leader=None))
     assert found.level == "CRITICAL"
     assert [part.reason for part in found.parts][:2] == [
         "memory tier is WARNING", "no leader",
@@ -141,7 +141,7 @@ def test_circuits_are_counted_once_per_live_node() -> None:
     }
     seen = observed(down=("x",), soft=HEALTHY, alive=("a", "b"))
     seen = replace(seen, soft=dict(seen.soft) | soft, circuits=(closed, opened))
-    health = cluster_health(cluster("a", "b").state, seen, ())
+    health = score_cluster_health(cluster("a", "b").state, seen, ())
     assert (
         next(p.reason for p in health.parts if p.name == "circuits")
         == "2 of 7 open across all nodes"
@@ -151,5 +151,5 @@ def test_circuits_are_counted_once_per_live_node() -> None:
 def test_long_queue_wait_caps_the_score() -> None:
     seen = observed(soft=HEALTHY, alive=("a", "b", "x"))
     waits = ProblemView(kind="work_waits", severity="warning", what="", because="")
-    health = cluster_health(cluster("a", "b").state, seen, [waits])
+    health = score_cluster_health(cluster("a", "b").state, seen, [waits])
     assert health.level == "WARNING"

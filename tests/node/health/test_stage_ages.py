@@ -4,7 +4,7 @@ import dataclasses
 
 from cluster_support import CONFIG, Ledger, sha, training
 
-from ringrift.node.health.stages import EXPORT_UNIT, FETCH_UNIT, stage_ages
+from ringrift.node.health.stages import EXPORT_UNIT, FETCH_UNIT, compute_stage_ages
 from ringrift.node.state import commands as c
 from ringrift.wire.views import ProgressView, StageAgeView
 from tests.node.health.health_support import observed
@@ -30,7 +30,7 @@ def get_stages(
     seen = dataclasses.replace(observed(now_ms=10_000), history=FakeHistory(), progress=progress)
     return {
         config: {stage.name: stage for stage in stages}
-        for config, stages in stage_ages(ledger.state, seen).items()
+        for config, stages in compute_stage_ages(ledger.state, seen).items()
     }
 
 

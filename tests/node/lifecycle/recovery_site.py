@@ -34,7 +34,7 @@ class StoppedCluster:
         assert signer is not None
         self.credentials = {"a": self.first_voter}
         for name in NAMES[1:]:
-            key = certificates.new_key()
+            key = certificates.generate_key()
             certificate = certificates.issue_certificate(signer, name, key.public_key(), NOW)
             chain = [certificate, signer.certificate]
             self.credentials[name] = own.Credentials(self.first_voter.root, key, chain)

@@ -27,7 +27,7 @@ from ringrift.node.lifecycle.create import (
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.net.credentials import CertificateIssuer
-from ringrift.node.net.joining import JoinHandler, join_route
+from ringrift.node.net.joining import JoinHandler, build_join_route
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.storage import Vote, write_vote
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError
@@ -73,7 +73,7 @@ class JoinServer:
         handler = JoinHandler(signing, "ab" * 16, lambda: voter.state, propose, voter.read_barrier)
         self.clock = VirtualClock()
         transport = httpx.ASGITransport(
-            build_app([join_route(handler, self.clock.now)], 1 << 20, local=False)
+            build_app([build_join_route(handler, self.clock.now)], 1 << 20, local=False)
         )
         self.client = httpx.AsyncClient(transport=transport, base_url="https://voter")
 

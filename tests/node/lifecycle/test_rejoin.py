@@ -170,7 +170,7 @@ def test_only_voter_with_matching_root_can_become_signer(tmp_path: Path) -> None
     own.write(tmp_path / "tls", made)
     read = own.read(tmp_path / "tls")
     assert read is not None and read.subject.node == "new"
-    read.contexts()
+    read.create_tls_contexts()
 
 
 def test_snapshot_save_is_atomic_and_verified(tmp_path: Path, power: PowerLoss) -> None:

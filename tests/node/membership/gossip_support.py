@@ -7,7 +7,7 @@ from fleet import Fleet
 
 from ringrift.node.membership.member_state import Peer
 from ringrift.node.membership.swim import Gossip, OutgoingMessages
-from ringrift.node.membership.timing import GossipTiming, gossip_timing
+from ringrift.node.membership.timing import GossipTiming, derive_gossip_timing
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.sim.network import NetworkConditions
 from ringrift.wire.peer import (
@@ -22,7 +22,7 @@ from ringrift.wire.peer import (
     Status,
 )
 
-TIMING = gossip_timing(TIMINGS["lan"])
+TIMING = derive_gossip_timing(TIMINGS["lan"])
 SOFT = SoftState(slots=1)
 
 

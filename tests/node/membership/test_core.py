@@ -98,7 +98,7 @@ def test_member_that_refutes_suspicion_is_not_declared_dead(
     for accuser in sorted(more):
         harness.receive(accuser, make_statement("b", "suspect", accuser, incarnation=incarnation))
     assert harness.status("b") == "suspect"
-    harness.wait(min(after, TIMING.suspicion_timeout(4, 2, 2) - 0.1), answering="bcd")
+    harness.wait(min(after, TIMING.compute_suspicion_timeout(4, 2, 2) - 0.1), answering="bcd")
     harness.receive("b", make_statement("b", "alive", "b", incarnation=incarnation + 1))
     for _ in range(20):
         harness.wait(1.0, answering="bcd")
@@ -130,9 +130,9 @@ def test_confirmations_shorten_suspicion_timeout() -> None:
             harness.wait(0.1, answering="bcdef")
         durations.append(harness.now - began)
     assert durations == sorted(durations, reverse=True)
-    assert abs(durations[0] - TIMING.suspicion_timeout(6, 0, 3)) < 0.2
+    assert abs(durations[0] - TIMING.compute_suspicion_timeout(6, 0, 3)) < 0.2
     assert abs(durations[1] - durations[0]) < 0.2, "repeats are not confirmations"
-    assert abs(durations[-1] - TIMING.suspicion_timeout(6, 3, 3)) < 0.2
+    assert abs(durations[-1] - TIMING.compute_suspicion_timeout(6, 3, 3)) < 0.2
 
 
 def test_suspect_is_notified_in_every_message() -> None:

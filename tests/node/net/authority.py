@@ -14,12 +14,12 @@ class Certificates:
 
     def __init__(self) -> None:
         self.root = certificates.create_root(NOW)
-        self.signer = certificates.new_signer(self.root, "v", NOW)
+        self.signer = certificates.create_signer(self.root, "v", NOW)
         self.known: set[certificates.Subject] = set()
 
     def contexts(self, node: str, now: dt.datetime = NOW) -> TlsContexts:
-        key = certificates.new_key()
+        key = certificates.generate_key()
         certificate = certificates.issue_certificate(self.signer, node, key.public_key(), now)
         self.known.add(certificates.read_subject(certificate))
         chain = [certificate, self.signer.certificate]
-        return Credentials(self.root.certificate, key, chain).contexts()
+        return Credentials(self.root.certificate, key, chain).create_tls_contexts()

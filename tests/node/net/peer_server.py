@@ -18,15 +18,15 @@ from msgspec.structs import replace
 from single_voter import open_single_voter
 
 from ringrift.node.api.actions import ActionHandler
-from ringrift.node.api.routes import actions_route, build_app, monitoring_routes
+from ringrift.node.api.routes import build_actions_route, build_app, build_monitoring_routes
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.data.server import BlobServer, UploadHandler, blob_route, with_uploads
+from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.lifecycle.create import create_cluster
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.net.access import AccessControl
 from ringrift.node.net.credentials import CertificateIssuer
-from ringrift.node.net.joining import JoinHandler, join_route, renew_route
+from ringrift.node.net.joining import JoinHandler, build_join_route, build_renew_route
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.peers import NodeAddress, Peers
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
@@ -80,7 +80,7 @@ class ClientIdentity:
     def context(self, alpn: str = certificates.ALPN_HTTP) -> ssl.SSLContext:
         root = certificates.read_certificates(self.root)[0]
         key = certificates.encode_key(self.key)
-        return certificates.tls_context(
+        return certificates.create_tls_context(
             server=False, root=root, chain=self.chain, key=key, alpn=alpn
         )
 
@@ -145,13 +145,13 @@ class PeerServer:
             self._new_token, Settings(profile="test"), clock,
             lambda sha256: blocking(partial(blobs.size, sha256)),
         )  # fmt: skip
-        monitoring = monitoring_routes(FakeViewCache(), self.events, self._recent)
+        monitoring = build_monitoring_routes(FakeViewCache(), self.events, self._recent)
         routes = [
-            join_route(join_handler, clock.now),
-            renew_route(signing, state),
-            blob_route(blob_server),
+            build_join_route(join_handler, clock.now),
+            build_renew_route(signing, state),
+            build_blob_route(blob_server),
             *monitoring,
-            actions_route(actions.act),
+            build_actions_route(actions.act),
         ]
         return build_app(routes, MAX_BODY, local=False)
 
@@ -170,7 +170,7 @@ class PeerServer:
     ) -> ClientIdentity:
         """Issue a certificate without adding a member record."""
         assert self.credentials.signer is not None
-        signer, key = self.credentials.signer, certificates.new_key()
+        signer, key = self.credentials.signer, certificates.generate_key()
         certificate = certificates.issue_certificate(
             signer, name, key.public_key(), now, server_auth=server_auth
         )
@@ -256,7 +256,7 @@ async def run_peer_server(tmp_path: Path, limit_s: float = 360) -> AsyncIterator
             )  # fmt: skip
             await nursery.start(voter.run)
             server = PeerServer(paths, voter, credentials)
-            await server.open(nursery, identity, credentials.contexts())
+            await server.open(nursery, identity, credentials.create_tls_contexts())
             yield server
             nursery.cancel_scope.cancel()
 

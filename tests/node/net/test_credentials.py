@@ -32,7 +32,7 @@ def test_credentials_round_trip_with_private_permissions(tmp_path: Path) -> None
     assert all(secret not in path.read_bytes() for path in directory.iterdir())
     assert not read.is_renewal_due(NOW)
     assert read.is_renewal_due(NOW + dt.timedelta(days=21))
-    read.contexts()
+    read.create_tls_contexts()
 
 
 @pytest.mark.parametrize("name", [own.KEY, own.ROOT, own.CHAIN, own.SIGNER, own.SIGNER_KEY])
@@ -54,7 +54,7 @@ def test_damaged_credentials_error_explains_recovery(
 
 def test_mismatched_certificate_and_key_are_rejected(tmp_path: Path) -> None:
     own.write(tmp_path, own.create_cluster_credentials("v", NOW)[0])
-    own.write_private_file(tmp_path / own.KEY, certificates.encode_key(certificates.new_key()))
+    own.write_private_file(tmp_path / own.KEY, certificates.encode_key(certificates.generate_key()))
     with pytest.raises(certificates.CertificateError, match="does not match"):
         own.read(tmp_path)
 

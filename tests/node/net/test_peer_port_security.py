@@ -283,7 +283,7 @@ async def test_token_admits_one_key_until_it_expires(
         return msgspec.json.encode(JoinRequest(secret.hex(), request, name))
 
     async with run_peer_server(tmp_path) as node, node.client(None) as http:
-        key, other = pki.new_key(), pki.new_key()
+        key, other = pki.generate_key(), pki.generate_key()
         secret, late = await node.token(), await node.token()
         digest = hashlib.sha256(late).hexdigest()
         await node.propose(c.ExpireToken(token=digest, by="token-expiry"))
@@ -475,7 +475,7 @@ async def test_concurrent_requests_are_limited_per_member(
 
 async def test_operator_certificate_cannot_authenticate_a_server(tmp_path: Path) -> None:
     certificates = Certificates()
-    key = pki.new_key()
+    key = pki.generate_key()
     person = pki.issue_certificate(
         certificates.signer, "op", key.public_key(), NOW, server_auth=False
     )
@@ -483,7 +483,7 @@ async def test_operator_certificate_cannot_authenticate_a_server(tmp_path: Path)
         pki.encode_certificates(person, certificates.signer.certificate),
         certificates.root.certificate,
     )
-    server = pki.tls_context(server=True, root=root, chain=chain, key=pki.encode_key(key))
+    server = pki.create_tls_context(server=True, root=root, chain=chain, key=pki.encode_key(key))
     client = certificates.contexts("gpu").https
 
     async def handshake(stream: trio.SSLStream[trio.SocketStream]) -> None:

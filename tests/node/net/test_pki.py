@@ -16,7 +16,7 @@ class Cluster:
 
     def __init__(self) -> None:
         self.root = certificates.create_root(NOW)
-        self.signer = certificates.new_signer(self.root, "v", NOW)
+        self.signer = certificates.create_signer(self.root, "v", NOW)
 
     def context(
         self,
@@ -27,9 +27,9 @@ class Cluster:
         signer: certificates.Authority | None = None,
         key: certificates.PrivateKey | None = None,
     ) -> ssl.SSLContext:
-        signer, key = signer or self.signer, key or certificates.new_key()
+        signer, key = signer or self.signer, key or certificates.generate_key()
         certificate = certificates.issue_certificate(signer, node, key.public_key(), now)
-        return certificates.tls_context(
+        return certificates.create_tls_context(
             server=server,
             root=self.root.certificate,
             chain=certificates.encode_certificates(certificate, signer.certificate),
@@ -64,7 +64,7 @@ def cluster() -> Cluster:
 
 
 def test_handshake_authenticates_both_sides(cluster: Cluster) -> None:
-    key = certificates.new_key()
+    key = certificates.generate_key()
     server = cluster.context("v", server=True)
     client = cluster.context("gpu-1", server=False, key=key)
     server_side, client_side = handshake(server, client)
@@ -99,7 +99,7 @@ def test_invalid_client_certificate_is_rejected(cluster: Cluster, defect: str) -
         case "not yet valid":
             client = cluster.context("gpu-1", server=False, now=NOW + dt.timedelta(hours=25))
         case _:
-            key = certificates.new_key()
+            key = certificates.generate_key()
             node = certificates.issue_certificate(cluster.signer, "gpu-1", key.public_key(), NOW)
             client = cluster.context("v", server=False, signer=certificates.Authority(key, node))
     with pytest.raises(ssl.SSLError, match=r"certificate|alert"):
@@ -112,7 +112,7 @@ def test_clock_skew_under_one_day_is_tolerated(cluster: Cluster) -> None:
 
 
 def test_intermediate_cannot_issue_intermediates(cluster: Cluster) -> None:
-    further = certificates.new_signer(cluster.signer, "x", NOW)
+    further = certificates.create_signer(cluster.signer, "x", NOW)
     client = cluster.context("gpu-1", server=False, signer=further)
     with pytest.raises(ssl.SSLError):
         handshake(cluster.context("v", server=True), client)
@@ -120,7 +120,7 @@ def test_intermediate_cannot_issue_intermediates(cluster: Cluster) -> None:
 
 def test_renewal_is_due_after_two_thirds_of_lifetime(cluster: Cluster) -> None:
     certificate = certificates.issue_certificate(
-        cluster.signer, "n", certificates.new_key().public_key(), NOW
+        cluster.signer, "n", certificates.generate_key().public_key(), NOW
     )
     assert not certificates.is_renewal_due(certificate, NOW + dt.timedelta(days=19, hours=23))
     assert certificates.is_renewal_due(certificate, NOW + dt.timedelta(days=20))
@@ -128,17 +128,17 @@ def test_renewal_is_due_after_two_thirds_of_lifetime(cluster: Cluster) -> None:
 
 def test_certificate_cannot_outlive_its_signer(cluster: Cluster) -> None:
     end = cluster.signer.certificate.not_valid_after_utc
-    key = certificates.new_key().public_key()
+    key = certificates.generate_key().public_key()
     near = certificates.issue_certificate(cluster.signer, "n", key, end - dt.timedelta(days=3))
     assert near.not_valid_after_utc == end
-    late = certificates.new_signer(cluster.root, "v", NOW + dt.timedelta(days=3000)).certificate
+    late = certificates.create_signer(cluster.root, "v", NOW + dt.timedelta(days=3000)).certificate
     assert late.not_valid_after_utc == cluster.root.certificate.not_valid_after_utc
     with pytest.raises(certificates.CertificateError, match="expired"):
         certificates.issue_certificate(cluster.signer, "n", key, end)
 
 
 def test_not_yet_valid_certificate_is_due_for_renewal(cluster: Cluster) -> None:
-    key = certificates.new_key().public_key()
+    key = certificates.generate_key().public_key()
     ahead = certificates.issue_certificate(cluster.signer, "n", key, NOW + dt.timedelta(days=300))
     assert certificates.is_renewal_due(ahead, NOW)
 
@@ -149,7 +149,7 @@ def test_root_creation_fails_if_clock_is_unset() -> None:
 
 
 def test_keys_and_certificates_round_trip(cluster: Cluster) -> None:
-    key = certificates.new_key()
+    key = certificates.generate_key()
     assert certificates.fingerprint(
         certificates.read_key(certificates.encode_key(key)).public_key()
     ) == certificates.fingerprint(key.public_key())
@@ -166,12 +166,12 @@ def test_keys_and_certificates_round_trip(cluster: Cluster) -> None:
 @pytest.mark.parametrize("length", [0, 40, 200])
 def test_truncated_pem_is_rejected(cluster: Cluster, length: int) -> None:
     for read, pem in (
-        (certificates.read_key, certificates.encode_key(certificates.new_key())),
+        (certificates.read_key, certificates.encode_key(certificates.generate_key())),
         (
             certificates.read_certificates,
             certificates.encode_certificates(cluster.root.certificate),
         ),
-        (certificates.verify_csr, certificates.create_csr(certificates.new_key(), "n")),
+        (certificates.verify_csr, certificates.create_csr(certificates.generate_key(), "n")),
     ):
         with pytest.raises(certificates.CertificateError) as refused:
             read(pem[:length])
@@ -179,7 +179,7 @@ def test_truncated_pem_is_rejected(cluster: Cluster, length: int) -> None:
 
 
 def test_csr_with_invalid_signature_is_rejected() -> None:
-    pem = certificates.create_csr(certificates.new_key(), "n")
+    pem = certificates.create_csr(certificates.generate_key(), "n")
     der = bytearray(
         certificates.x509.load_pem_x509_csr(pem).public_bytes(
             certificates.serialization.Encoding.DER

@@ -38,7 +38,7 @@ class FakeHolder:
     """A fake `CredentialHolder` with a fixed set of peers."""
 
     def __init__(self, credentials: own.Credentials, targets: Mapping[str, Sequence[Address]]):
-        self.credentials, self.contexts = credentials, credentials.contexts()
+        self.credentials, self.contexts = credentials, credentials.create_tls_contexts()
         self.targets, self.clocks = targets, ClockSkew()
         self.peers: frozenset[str] = frozenset(targets)
 
@@ -58,7 +58,7 @@ class RenewalHarness:
     def __init__(self, directory: Path, *, signs: bool) -> None:
         self.voter, _ = own.create_cluster_credentials("v", NOW)
         assert self.voter.signer is not None
-        key = certificates.new_key()
+        key = certificates.generate_key()
         certificate = certificates.issue_certificate(
             self.voter.signer, "gpu", key.public_key(), NOW
         )
@@ -287,7 +287,7 @@ async def test_peer_port_renews_only_current_members(tmp_path: Path) -> None:
         assert not holder.credentials.is_renewal_due(NOW)
         assert holder.credentials.subject == current.subject
         # The signing request must use the member's registered key.
-        request = certificates.create_csr(certificates.new_key(), "gpu").decode()
+        request = certificates.create_csr(certificates.generate_key(), "gpu").decode()
         with pytest.raises(RenewalError, match="not signed with the key of gpu") as caught:
             await send_request(me, at, "POST", "/renew", msgspec.json.encode(RenewRequest(request)))
         assert caught.value.status == 403

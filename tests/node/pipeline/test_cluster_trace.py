@@ -13,7 +13,7 @@ from ringrift.node.pipeline import expiry
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import RESULT_CODES
-from ringrift.node.state.results import Claimed, Queued, result_message
+from ringrift.node.state.results import Claimed, Queued, format_result_message
 
 GOLDEN = Path(__file__).with_name("golden") / "cluster.txt"
 STEP_S = 10.0
@@ -54,7 +54,7 @@ class ScriptedCluster:
             skipped = ", ".join(f"{reason} {n}" for reason, n in applied.result.rejections.items())
             result = f"items {applied.result.items}, skipped: {skipped or 'none'}"
         else:
-            result = str(result_message(applied.result))
+            result = str(format_result_message(applied.result))
         self.lines.append(f"{self.now:4.0f} s  {actor}: {c.describe_command(command)} => {result}")
 
     def claim(self, node: str) -> tuple[int, int] | None:

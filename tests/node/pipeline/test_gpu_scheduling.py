@@ -143,7 +143,7 @@ class Fleet:
         held = [item for item in state.work.claimed_by(node) if item.claim is not None]
         claims = [(item.id, item.claim.index) for item in held if item.claim is not None]
         self.leases.renew(1, state, node, claims, self.events.now)
-        waiting = state.claimable(node, KINDS)
+        waiting = state.filter_claimable_kinds(node, KINDS)
         kinds, _ = choose_kinds(dict.fromkeys(waiting, "closed"), set())
         if not kinds:
             return
@@ -163,7 +163,7 @@ class Fleet:
                 self.begin(node, state.work.rows[number], result.claim)
 
     def slots_used(self, node: str, item: Item) -> int:
-        return training.slots_required(item.kind, self.slots[node])
+        return training.count_required_slots(item.kind, self.slots[node])
 
     def begin(self, node: str, item: Item, claim: int) -> None:
         now, seconds = self.events.now, {"selfplay": 600.0, "evaluation": 120.0}.get(item.kind)

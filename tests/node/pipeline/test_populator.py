@@ -8,7 +8,7 @@ from cluster_support import CONFIG, Ledger, join_command
 
 from ringrift.node.pipeline import selfplay
 from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.expiry import work_timeout_s
+from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state import work
@@ -142,5 +142,5 @@ def test_remaining_capacity_goes_to_underserved_configurations() -> None:
     ],
 )
 def test_timeout_depends_on_kind_and_board(kind: work.Kind, config: str, seconds: int) -> None:
-    assert work_timeout_s(kind, config, 1.0) == seconds
-    assert work_timeout_s(kind, config, 2.5) == seconds * 5 // 2
+    assert compute_work_timeout_s(kind, config, 1.0) == seconds
+    assert compute_work_timeout_s(kind, config, 2.5) == seconds * 5 // 2

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.allocation import ShareAllocator
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.selfplay import SelfplayScheduler
-from ringrift.node.pipeline.training import needs_more_samples, required_new_samples
+from ringrift.node.pipeline.training import compute_required_new_samples, needs_more_samples
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import WARM_STARTS
@@ -35,11 +35,11 @@ def test_warm_start_games_are_queued_until_the_first_model_exists() -> None:
     assert warm_games.active_teacher == "heuristic-3"
     item = ledger.add(warm_games)
     ledger.register(1, item, ledger.claim().claim)
-    assert required_new_samples(ledger.state, CONFIG, WARM) == WARM_START_SAMPLES
+    assert compute_required_new_samples(ledger.state, CONFIG, WARM) == WARM_START_SAMPLES
     assert needs_more_samples(ledger.state, CONFIG, WARM)
     model = ledger.publish(7)
     assert next_games(ledger).active_teacher is None
-    assert required_new_samples(ledger.state, CONFIG, WARM) == WARM.fit_first_rows
+    assert compute_required_new_samples(ledger.state, CONFIG, WARM) == WARM.fit_first_rows
 
     work = EvaluationWork(candidate=model, opponent=HEURISTIC, openings=20, simulations=8)
     outcome = match(4, 10, 6)
@@ -100,4 +100,7 @@ def test_warm_start_waits_for_a_pending_format_upgrade() -> None:
 
 def test_warm_start_is_off_by_default() -> None:
     ledger = Ledger.bootstrap(state_format=WARM_STARTS)
-    assert required_new_samples(ledger.state, CONFIG, PipelineSettings()) == WARM.fit_first_rows
+    assert (
+        compute_required_new_samples(ledger.state, CONFIG, PipelineSettings())
+        == WARM.fit_first_rows
+    )

@@ -4,9 +4,9 @@ import pytest
 from cluster_support import CONFIG, Ledger
 
 from ringrift.node.pipeline.deadlines import (
-    evaluation_deadline_s,
-    selfplay_deadline_s,
-    training_deadline_s,
+    compute_evaluation_deadline_s,
+    compute_selfplay_deadline_s,
+    compute_training_deadline_s,
 )
 from ringrift.node.state.commands import SetConfigMode
 
@@ -20,7 +20,11 @@ def limits_h(every_h: float) -> tuple[float, ...]:
         ledger.publish(50 + number)
     return tuple(
         round(deadline_s(ledger.state, CONFIG) / 3600, 2)
-        for deadline_s in (selfplay_deadline_s, training_deadline_s, evaluation_deadline_s)
+        for deadline_s in (
+            compute_selfplay_deadline_s,
+            compute_training_deadline_s,
+            compute_evaluation_deadline_s,
+        )
     )
 
 
@@ -39,8 +43,8 @@ def test_large_boards_have_longer_training_deadlines(config: str, max_h: float) 
     ledger = Ledger.bootstrap()
     ledger.do(SetConfigMode(config=config, mode="active", by="n"))
     # The interval is not known yet.
-    assert training_deadline_s(ledger.state, config) == 3600 * max_h / 2
+    assert compute_training_deadline_s(ledger.state, config) == 3600 * max_h / 2
     for number in range(10):
         ledger.clock_offset_ms += 30 * 3_600_000
         ledger.publish(50 + number, config=config)
-    assert training_deadline_s(ledger.state, config) == 3600 * max_h
+    assert compute_training_deadline_s(ledger.state, config) == 3600 * max_h

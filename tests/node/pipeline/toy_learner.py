@@ -193,10 +193,11 @@ class ToyLearner:
 
     def claim(self) -> None:
         free = SLOTS - sum(
-            training.slots_required(it.kind, SLOTS) for it in self.ledger.state.work.claimed_by("n")
+            training.count_required_slots(it.kind, SLOTS)
+            for it in self.ledger.state.work.claimed_by("n")
         )
         kinds = ("training", "evaluation", "selfplay")
-        if free <= 0 or not self.ledger.state.claimable("n", kinds):
+        if free <= 0 or not self.ledger.state.filter_claimable_kinds("n", kinds):
             return
         claimed = self.do(c.ClaimWork(node="n", boot=2, kinds=kinds, slots=free))
         assert isinstance(claimed, Claimed), claimed

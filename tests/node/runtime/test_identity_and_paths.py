@@ -10,8 +10,8 @@ import pytest
 from ringrift.node.runtime.directory import (
     NodePaths,
     PathError,
-    data_directory,
     lock_data_directory,
+    resolve_data_directory,
     start_next_boot,
 )
 
@@ -77,8 +77,8 @@ def test_directory_creation_failure_suggests_data_flag(tmp_path: Path) -> None:
 
 
 def test_default_directory_is_named_after_profile() -> None:
-    assert data_directory("laptop", None).parts[-2:] == ("ringrift", "laptop")
-    assert data_directory("my/own.toml", None).name == "own"
+    assert resolve_data_directory("laptop", None).parts[-2:] == ("ringrift", "laptop")
+    assert resolve_data_directory("my/own.toml", None).name == "own"
 
 
 def test_missing_home_suggests_data_flag(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -87,13 +87,13 @@ def test_missing_home_suggests_data_flag(monkeypatch: pytest.MonkeyPatch) -> Non
 
     monkeypatch.delenv("HOME", raising=False)
     monkeypatch.setattr("pwd.getpwuid", fail)
-    assert data_directory("laptop", Path("/d")) == Path("/d")
+    assert resolve_data_directory("laptop", Path("/d")) == Path("/d")
     for given in (None, Path("~nobody-of-this-name/d")):
         with pytest.raises(PathError, match="--data"):
-            data_directory("laptop", given)
+            resolve_data_directory("laptop", given)
 
 
 def test_overlong_socket_path_is_rejected(tmp_path: Path) -> None:
-    assert data_directory("laptop", Path("/d")) == Path("/d")
+    assert resolve_data_directory("laptop", Path("/d")) == Path("/d")
     with pytest.raises(PathError, match="too long for a Unix socket"):
-        data_directory("laptop", Path("/" + "x" * 100))
+        resolve_data_directory("laptop", Path("/" + "x" * 100))

@@ -10,7 +10,7 @@ from ringrift.client import RefusedError
 from ringrift.node.runtime.profile import load_settings, read_setting_origins
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
 from ringrift.node.runtime.settings_page import render_settings_page
-from ringrift.node.runtime.variables import variable_name, variable_warnings
+from ringrift.node.runtime.variables import list_variable_warnings, variable_name
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.setting_names import DISPLAY_NAMES
 from tests.cli.in_process import ringrift
@@ -39,7 +39,7 @@ def test_profile_and_environment_accept_setting_aliases(tmp_path, old, new):
         for settings in (load_settings(path, {}), load_settings("laptop", env)):
             assert getattr(getattr(settings, section), field) == value
         assert list(read_setting_origins(path)) == [old]
-        assert variable_warnings(env) == []
+        assert list_variable_warnings(env) == []
         assert f"`{to_variable(name)}`" in render_settings_page()
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from ringrift.node.pipeline.expiry import work_timeout_s
+from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.runtime.profile import load_settings, sanitize_name
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
 from ringrift.node.runtime.settings_page import render_settings_page
@@ -169,7 +169,7 @@ def test_all_allowed_timeout_factors_give_valid_work_timeouts() -> None:
             env = {"RINGRIFT_PIPELINE_TIMEOUT_FACTOR": factor}
             allowed = load_settings("laptop", env).pipeline.timeout_factor
             for config in ("hex8_2p", "square19_4p", "hexagonal_3p"):
-                seconds = work_timeout_s(kind, config, allowed)
+                seconds = compute_work_timeout_s(kind, config, allowed)
                 assert msgspec.convert(seconds, hints["timeout_s"]) == seconds
 
 

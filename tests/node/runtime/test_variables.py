@@ -4,7 +4,7 @@ import pytest
 
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
-from ringrift.node.runtime.variables import variable_warnings
+from ringrift.node.runtime.variables import list_variable_warnings
 
 
 @pytest.mark.parametrize("suffix", ["", "_NODE", "_PEERS", "_PEER", "_HTTP", "_HTTP_SENTINEL"])
@@ -21,7 +21,7 @@ def test_kubernetes_service_variables_do_not_change_settings(suffix: str) -> Non
     }
     env = {f"RINGRIFT{suffix}_{name}": value for name, value in injected.items()}
     assert load_settings("laptop", env) == load_settings("laptop", {})
-    (warning,) = variable_warnings(env)
+    (warning,) = list_variable_warnings(env)
     assert all(name in warning for name in env)
 
 
@@ -42,7 +42,7 @@ def test_kubernetes_service_variables_do_not_change_settings(suffix: str) -> Non
 def test_unknown_variable_warning_omits_value(name: str) -> None:
     env = {f"RINGRIFT_{name}": "secret"}
     assert load_settings("laptop", env) == load_settings("laptop", {})
-    (warning,) = variable_warnings(env)
+    (warning,) = list_variable_warnings(env)
     assert f"RINGRIFT_{name}" in warning
     assert "secret" not in warning
 
@@ -67,4 +67,4 @@ def test_misspelled_variable_is_rejected(name: str, intended: str) -> None:
 def test_known_variables_do_not_warn() -> None:
     env = {"RINGRIFT_JOIN_TOKEN": "secret", "RINGRIFT_HTTP_PORT": "9000", "DB_SERVICE_HOST": "db"}
     assert load_settings("laptop", env).http.port == 9000
-    assert variable_warnings(env) == []
+    assert list_variable_warnings(env) == []

@@ -293,12 +293,12 @@ def test_every_pending_item_is_granted_or_counted_under_one_reason() -> None:
 
 def test_claimable_kinds_can_be_queried_without_claiming() -> None:
     ledger = Ledger.bootstrap()
-    assert ledger.state.claimable("n", KINDS) == ()
+    assert ledger.state.filter_claimable_kinds("n", KINDS) == ()
     ledger.add(target="n")
     ledger.do(join_command("m"))
-    assert ledger.state.claimable("n", KINDS) == ("selfplay",)
-    assert ledger.state.claimable("n", ("training",)) == ()
-    assert ledger.state.claimable("m", KINDS) == ()
-    assert ledger.state.claimable("nobody", KINDS) == ()
+    assert ledger.state.filter_claimable_kinds("n", KINDS) == ("selfplay",)
+    assert ledger.state.filter_claimable_kinds("n", ("training",)) == ()
+    assert ledger.state.filter_claimable_kinds("m", KINDS) == ()
+    assert ledger.state.filter_claimable_kinds("nobody", KINDS) == ()
     assert isinstance(ledger.do(c.SetNodeMode(node="n", mode="draining", by="n")), Done)
-    assert ledger.state.claimable("n", KINDS) == ()
+    assert ledger.state.filter_claimable_kinds("n", KINDS) == ()

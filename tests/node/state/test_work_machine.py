@@ -108,7 +108,7 @@ class WorkMachine(RuleBasedStateMachine):
     )
     def claim(self, node: str, kinds: tuple[Kind, ...], slots: int) -> None:
         boot = self.model.boots[node]
-        wanted = self.ledger.state.claimable(node, kinds)
+        wanted = self.ledger.state.filter_claimable_kinds(node, kinds)
         result = self.ledger.do(c.ClaimWork(node=node, boot=boot, kinds=kinds, slots=slots))
         if node in self.model.draining:
             assert isinstance(result, Refused) and wanted == ()

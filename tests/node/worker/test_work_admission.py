@@ -2,7 +2,12 @@
 
 import pytest
 
-from ringrift.node.worker.admission import Admission, blocked_kinds, decide_admission, plan_slots
+from ringrift.node.worker.admission import (
+    Admission,
+    decide_admission,
+    find_blocked_kinds,
+    plan_slots,
+)
 from ringrift.wire.work_kinds import WORK_KINDS
 
 
@@ -74,7 +79,7 @@ def test_jobs_continue_until_drain_deadline() -> None:
 def test_blocked_kinds_have_reasons() -> None:
     selfplay_only, others = ("selfplay",), set(ALL) - {"selfplay"}
     limited = Admission(selfplay_only, "memory: WARNING")
-    assert blocked_kinds(ALL, limited) == dict.fromkeys(others, limited.reason)
-    disabled = blocked_kinds(selfplay_only, Admission(selfplay_only))
+    assert find_blocked_kinds(ALL, limited) == dict.fromkeys(others, limited.reason)
+    disabled = find_blocked_kinds(selfplay_only, Admission(selfplay_only))
     assert disabled == dict.fromkeys(others, "not enabled in worker.kinds")
-    assert blocked_kinds(selfplay_only, Admission((), "draining"))["selfplay"] == "draining"
+    assert find_blocked_kinds(selfplay_only, Admission((), "draining"))["selfplay"] == "draining"

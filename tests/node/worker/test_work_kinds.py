@@ -19,7 +19,7 @@ from ringrift.node.state.work import (
     TrainingOutcome,
     TrainingWork,
 )
-from ringrift.node.worker.kinds import HANDLERS, input_files, job_kind
+from ringrift.node.worker.kinds import HANDLERS, job_kind, list_input_files
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.kinds.training import TrainingHandler
@@ -144,7 +144,7 @@ def test_training_job_receives_parent_optimizer_state() -> None:
     assert isinstance(job, TrainingJob)
     assert job.parent_state is not None
     assert job.parent_state.path == f"/blobs/{SHARD}"
-    assert input_files(work) == (MODEL, SHARD)
+    assert list_input_files(work) == (MODEL, SHARD)
 
 
 def test_training_outputs_model_and_optimizer_state() -> None:
@@ -187,7 +187,7 @@ def test_parts_of_a_match_share_a_seed() -> None:
     ],
 )
 def test_input_files_are_listed_once(work: Item, blobs: tuple[str, ...]) -> None:
-    assert input_files(work) == blobs
+    assert list_input_files(work) == blobs
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ from ringrift.node.state.commands import (
 )
 from ringrift.node.state.formats import SHARD_QUALITY
 from ringrift.node.worker.attempt import REGISTER_TIMEOUT_S
-from ringrift.node.worker.kinds import input_files
+from ringrift.node.worker.kinds import list_input_files
 from ringrift.node.worker.worker import MAX_CLAIMED_ITEMS
 from ringrift.node.worker.workspace import (
     PROCESS_FILE,
@@ -392,7 +392,7 @@ async def test_drained_training_job_publishes_checkpoint(tmp_path: Path) -> None
             await node.wait_until(lambda: node.item(item).state == "pending")
         checkpoint = hashlib.sha256(b"checkpoint").hexdigest()
         assert (node.item(item).left, node.item(item).attempts) == (checkpoint, 0)
-        assert blobs.verify(checkpoint) and input_files(node.item(item)) == (games, checkpoint)
+        assert blobs.verify(checkpoint) and list_input_files(node.item(item)) == (games, checkpoint)
 
 
 async def test_training_runs_without_unavailable_optimizer_state(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from typing import Literal
 
 import msgspec
 
-from ringrift.node.data.backup.contents import required_files
+from ringrift.node.data.backup.contents import list_required_files
 from ringrift.node.data.backup.repository import Repository, file_name
 from ringrift.node.data.backup.snapshots import SnapshotId, count_games
 from ringrift.node.data.backup.store import (
@@ -92,9 +92,9 @@ class Catalog:
                 "The backup contains more than one cluster. Choose with --cluster or --snapshot."
             )
         # A node that runs from an old copy of its data directory reuses lower log indexes.
-        if manifest := self.repository.manifest(latest):
+        if manifest := self.repository.read_manifest(latest):
             for key in sorted(older, key=lambda key: self.snapshots[key].modified)[-MAX_COMPARED:]:
-                other = self.repository.manifest(key)
+                other = self.repository.read_manifest(key)
                 if other is not None and other.at > manifest.at + MAX_CLOCK_SKEW_S:
                     raise SelectionError(
                         f"Snapshot {latest} has the highest log index, but {key} was written "
@@ -104,7 +104,7 @@ class Catalog:
 
     def snapshot_time(self, key: SnapshotId) -> float:
         """Return when a snapshot was taken, as Unix time."""
-        manifest = self.repository.manifest(key)
+        manifest = self.repository.read_manifest(key)
         return self.snapshots[key].modified if manifest is None else manifest.at
 
     def summaries(self, keys: Iterable[SnapshotId]) -> list[SnapshotSummary]:
@@ -112,7 +112,7 @@ class Catalog:
         rows = [row for row in map(self._summarize, keys) if row.status != "missing"]
         return sorted(rows, key=lambda row: (row.at, row.index))
 
-    def latest_usable_before(
+    def find_latest_usable_before(
         self, key: SnapshotId, lost: Sequence[str] = ()
     ) -> SnapshotSummary | None:
         """Return the cluster's latest intact snapshot before `key` whose files all exist."""
@@ -124,12 +124,12 @@ class Catalog:
                 state = self.repository.read_snapshot(older).state
             except BackupError:
                 continue
-            if required_files(state) <= available:
+            if list_required_files(state) <= available:
                 return self._summarize(older)
         return None
 
     def _summarize(self, key: SnapshotId) -> SnapshotSummary:
-        info, manifest = self.snapshots[key], self.repository.manifest(key)
+        info, manifest = self.snapshots[key], self.repository.read_manifest(key)
         games, missing = None if manifest is None else manifest.games, None
         status: Status
         if not self._verify and manifest and manifest.size == info.size > MAX_LISTED_READ_BYTES:
@@ -145,7 +145,7 @@ class Catalog:
                 games = count_games(state)
                 needed = {file.sha256 for file in state.needed_files()}
                 stored = needed & self._list_stored_files().keys()
-                missing = self._count_missing(required_files(state) | stored)
+                missing = self._count_missing(list_required_files(state) | stored)
                 status = "incomplete" if missing else "ok" if self._verify else "present"
         return SnapshotSummary(
             id=str(key),

@@ -3,7 +3,7 @@
 from ringrift.node.state.state import ClusterState
 
 
-def required_files(state: ClusterState) -> set[str]:
+def list_required_files(state: ClusterState) -> set[str]:
     """Return the needed files, except spare models and optimizer states that no member holds.
 
     A rollback or manual promotion makes older models needed again, but retention may already have

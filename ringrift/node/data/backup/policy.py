@@ -11,7 +11,7 @@ DAY_S = 86_400
 MAX_VERIFIED_OBJECTS = 256
 
 
-def expired_snapshots(times: Mapping[SnapshotId, float]) -> list[SnapshotId]:
+def select_expired_snapshots(times: Mapping[SnapshotId, float]) -> list[SnapshotId]:
     """Return one cluster's expired snapshots.
 
     The six latest snapshots are kept, as is the last snapshot from each of the 30 most recent days
@@ -23,7 +23,9 @@ def expired_snapshots(times: Mapping[SnapshotId, float]) -> list[SnapshotId]:
     return [key for key in ordered if key not in kept]
 
 
-def verification_batch(sizes: Mapping[str, int], cursor: str, budget_bytes: int) -> list[str]:
+def select_verification_batch(
+    sizes: Mapping[str, int], cursor: str, budget_bytes: int
+) -> list[str]:
     """Return the object names that follow `cursor`, wrapping around, until the budget is spent.
 
     The last object may exceed the budget, so large objects are verified too.

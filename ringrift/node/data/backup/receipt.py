@@ -52,7 +52,7 @@ def read_receipt(data: Path, location: str, cluster: str) -> Receipt:
     return receipt if receipt.location == location else Receipt(location=location)
 
 
-def last_location(data: Path) -> str | None:
+def read_last_location(data: Path) -> str | None:
     """Return the location of a data directory's last backup, if known."""
     try:
         return json_decoder(Receipt).decode((data / RECEIPT_FILE).read_bytes()).location

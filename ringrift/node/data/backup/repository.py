@@ -86,7 +86,7 @@ class Repository:
         listed = self.store.list("snapshots")
         return dict(sorted((key, it) for it in listed if (key := SnapshotId.parse(it.name))))
 
-    def manifest(self, key: SnapshotId) -> Manifest | None:
+    def read_manifest(self, key: SnapshotId) -> Manifest | None:
         """Return a snapshot's manifest, or None if it has no usable manifest."""
         try:
             return decode_manifest(b"".join(islice(self.store.read(key.manifest_name), 1)))
@@ -115,7 +115,7 @@ class Repository:
 
     def verify_snapshot(self, key: SnapshotId) -> None:
         """Verify a snapshot, decoding it only if it does not match a manifest."""
-        manifest = self.manifest(key)
+        manifest = self.read_manifest(key)
         if manifest is None or self._hash(key.name) != manifest.sha256:
             self.read_snapshot(key)
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from ringrift.node.data.backup.policy import verification_batch
+from ringrift.node.data.backup.policy import select_verification_batch
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.data.backup.store import BackupError, ObjectCorruptError, ObjectInfo
@@ -44,7 +44,7 @@ class Scrubber:
         """Verify the batch after `cursor` and the object names in `suspects`. Blocks."""
         objects = {info.name: info for info in (*files.values(), *snapshots.values())}
         sizes = {name: info.size for name, info in objects.items()}
-        batch = verification_batch(sizes, cursor, self._budget_bytes)
+        batch = select_verification_batch(sizes, cursor, self._budget_bytes)
         changed = {name for name, info in objects.items() if self._previous.get(name, info) != info}
         due = {*batch, *changed, *suspects}
         findings = Findings(batch[-1] if batch else cursor)

@@ -205,7 +205,7 @@ class BackupService:
         self._figures |= {"sent": view.uploaded, "verified": view.verified, "damaged": damaged}
 
 
-def status_route(service: BackupService | None) -> Route:
+def build_status_route(service: BackupService | None) -> Route:
     """Return the route `GET /backup`."""
 
     async def status(request: Request) -> Response:
@@ -214,7 +214,7 @@ def status_route(service: BackupService | None) -> Route:
     return Route("/backup", status, methods=["GET"])
 
 
-def request_route(service: BackupService | None) -> Route:
+def build_request_route(service: BackupService | None) -> Route:
     """Return the route `POST /backup`, which must be served to operators only."""
 
     async def start(request: Request) -> Response:

@@ -12,8 +12,8 @@ from functools import partial
 from pathlib import Path
 
 from ringrift.node.api.routes import frame_chunks
-from ringrift.node.data.backup.contents import required_files
-from ringrift.node.data.backup.policy import expired_snapshots
+from ringrift.node.data.backup.contents import list_required_files
+from ringrift.node.data.backup.policy import select_expired_snapshots
 from ringrift.node.data.backup.receipt import (
     MAX_SAMPLE,
     DestinationLostError,
@@ -199,7 +199,7 @@ class BackupWriter:
         while True:
             available = intact | await self.blocking(self.blobs.hashes)
             state, attempts = self.state(), attempts + 1
-            included = required_files(state) | available
+            included = list_required_files(state) | available
             capture = _Capture(
                 SnapshotId(self.cluster, state.index),
                 self.clock.wall_ms() / 1000,
@@ -245,7 +245,7 @@ class BackupWriter:
         key = max(destination.snapshots.keys() - self._corrupt_snapshots, default=None)
         if key is None or self._previous is None or key <= self._previous:
             return None
-        manifest = destination.repository.manifest(key)
+        manifest = destination.repository.read_manifest(key)
         if manifest is None or not manifest.complete:
             return None
         age_s = self.clock.wall_ms() / 1000 - manifest.at
@@ -271,9 +271,9 @@ class BackupWriter:
         times: dict[SnapshotId, float] = {}
         for key, info in repository.snapshots().items():
             if key.cluster == self.cluster and key not in self._corrupt_snapshots:
-                manifest = None if key in self._times else repository.manifest(key)
+                manifest = None if key in self._times else repository.read_manifest(key)
                 times[key] = manifest.at if manifest else self._times.get(key, info.modified)
         self._times = times
-        expired = set(expired_snapshots(times)) - {receipt.snapshot, receipt.complete}
+        expired = set(select_expired_snapshots(times)) - {receipt.snapshot, receipt.complete}
         for key in sorted(expired | self._corrupt_snapshots):
             repository.delete_snapshot(key)

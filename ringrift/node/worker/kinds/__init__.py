@@ -24,7 +24,7 @@ def job_kind(job: JobSpec) -> Kind:
     return cast("Kind", job.__struct_config__.tag)
 
 
-def input_files(item: Item) -> tuple[str, ...]:
+def list_input_files(item: Item) -> tuple[str, ...]:
     """Return the distinct hashes of an item's input files, with its checkpoint last."""
     checkpoint = None if item.left is UNSET else item.left
     hashes = (*HANDLERS[item.kind].list_inputs(item.payload), checkpoint)

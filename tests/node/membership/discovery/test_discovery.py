@@ -285,7 +285,7 @@ async def test_tailscale_loop_reports_hints_and_errors(
     for each in (node, absent):
         nursery.start_soon(each.discovery.run_tailscale, each.make_reporter())
         await each.until(lambda: each.record.runs == 1)  # noqa: B023 - awaited in the loop
-    assert node.book.unidentified_addresses(node.clock.now()) == (("100.64.0.2", 77),)
+    assert node.book.list_unidentified_addresses(node.clock.now()) == (("100.64.0.2", 77),)
     assert node.notifications == 1
     assert node.record.metrics == {"machines": 1, "online": 1}
     assert (absent.record.healthy, absent.record.reason) == (True, "not installed")
@@ -307,7 +307,7 @@ def test_settings_control_discovery_sources_and_seed_addresses() -> None:
 
     assert loops(DiscoverySettings()) == ["mdns", "tailscale"]
     assert loops(DiscoverySettings(mdns=False, tailscale=False, seeds=("gpu-1", "b:9"))) == []
-    assert book.unidentified_addresses(clock.now()) == (("gpu-1", 8775), ("b", 9))
+    assert book.list_unidentified_addresses(clock.now()) == (("gpu-1", 8775), ("b", 9))
     with pytest.raises(InvalidSeedError, match="'b:x'"):
         loops(DiscoverySettings(seeds=("b:x",)))
 

@@ -43,7 +43,7 @@ def test_added_hints_expire_and_replaced_hints_persist() -> None:
     book.add([], HINT_TTL_S + 11)
     assert len(book) == 1
     assert book.nodes(HINT_TTL_S + 11) == ()
-    assert book.unidentified_addresses(1e9) == (("written", 1),)
+    assert book.list_unidentified_addresses(1e9) == (("written", 1),)
     assert not book.replace("static", [], 1e9)
     assert len(book) == 0
     assert book.replace("static", [hint("written", None, "static")], 1e9), "it is new again"
@@ -78,9 +78,9 @@ def test_failed_address_backs_off_exponentially() -> None:
     now, delays = 0.0, []
     for _ in range(100):
         book.record_failure(None, ("a", 1), now)
-        assert book.unidentified_addresses(now) == (("b", 1),)
+        assert book.list_unidentified_addresses(now) == (("b", 1),)
         began = now
-        while ("a", 1) not in book.unidentified_addresses(now):
+        while ("a", 1) not in book.list_unidentified_addresses(now):
             now += 0.5
             book.add([hint("a", None), hint("b", None)], now)
         delays.append(now - began)
@@ -96,19 +96,22 @@ def test_tailscale_hints_back_off_longer_than_seeds() -> None:
     for _ in range(2000):
         book.record_failure(None, ("phone", 1), 0)
         book.record_failure(None, ("seed", 1), 0)
-    assert book.unidentified_addresses(MAX_BACKOFF_S) == (("seed", 1),)
-    assert set(book.unidentified_addresses(MAX_TAILSCALE_BACKOFF_S)) == {("seed", 1), ("phone", 1)}
+    assert book.list_unidentified_addresses(MAX_BACKOFF_S) == (("seed", 1),)
+    assert set(book.list_unidentified_addresses(MAX_TAILSCALE_BACKOFF_S)) == {
+        ("seed", 1),
+        ("phone", 1),
+    }
 
 
 def test_only_verified_addresses_skip_identification() -> None:
     book = AddressBook()
     book.add([hint("a", None, "static"), hint("a", "liar"), hint("b", None, "tailscale")], 0)
-    assert book.unidentified_addresses(0) == (("a", 1), ("b", 1))
+    assert book.list_unidentified_addresses(0) == (("a", 1), ("b", 1))
     book.record_success("n", ("b", 1), 0)
-    assert book.unidentified_addresses(0) == (("a", 1),)
+    assert book.list_unidentified_addresses(0) == (("a", 1),)
     assert book.addresses("n", 0) == (("b", 1),)
     book.record_failure("n", ("b", 1), 1)
-    assert book.unidentified_addresses(1) == (("a", 1), ("b", 1)), "the node has left"
+    assert book.list_unidentified_addresses(1) == (("a", 1), ("b", 1)), "the node has left"
 
 
 def test_negative_timestamps_do_not_affect_order() -> None:
@@ -178,12 +181,12 @@ def test_address_book_matches_reference_model(
                     model.setdefault((h.node, (h.host, h.port)), {})[source] = math.inf
         elif operation == "failed":
             book.record_failure(node, address, now)
-            assert node is not None or address not in book.unidentified_addresses(now)
+            assert node is not None or address not in book.list_unidentified_addresses(now)
         elif node is not None:
             book.record_success(node, address, now)
             model.setdefault((node, address), {})["proof"] = now
             assert book.addresses(node, now)[0] == address
-            assert address not in book.unidentified_addresses(now)
+            assert address not in book.list_unidentified_addresses(now)
         fresh = {
             key for key, times in model.items() if max([-1e9, *times.values()]) >= now - HINT_TTL_S
         }
@@ -191,4 +194,4 @@ def test_address_book_matches_reference_model(
             known = book.addresses(name, now)
             assert sorted(known) == sorted(a for n, a in fresh if n == name)
             assert (name in book.nodes(now)) == bool(known)
-        assert {(None, a) for a in book.unidentified_addresses(now)} <= fresh
+        assert {(None, a) for a in book.list_unidentified_addresses(now)} <= fresh
