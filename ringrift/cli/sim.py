@@ -105,8 +105,17 @@ def _format_summary(summary: "Summary", nodes: int, tier: str, seconds: float) -
 
 
 def _format_json(summary: "Summary", nodes: int, tier: str, seconds: float) -> str:
+    from ringrift.node.sim.checkers.rules import RELEASED_NAMES
+
     failures = [
-        {"seed": o.seed, "rule": v.rule, "node": v.node, "at_s": v.at, "text": v.text}
+        {
+            "seed": o.seed,
+            "invariant": v.rule,
+            "rule": RELEASED_NAMES.get(v.rule, v.rule),
+            "node": v.node,
+            "at_s": v.at,
+            "text": v.text,
+        }
         for o in summary.failures
         if (v := o.violation) is not None
     ]

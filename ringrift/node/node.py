@@ -73,7 +73,7 @@ from ringrift.wire.views import EventView
 log: structlog.stdlib.BoundLogger = structlog.get_logger("node")
 
 SUBMIT_TIMEOUT_S = 10.0
-"""Time to submit results, in addition to the grace period of job processes."""
+"""Time allowed for submitting results after the job grace period."""
 
 
 class Node:

@@ -129,7 +129,7 @@ def test_incompatible_options_are_rejected(
 def test_violations_survive_pickling() -> None:
     import pickle
 
-    stuck = Violation("operations end", "a", 1.5, "Stuck.")
+    stuck = Violation("operations terminate", "a", 1.5, "Stuck.")
     outcome = replace(run_seed("core", 0, 3), violation=stuck)
     back = pickle.loads(pickle.dumps(outcome))
     assert str(back.violation) == str(outcome.violation)

@@ -8,8 +8,9 @@ import pytest
 from cluster_support import CONFIG, join_command
 
 from ringrift.node.raft.ready import SnapshotMetadata
-from ringrift.node.sim.checkers.history import Rule, Violation
+from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.monitor import InvariantMonitor
+from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Applied, Done, Result
 from ringrift.node.state.state import ClusterState

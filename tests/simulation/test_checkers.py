@@ -17,8 +17,8 @@ ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=50, max_attempts=3, ti
 
 
 def test_violation_formats_and_pickles() -> None:
-    found = Violation("one leader a term", "b", 12.5, "a and b both lead term 3.")
-    assert str(found) == "At 12.500 s on b: a and b both lead term 3. [one leader a term]"
+    found = Violation("at most one leader per term", "b", 12.5, "a and b both lead term 3.")
+    assert str(found) == "At 12.500 s on b: a and b both lead term 3. [at most one leader per term]"
     copy = pickle.loads(pickle.dumps(found))
     assert (str(copy), copy.rule, copy.node, copy.at) == (str(found), found.rule, "b", 12.5)
 
@@ -27,9 +27,9 @@ def test_second_election_in_a_term_is_detected() -> None:
     monitor = Cluster().monitor
     monitor.on_elected("a", 1)
     monitor.on_elected("a", 2)
-    with expect_violation("one leader a term", "b"):
+    with expect_violation("at most one leader per term", "b"):
         monitor.on_elected("b", 2)
-    with expect_violation("one leader a term", "a"):
+    with expect_violation("at most one leader per term", "a"):
         monitor.on_elected("a", 1)
 
 
@@ -53,7 +53,7 @@ def test_divergent_entry_is_detected(other: object) -> None:
 def test_divergent_result_is_detected() -> None:
     cluster = Cluster()
     cluster.apply_noops(1)
-    with expect_violation("states equal at equal index", "c"):
+    with expect_violation("state machines are deterministic", "c"):
         cluster.monitor.on_apply("c", make_applied(1, result=Refused("no")))
 
 
@@ -106,9 +106,9 @@ def test_truncating_applied_entry_is_detected_after_restart() -> None:
     ("origin", "rule"),
     [
         (SnapshotMetadata(1, 1, VOTERS), "applied in order"),
-        (SnapshotMetadata(9, 1, VOTERS), "a snapshot is of the decided history"),
-        (SnapshotMetadata(4, 2, VOTERS), "a snapshot is of the decided history"),
-        (SnapshotMetadata(4, 1, ("a", "b")), "a snapshot is of the decided history"),
+        (SnapshotMetadata(9, 1, VOTERS), "snapshots match the committed log"),
+        (SnapshotMetadata(4, 2, VOTERS), "snapshots match the committed log"),
+        (SnapshotMetadata(4, 1, ("a", "b")), "snapshots match the committed log"),
     ],
 )
 def test_stale_or_uncommitted_snapshot_is_detected(origin: SnapshotMetadata, rule: str) -> None:
@@ -136,7 +136,7 @@ def test_divergent_digest_is_detected() -> None:
     monitor.history.check_digest("a", 10, "x")
     monitor.history.check_digest("b", 20, "y")
     monitor.history.check_digest("b", 10, "x")
-    with expect_violation("states equal at equal index", "c"):
+    with expect_violation("state machines are deterministic", "c"):
         monitor.history.check_digest("c", 20, "z")
 
 
@@ -174,7 +174,7 @@ def test_command_in_closed_session_is_detected() -> None:
     lost = cluster.apply(DRAIN, 1, 3)
     assert isinstance(lost.result, SessionLost)
     for session in (1, 2):
-        with expect_violation("a command of no open session never runs"):
+        with expect_violation("commands require an open session"):
             fresh = Cluster()
             late = make_applied(6, command=DRAIN, session=session, seq=9)
             for applied in (*cluster.history, late):
@@ -232,9 +232,9 @@ def test_changed_response_is_detected() -> None:
     first = cluster.apply(DRAIN, 1, 3)
     repeat = cluster.apply(DRAIN, 1, 3)
     cluster.monitor.on_write_return(7, "a", first.index, first.result)
-    with expect_violation("answers never change", "b"):
+    with expect_violation("retries return the same result", "b"):
         cluster.monitor.on_write_return(7, "b", repeat.index, repeat.result)
-    with expect_violation("answers never change", "b"):
+    with expect_violation("retries return the same result", "b"):
         cluster.monitor.on_write_return(7, "b", first.index, Refused("no"))
 
 
@@ -269,8 +269,8 @@ def test_stale_or_uncommitted_read_is_detected() -> None:
     applied = cluster.apply(DRAIN, 1, 3)
     cluster.monitor.on_write_return(7, "a", applied.index, applied.result)
     cluster.monitor.on_read_call(8)
-    with expect_violation("a read sees only what was decided", "b"):
+    with expect_violation("reads see only committed entries", "b"):
         cluster.monitor.on_read_return(8, "b", 5)
-    with expect_violation("a read sees all that returned before it", "b"):
+    with expect_violation("reads are linearizable", "b"):
         cluster.monitor.on_read_return(8, "b", 3)
     cluster.monitor.on_read_return(8, "b", 4)

@@ -12,9 +12,9 @@ def test_double_vote_is_detected() -> None:
     monitor.leaders.on_vote("a", 2, "b")
     monitor.leaders.on_vote("c", 2, "c")
     monitor.leaders.on_vote("a", 3, "a")
-    with expect_violation("one vote a term", "a"):
+    with expect_violation("at most one vote per term", "a"):
         monitor.leaders.on_vote("a", 2, "c")
-    with expect_violation("one vote a term", "c"):
+    with expect_violation("at most one vote per term", "c"):
         monitor.leaders.on_vote("c", 2, "b")
 
 
@@ -22,7 +22,7 @@ def test_commit_from_older_term_is_detected() -> None:
     monitor = Cluster().monitor
     monitor.leaders.on_acknowledge("b", 3, 8, 8)
     monitor.leaders.on_commit_advance(CommitAdvance("a", 3, 8, 3, VOTERS, 8))
-    with expect_violation("a leader decides by its own term", "a"):
+    with expect_violation("commits require a current-term entry", "a"):
         monitor.leaders.on_commit_advance(CommitAdvance("a", 3, 8, 2, VOTERS, 8))
 
 
@@ -40,7 +40,7 @@ def test_commit_without_quorum_is_detected(advance: CommitAdvance) -> None:
     monitor = Cluster().monitor
     monitor.leaders.on_acknowledge("b", 3, 8, 8)
     monitor.leaders.on_acknowledge("b", 3, 5, 8)
-    with expect_violation("a majority decides", "a"):
+    with expect_violation("commits require a quorum", "a"):
         monitor.leaders.on_commit_advance(advance)
 
 
@@ -48,5 +48,5 @@ def test_acknowledging_unsynced_entry_is_detected() -> None:
     monitor = Cluster().monitor
     monitor.leaders.on_acknowledge("b", 2, 7, 7)
     monitor.leaders.on_acknowledge("b", 2, 8, None)
-    with expect_violation("a node acknowledges what it has durably", "b"):
+    with expect_violation("acknowledged entries are durable", "b"):
         monitor.leaders.on_acknowledge("b", 2, 8, 7)

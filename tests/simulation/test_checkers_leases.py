@@ -24,7 +24,7 @@ def make_cluster_with_claim(at: float) -> Cluster:
 def test_lease_starts_when_claim_is_granted() -> None:
     cluster = make_cluster_with_claim(3.0)
     cluster.clock.at = 6.9
-    with expect_violation("a renewed claim lives on", "a"):
+    with expect_violation("claims do not expire early", "a"):
         cluster.monitor.on_claim_expiry("a", CLAIM, LEASE_S)
     cluster.clock.at = 7.0
     cluster.monitor.on_claim_expiry("a", CLAIM, LEASE_S)
@@ -35,7 +35,7 @@ def test_renewal_restarts_lease() -> None:
     cluster.clock.at = 3.0
     cluster.monitor.on_renew("a", (CLAIM,))
     cluster.clock.at = 6.9
-    with expect_violation("a renewed claim lives on", "a"):
+    with expect_violation("claims do not expire early", "a"):
         cluster.monitor.on_claim_expiry("a", CLAIM, LEASE_S)
 
 
@@ -53,7 +53,7 @@ def test_election_restarts_all_leases() -> None:
     cluster.catch_up("b")
     cluster.monitor.on_elected("b", 2)
     cluster.clock.at = 6.9
-    with expect_violation("a renewed claim lives on", "b"):
+    with expect_violation("claims do not expire early", "b"):
         cluster.monitor.on_claim_expiry("b", CLAIM, LEASE_S)
     cluster.clock.at = 7.0
     cluster.monitor.on_claim_expiry("b", CLAIM, LEASE_S)
@@ -64,6 +64,6 @@ def test_reelection_discards_earlier_renewals() -> None:
     leases.on_elected("a", 0.0)
     leases.on_renew("a", (CLAIM,), 1.0)
     leases.on_elected("a", 10.0)
-    with expect_violation("a renewed claim lives on", "a"):
+    with expect_violation("claims do not expire early", "a"):
         leases.on_claim_expiry("a", CLAIM, LEASE_S, 13.9)
     leases.on_claim_expiry("a", CLAIM, LEASE_S, 14.0)

@@ -8,7 +8,8 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from ringrift.node.sim.checkers.clients import LinearizabilityChecker
-from ringrift.node.sim.checkers.history import Operation, Rule, Violation, Write
+from ringrift.node.sim.checkers.history import Operation, Violation, Write
+from ringrift.node.sim.checkers.rules import Rule
 
 
 @dataclass(frozen=True)
@@ -57,9 +58,9 @@ def replay(history: list[Op]) -> None:
             checker.on_return(operation, "a", op.index)
 
 
-WRITE: Rule = "a write follows all that returned before it"
-READ: Rule = "a read sees all that returned before it"
-OWNER: Rule = "one write an index"
+WRITE: Rule = "writes are linearizable"
+READ: Rule = "reads are linearizable"
+OWNER: Rule = "at most one write per index"
 
 BAD: dict[str, tuple[Rule, list[Op]]] = {
     "stale read after an acknowledged write": (

@@ -56,12 +56,12 @@ def test_voters_must_agree_on_leader_within_10_s() -> None:
     never.monitor.progress.on_leader_change("a", 2, "b")
     never.monitor.progress.on_leader_change("b", 2, "b")
     never.monitor.progress.on_leader_change("c", 1, "b")
-    with expect_violation("a leader within 10 s of healing", "c"):
+    with expect_violation("a leader is elected within 10 s of recovery", "c"):
         _finish(never)
     late = _make_healed_cluster()
     late.clock.at = 60.1
     _agree_on_leader(late)
-    with expect_violation("a leader within 10 s of healing"):
+    with expect_violation("a leader is elected within 10 s of recovery"):
         _finish(late)
 
 
@@ -74,7 +74,7 @@ def test_leader_agreement_survives_healing_but_not_restart() -> None:
     _agree_on_leader(other)
     other.monitor.on_start("a", SnapshotMetadata(voters=VOTERS), ())
     other.monitor.on_heal(VOTERS)
-    with expect_violation("a leader within 10 s of healing", "a"):
+    with expect_violation("a leader is elected within 10 s of recovery", "a"):
         _finish(other)
 
 
@@ -112,7 +112,7 @@ def test_unfinished_operation_is_detected() -> None:
     cluster = _make_healed_cluster()
     _agree_on_leader(cluster)
     _start_write(cluster)
-    with expect_violation("operations end"):
+    with expect_violation("operations terminate"):
         _finish(cluster)
 
 
@@ -135,7 +135,7 @@ def test_divergent_final_state_is_detected() -> None:
         other = c.SetConfigMode(config=CONFIG, mode="paused", by="n")
         command = entry.command if entry.index < 3 else c.encode_command(other)
         divergent.apply(msgspec.structs.replace(entry, command=command))
-    with expect_violation("states equal at equal index", "c"):
+    with expect_violation("state machines are deterministic", "c"):
         cluster.monitor.check_final_state({"a": cluster.state, "b": cluster.state, "c": divergent})
 
 

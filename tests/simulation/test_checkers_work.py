@@ -14,7 +14,7 @@ from cluster_support import (
 )
 from cluster_support import match as match_of
 
-from ringrift.node.sim.checkers.history import Rule
+from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Applied, Claimed, Done, ShardKept
 from ringrift.node.state.work import EvaluationWork, Payload
@@ -96,7 +96,7 @@ def test_double_claim_is_detected() -> None:
     item, claim = harness.add_and_claim()
     index = claim + 1
     harness.expect_violation_from(
-        "one live claim an item", CLAIM, Claimed(index, (item,), {}), _claim(item, index)
+        "at most one active claim per item", CLAIM, Claimed(index, (item,), {}), _claim(item, index)
     )
 
 
@@ -106,10 +106,12 @@ def test_claim_of_finished_or_unknown_item_is_detected() -> None:
     harness.submit(_complete(item, claim))
     index = claim + 2
     harness.expect_violation_from(
-        "one live claim an item", CLAIM, Claimed(index, (item,), {}), _claim(item, index)
+        "at most one active claim per item", CLAIM, Claimed(index, (item,), {}), _claim(item, index)
     )
     other = WorkHarness()
-    other.expect_violation_from("one live claim an item", CLAIM, Claimed(4, (3,), {}), _claim(3, 4))
+    other.expect_violation_from(
+        "at most one active claim per item", CLAIM, Claimed(4, (3,), {}), _claim(3, 4)
+    )
 
 
 def test_claim_must_match_its_index_and_events() -> None:
@@ -117,11 +119,13 @@ def test_claim_must_match_its_index_and_events() -> None:
     item = harness.add()
     index = item + 1
     harness.expect_violation_from(
-        "one live claim an item", CLAIM, Claimed(3, (item,), {}), _claim(item, 3)
+        "at most one active claim per item", CLAIM, Claimed(3, (item,), {}), _claim(item, 3)
     )
     other = WorkHarness()
     other.add()
-    other.expect_violation_from("one live claim an item", CLAIM, Claimed(index, (item,), {}))
+    other.expect_violation_from(
+        "at most one active claim per item", CLAIM, Claimed(index, (item,), {})
+    )
 
 
 def test_completion_requires_current_claim() -> None:
@@ -134,7 +138,7 @@ def test_completion_requires_current_claim() -> None:
     harness.claim()
     for late in (harness, pending):
         late.expect_violation_from(
-            "work under its current claim", _complete(item, stale), Done("ok"), _completed(item)
+            "stale claims are rejected", _complete(item, stale), Done("ok"), _completed(item)
         )
 
 
@@ -142,9 +146,7 @@ def test_noop_completion_requires_earlier_completion() -> None:
     harness = WorkHarness()
     item, claim = harness.add_and_claim()
     harness.submit(c.FailWork(item=item, claim=claim, reason="crashed"))
-    harness.expect_violation_from(
-        "work under its current claim", _complete(item, claim), Done("ok")
-    )
+    harness.expect_violation_from("stale claims are rejected", _complete(item, claim), Done("ok"))
     valid = WorkHarness()
     item, claim = valid.add_and_claim()
     valid.submit(_complete(item, claim))
@@ -156,7 +158,7 @@ def test_completion_must_credit_claiming_node() -> None:
     item, claim = harness.add_and_claim()
     command = _complete(item, claim)
     harness.expect_violation_from(
-        "work under its current claim", command, Done("ok"), _completed(item, "m")
+        "stale claims are rejected", command, Done("ok"), _completed(item, "m")
     )
 
 
@@ -170,10 +172,10 @@ def test_release_requires_current_claim(verb: str) -> None:
         "expire": c.ExpireClaim(item=item, claim=claim - 1),
     }
     event = WorkReturned(item=item, kind="selfplay", config=CONFIG, reason="x")
-    harness.expect_violation_from("work under its current claim", commands[verb], Done("ok"), event)
+    harness.expect_violation_from("stale claims are rejected", commands[verb], Done("ok"), event)
     silent = WorkHarness()
     silent.add_and_claim()
-    silent.expect_violation_from("work under its current claim", commands[verb], Done("ok"))
+    silent.expect_violation_from("stale claims are rejected", commands[verb], Done("ok"))
 
 
 def test_restart_releases_only_the_nodes_own_claims() -> None:
@@ -181,7 +183,7 @@ def test_restart_releases_only_the_nodes_own_claims() -> None:
     item, _ = harness.add_and_claim()
     join = join_command("m")
     event = WorkReturned(item=item, kind="selfplay", config=CONFIG, reason="x")
-    harness.expect_violation_from("work under its current claim", join, Done("ok"), event)
+    harness.expect_violation_from("stale claims are rejected", join, Done("ok"), event)
     valid = WorkHarness()
     valid.add_and_claim()
     assert valid.submit(join_command("n", 2)).events[1:]
@@ -194,7 +196,7 @@ def test_claim_before_dependency_completes_is_detected() -> None:
     index = second + 1
     granted = Claimed(index, (second,), {})
     harness.expect_violation_from(
-        "work after what it depends on", CLAIM, granted, _claim(second, index)
+        "dependencies complete first", CLAIM, granted, _claim(second, index)
     )
     cancelled = WorkHarness()
     first = cancelled.add()
@@ -202,7 +204,9 @@ def test_claim_before_dependency_completes_is_detected() -> None:
     assert cancelled.submit(c.CancelWork(item=first, by="n")).events[1:]
     index = second + 2
     granted = Claimed(index, (second,), {})
-    cancelled.expect_violation_from("one live claim an item", CLAIM, granted, _claim(second, index))
+    cancelled.expect_violation_from(
+        "at most one active claim per item", CLAIM, granted, _claim(second, index)
+    )
 
 
 def test_pending_item_fails_only_with_failed_dependency() -> None:
@@ -211,7 +215,7 @@ def test_pending_item_fails_only_with_failed_dependency() -> None:
     second = harness.add(after=(first,))
     event = WorkFailed(item=second, kind="selfplay", config=CONFIG, reason="x")
     command = c.ReleaseWork(item=second)
-    harness.expect_violation_from("work under its current claim", command, Done("ok"), event)
+    harness.expect_violation_from("stale claims are rejected", command, Done("ok"), event)
 
 
 def test_cancelling_finished_item_is_detected() -> None:
@@ -220,7 +224,7 @@ def test_cancelling_finished_item_is_detected() -> None:
     harness.submit(_complete(item, claim))
     event = WorkCancelled(item=item, kind="selfplay", config=CONFIG)
     harness.expect_violation_from(
-        "work under its current claim", c.CancelWork(item=item, by="n"), Done("ok"), event
+        "stale claims are rejected", c.CancelWork(item=item, by="n"), Done("ok"), event
     )
 
 
@@ -257,7 +261,7 @@ def test_shard_must_be_marked_late_only_if_its_claim_is_stale() -> None:
         item, claim = harness.add_and_claim()
         command = c.RegisterShard(item=item, claim=claim - stale, shard=SHARD)
         kept = ShardKept(SHARD.sha256, not stale)
-        harness.expect_violation_from("work under its current claim", command, kept, event)
+        harness.expect_violation_from("stale claims are rejected", command, kept, event)
 
 
 def test_kept_shard_must_be_registered() -> None:
@@ -315,5 +319,5 @@ def test_final_state_must_match_tracked_claims_and_games() -> None:
     silent.add_and_claim()
     state = silent.cluster.state
     silent.cluster.commit(c.ExpireClaim(item=item, claim=claim), 1, 99)
-    with expect_violation("one live claim an item", "a"):
+    with expect_violation("at most one active claim per item", "a"):
         silent.cluster.monitor.work.check_final_state("a", state)

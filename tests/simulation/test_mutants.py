@@ -13,7 +13,8 @@ from find_seeds import PAGE, SEEDS, find_violation, parse_table, replace_table
 from mutants import MUTANTS, RARE
 from script import retrace
 
-from ringrift.node.sim.checkers.history import Rule, Violation
+from ringrift.node.sim.checkers.history import Violation
+from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.faults import FAULT_PROBABILITIES
 
 SCRIPTS = Path(__file__).parent / "scripts"

@@ -85,7 +85,7 @@ def test_production_exception_becomes_a_violation(tier: Tier) -> None:
         outcome = run_seed(tier, 1, 3, "plain")
     violation = outcome.violation
     assert violation is not None
-    assert violation.rule == "nothing unexpected is raised"
+    assert violation.rule == "no unexpected exceptions"
     assert violation.node in ("a", "b", "c")
     assert violation.text == "AssertionError: injected failure"
     assert str(violation) in outcome.trace[-1]

@@ -48,7 +48,7 @@ INELIGIBILITY_TEXT: dict[str, tuple[str, str]] = {
     BlockCode.DRAINING: ("is draining", "are draining"),
     "unable": ("does not run this kind of work", "do not run this kind of work"),
     "gpu": ("has no GPU", "have no GPU"),
-    "memory": ("has too little memory", "have too little memory"),
+    "memory": ("has insufficient memory", "have insufficient memory"),
     "excluded": ("already failed it", "already failed it"),
     "target": ("is not its target node", "are not its target node"),
 }

@@ -238,7 +238,7 @@ class EvaluationOutcome(
         )
 
     def plus(self, chunk: "EvaluationOutcome") -> "EvaluationOutcome":
-        """Return the result with another chunk of a sequential test added.
+        """Merge another chunk of a sequential test and return the combined result.
 
         Chunks never share openings. Duplicate games are detected only within a chunk.
         """

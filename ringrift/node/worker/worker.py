@@ -224,7 +224,9 @@ class Worker:
 
     def _find_preemption_reason(self, attempt: Attempt) -> str | None:
         item = attempt.item
-        if reason := attempt.handler.check_outdated(item.payload, item.config, self._replica.state):
+        if reason := attempt.handler.get_outdated_reason(
+            item.payload, item.config, self._replica.state
+        ):
             return reason
         elapsed_s = self._awake_clock.now() - attempt.started_at
         return "time limit reached" if elapsed_s > SOFT_TIMEOUT_FRACTION * item.timeout_s else None

@@ -16,9 +16,9 @@ from ringrift.node.sim.checkers.history import (
     History,
     Now,
     Operation,
-    Rule,
     Violation,
 )
+from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.state import commands as c
 from ringrift.node.state.charter import WINDOW
 from ringrift.node.state.results import Applied, Done, Result, SessionLost, SessionOpened
@@ -51,7 +51,7 @@ class AcknowledgementChecker:
                     f"{operation} returned {result} at {index}, but previously returned "
                     f"{earlier[1]} at {earlier[0]}."
                 )
-                raise Violation("answers never change", node, self._now(), text)
+                raise Violation("retries return the same result", node, self._now(), text)
             return False
         self._check_against_history(operation, node, index, result)
         if write.session != NO_SESSION:
@@ -107,13 +107,13 @@ class LinearizabilityChecker:
             self._check_unique_index(operation, node, index)
         elif index < operation.floor:
             text = self._format_order_violation(operation, index)
-            raise Violation("a read sees all that returned before it", node, self._now(), text)
+            raise Violation("reads are linearizable", node, self._now(), text)
         self._max_returned = max(self._max_returned, index)
 
     def _check_write_order(self, operation: Operation, node: str, index: int) -> None:
         if index <= operation.floor:
             text = self._format_order_violation(operation, index)
-            rule: Rule = "a write follows all that returned before it"
+            rule: Rule = "writes are linearizable"
             raise Violation(rule, node, self._now(), text)
 
     def _check_unique_index(self, operation: Operation, node: str, index: int) -> None:
@@ -124,7 +124,7 @@ class LinearizabilityChecker:
         name = (NO_SESSION, operation.id) if session == NO_SESSION else (session, seq)
         if self._owners.setdefault(index, name) != name:
             text = f"{operation} returned index {index}, which belongs to another write."
-            raise Violation("one write an index", node, self._now(), text)
+            raise Violation("at most one write per index", node, self._now(), text)
 
     @staticmethod
     def _format_order_violation(operation: Operation, index: int) -> str:
@@ -189,7 +189,7 @@ class SessionChecker:
         applied = committed.applied
         session = self._sessions.get(applied.entry.session)
         if session is None or not session.open:
-            rule: Rule = "a command of no open session never runs"
+            rule: Rule = "commands require an open session"
             raise self._make_violation(rule, committed, "ran in a session that is not open")
         first = session.first.get(applied.entry.seq)
         if first is not None:
@@ -289,7 +289,7 @@ class LivenessChecker:
         for operation in operations:
             if not operation.returned:
                 text = f"{operation}, called at {operation.called_at:.3f} s, never completed."
-                raise Violation("operations end", CLUSTER, self._now(), text)
+                raise Violation("operations terminate", CLUSTER, self._now(), text)
 
     def _update_agreement(self) -> None:
         if (
@@ -319,4 +319,4 @@ class LivenessChecker:
             node = CLUSTER
         else:
             return
-        raise Violation("a leader within 10 s of healing", node, self._now(), text)
+        raise Violation("a leader is elected within 10 s of recovery", node, self._now(), text)

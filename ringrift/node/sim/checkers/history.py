@@ -6,9 +6,10 @@ than with each other.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from ringrift.node.raft.ready import SnapshotMetadata
+from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.state.commands import Command
 from ringrift.node.state.results import Applied
 from ringrift.wire.raft import Entry
@@ -19,49 +20,12 @@ Now = Callable[[], float]
 CLUSTER = "the cluster"
 """The node name used for violations that no single node caused."""
 
-Rule = Literal[
-    "one leader a term",
-    "one vote a term",
-    "a leader decides by its own term",
-    "a majority decides",
-    "a node acknowledges what it has durably",
-    "committed entries never change",
-    "applied in order",
-    "applied entries are durable",
-    "applied entries are not truncated",
-    "a snapshot is of the decided history",
-    "states equal at equal index",
-    "a command runs once",
-    "a command of no open session never runs",
-    "a session in use stays open",
-    "acknowledged commands survive",
-    "answers never change",
-    "a write follows all that returned before it",
-    "a read sees all that returned before it",
-    "a read sees only what was decided",
-    "one write an index",
-    "one live claim an item",
-    "work under its current claim",
-    "work after what it depends on",
-    "games count once",
-    "effects happen once",
-    "a renewed claim lives on",
-    "one voter at a time",
-    "one membership change at a time",
-    "a leader decides before it changes voters",
-    "the newest voters in the log count",
-    "a leader within 10 s of healing",
-    "voters catch up",
-    "operations end",
-    "nothing unexpected is raised",
-]
-
 
 @dataclass(eq=False)
 class Violation(Exception):  # noqa: N818 - a finding about the system under test
     """An invariant violation, with its node, virtual time and description.
 
-    `rule` is a stable identifier that appears in JSON output; see docs/internals/simulation.md.
+    `rule` names the invariant; see docs/internals/simulation.md.
     """
 
     rule: Rule
@@ -76,7 +40,7 @@ class Violation(Exception):  # noqa: N818 - a finding about the system under tes
 def wrap_unexpected_error(error: Exception, node: str, at: float) -> Violation:
     """Convert an exception raised by production code to a violation."""
     message = f"{type(error).__name__}: {error}".rstrip(": ")
-    return Violation("nothing unexpected is raised", node, at, message)
+    return Violation("no unexpected exceptions", node, at, message)
 
 
 def unwrap_error_group(error: Exception) -> Exception:
@@ -218,13 +182,13 @@ class History:
         first, known = self._digests.setdefault(index, (node, digest))
         if known != digest:
             text = f"state after entry {index} differs from the state on {first}."
-            raise Violation("states equal at equal index", node, self._now(), text)
+            raise Violation("state machines are deterministic", node, self._now(), text)
 
     def _check_origin(self, node: str, origin: SnapshotMetadata) -> None:
         committed = self.at(origin.index)
         if origin.index and (committed is None or committed.entry.term != origin.term):
             text = f"snapshot ends at uncommitted entry {origin.index} of term {origin.term}."
-            raise Violation("a snapshot is of the decided history", node, self._now(), text)
+            raise Violation("snapshots match the committed log", node, self._now(), text)
 
     def _make_divergence_violation(self, node: str, applied: Applied) -> Violation:
         index = applied.entry.index
@@ -239,7 +203,7 @@ class History:
             f"entry {index} has a different result or events: got {applied.result} (first run at "
             f"{applied.first_index}), expected {first.result} (first run at {first.first_index})."
         )
-        return Violation("states equal at equal index", node, self._now(), text)
+        return Violation("state machines are deterministic", node, self._now(), text)
 
 
 def _describe_entry(entry: Entry) -> str:

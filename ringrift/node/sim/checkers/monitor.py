@@ -229,7 +229,7 @@ class InvariantMonitor:
         operation = self._operations[op]
         if index > self.history.length:
             text = f"{operation} saw index {index}, which no node has applied."
-            raise Violation("a read sees only what was decided", node, self._now(), text)
+            raise Violation("reads see only committed entries", node, self._now(), text)
         self._linearizability.on_return(operation, node, index)
         operation.returned = True
 

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 
 from ringrift.node.pipeline.expiry import ClaimKey
 from ringrift.node.raft.ready import SnapshotMetadata
-from ringrift.node.sim.checkers.history import CommittedEntry, History, Now, Rule, Violation
+from ringrift.node.sim.checkers.history import CommittedEntry, History, Now, Violation
+from ringrift.node.sim.checkers.rules import Rule
 from ringrift.wire.raft import Entry, Voters
 
 
@@ -47,7 +48,7 @@ class LeaderChecker:
         # Even the same node must not win twice: it would have forgotten its own vote.
         if earlier is not None:
             text = f"{node} became leader in term {term}, which {earlier} had already won."
-            raise Violation("one leader a term", node, self._now(), text)
+            raise Violation("at most one leader per term", node, self._now(), text)
         self._leaders[term] = node
         self.newest_term = max(self.newest_term, term)
 
@@ -56,7 +57,7 @@ class LeaderChecker:
         earlier = self._votes.setdefault((node, term), candidate)
         if earlier != candidate:
             text = f"voted for {candidate} in term {term} after voting for {earlier}."
-            raise Violation("one vote a term", node, self._now(), text)
+            raise Violation("at most one vote per term", node, self._now(), text)
 
     def on_acknowledge(self, node: str, term: int, index: int, durable: int | None) -> None:
         """Check a follower's acknowledgement of the entries up to `index`.
@@ -65,7 +66,7 @@ class LeaderChecker:
         """
         if durable is not None and index > durable:
             text = f"acknowledged entries up to {index}, but only {durable} are durable."
-            raise Violation("a node acknowledges what it has durably", node, self._now(), text)
+            raise Violation("acknowledged entries are durable", node, self._now(), text)
         self._acknowledged[node, term] = max(index, self._acknowledged.get((node, term), 0))
 
     def on_commit_advance(self, advance: CommitAdvance) -> None:
@@ -76,7 +77,7 @@ class LeaderChecker:
         node, term, index = advance.node, advance.term, advance.index
         if advance.entry_term != term:
             text = f"leader of term {term} committed entry {index} of term {advance.entry_term}."
-            raise Violation("a leader decides by its own term", node, self._now(), text)
+            raise Violation("commits require a current-term entry", node, self._now(), text)
         replicas = [
             v for v in advance.voters if v != node and self._acknowledged.get((v, term), 0) >= index
         ]
@@ -87,7 +88,7 @@ class LeaderChecker:
                 f"committed entry {index}, which is durable on "
                 f"{'+'.join(sorted(replicas)) or 'none'} of {'+'.join(advance.voters)}."
             )
-            raise Violation("a majority decides", node, self._now(), text)
+            raise Violation("commits require a quorum", node, self._now(), text)
 
 
 class LeaseChecker:
@@ -114,7 +115,7 @@ class LeaseChecker:
                 f"expired claim {claim[1]} on item {claim[0]} after {at - since:.3f} s, but the "
                 f"lease lasts {lease_s:.3f} s."
             )
-            raise Violation("a renewed claim lives on", node, self._now(), text)
+            raise Violation("claims do not expire early", node, self._now(), text)
 
 
 class MembershipChecker:
@@ -165,7 +166,7 @@ class MembershipChecker:
             text = (
                 f"uses voters {_format_voters(voters)}, but its log has {_format_voters(newest)}."
             )
-            raise Violation("the newest voters in the log count", node, self._now(), text)
+            raise Violation("nodes use the latest configuration", node, self._now(), text)
 
     def on_propose(
         self, node: str, term: int, index: int, voters: Voters, commit_index: int
@@ -183,7 +184,7 @@ class MembershipChecker:
         # A committed entry that no node has applied yet cannot be checked.
         if commit_index == 0 or (newest is not None and newest.entry.term < term):
             text = f"appended a voter change before committing an entry in term {term}."
-            rule: Rule = "a leader decides before it changes voters"
+            rule: Rule = "leaders commit before changing voters"
             raise Violation(rule, node, self._now(), text)
 
     def _find_previous_config(self, node: str, index: int) -> tuple[int, Voters]:
@@ -204,7 +205,7 @@ class MembershipChecker:
                 f"snapshot at {origin.index} has voters {_format_voters(origin.voters)}, expected "
                 f"{_format_voters(self._find_committed_config(origin.index)[1])}."
             )
-            raise Violation("a snapshot is of the decided history", node, self._now(), text)
+            raise Violation("snapshots match the committed log", node, self._now(), text)
 
     def _check_single_change(self, node: str, index: int, before: Voters, after: Voters) -> None:
         if len(set(before) ^ set(after)) > 1:
@@ -212,7 +213,7 @@ class MembershipChecker:
                 f"entry {index} changes voters from {_format_voters(before)} to "
                 f"{_format_voters(after)}."
             )
-            raise Violation("one voter at a time", node, self._now(), text)
+            raise Violation("membership changes affect one voter", node, self._now(), text)
 
 
 def _format_voters(voters: Voters) -> str:

@@ -5,7 +5,8 @@ The checker keeps an independent model of the work queue, built from commands, r
 
 from bisect import bisect_left, insort
 
-from ringrift.node.sim.checkers.history import CommittedEntry, Now, Rule, Violation
+from ringrift.node.sim.checkers.history import CommittedEntry, Now, Violation
+from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Claimed, Done, ShardKept
 from ringrift.node.state.state import ClusterState
@@ -62,7 +63,7 @@ class WorkChecker:
         claims = {i.id: (i.claim.index, i.claim.node) for i in state.work.claimed() if i.claim}
         if claims != self._live:
             text = f"state has claims {claims}, expected {self._live}."
-            raise Violation("one live claim an item", node, self._now(), text)
+            raise Violation("at most one active claim per item", node, self._now(), text)
         games = {config: totals.games for config, totals in state.shards.totals.items()}
         if games != self._game_counts:
             text = f"state has game counts {games}, expected {self._game_counts}."
@@ -121,7 +122,7 @@ class WorkChecker:
             self._check_dependencies(committed, item)
             self._live[item] = (event.claim, event.node)
             return
-        raise self._make_violation("one live claim an item", committed, text)
+        raise self._make_violation("at most one active claim per item", committed, text)
 
     def _check_dependencies(self, committed: CommittedEntry, item: int) -> None:
         unfinished = [
@@ -129,7 +130,7 @@ class WorkChecker:
         ]
         if unfinished:
             text = f"item {item} was claimed before its dependencies {unfinished} completed"
-            raise self._make_violation("work after what it depends on", committed, text)
+            raise self._make_violation("dependencies complete first", committed, text)
 
     def _has_failed_dependency(self, item: int) -> bool:
         """Return whether a pending item depends on a failed or cancelled item."""
@@ -140,7 +141,7 @@ class WorkChecker:
         items = tuple(e.item for e in committed.applied.events if isinstance(e, events.WorkClaimed))
         if claimed.items != items or claimed.claim != committed.index:
             text = f"the result was {claimed}, but the granted items were {items}"
-            raise self._make_violation("one live claim an item", committed, text)
+            raise self._make_violation("at most one active claim per item", committed, text)
 
     def _on_completed(self, committed: CommittedEntry, event: events.WorkCompleted) -> None:
         match committed.command:
@@ -210,7 +211,7 @@ class WorkChecker:
         claim, node = self._live.get(item, _NO_CLAIM)
         holder = f"claim {claim} of {node} is current" if claim else "no claim is current"
         text = f"item {item} {problem}, but {holder}"
-        return self._make_violation("work under its current claim", committed, text)
+        return self._make_violation("stale claims are rejected", committed, text)
 
     def _make_violation(self, rule: Rule, committed: CommittedEntry, text: str) -> Violation:
         return Violation(rule, committed.node, self._now(), f"in entry {committed.index}, {text}.")

@@ -145,7 +145,7 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
         """Return the file from which another node can resume a stopped job, if there is one."""
         return None
 
-    def check_outdated(self, work: WorkT, config: str, state: ClusterState, /) -> str | None:
+    def get_outdated_reason(self, work: WorkT, config: str, state: ClusterState, /) -> str | None:
         """Return the reason that a running preemptible job is outdated, or None if it is not."""
         return None
 

@@ -70,7 +70,9 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
             source=UNTRAINED if job.weights is None else job.weights.sha256,
         )
 
-    def check_outdated(self, work: SelfplayWork, config: str, state: ClusterState) -> str | None:
+    def get_outdated_reason(
+        self, work: SelfplayWork, config: str, state: ClusterState
+    ) -> str | None:
         # Games from an older model are less useful for training.
         if work.weights != state.configs.rows[config].generator:
             return "the self-play model changed"
