@@ -18,6 +18,7 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, TypeVar
+from urllib.parse import quote
 
 import httpx
 import msgspec
@@ -25,8 +26,11 @@ import msgspec
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.details import AccessView, NodeDetailView, WorkDetailView, WorkListView
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
+from ringrift.wire.games import GameSummaryView, GamesView, GameView
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
+from ringrift.wire.logs import LogsView
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.text import sanitize_json
 from ringrift.wire.tokens import TokensView, TokenView
@@ -41,6 +45,7 @@ from ringrift.wire.views import (
     SentinelView,
     SettingsView,
     StatusView,
+    WorkView,
 )
 
 MAX_BODY_BYTES: Final = 16 << 20
@@ -439,6 +444,10 @@ def _build_paging_params(limit: int, after: int | None) -> dict[str, int | str]:
     return {"limit": limit} if after is None else {"limit": limit, "after": after}
 
 
+def _omit_none(**params: int | str | None) -> dict[str, int | str]:
+    return {name: value for name, value in params.items() if value is not None}
+
+
 _STREAM_ENDS = (httpx.ReadTimeout, httpx.RemoteProtocolError, httpx.ReadError)
 
 
@@ -533,6 +542,69 @@ class Client:
             RefusedError: The node's version does not have this route (status 404).
         """
         return self._call("GET", "/day", DayView)
+
+    def hour(self) -> DayView:
+        """Return the same metrics as `day` for the last hour, in shorter intervals."""
+        return self._call("GET", "/hour", DayView)
+
+    def work(self) -> tuple[WorkView, ...]:
+        """Return all work items: claimed, then pending, then finished."""
+        return self._call("GET", "/work", WorkListView).items
+
+    def work_item(self, item: int) -> WorkDetailView:
+        """Return a work item with its attempts and the nodes that could run it.
+
+        Args:
+            item: The work item's ID.
+        """
+        return self._call("GET", f"/work/{item}", WorkDetailView)
+
+    def node(self, node: str) -> NodeDetailView:
+        """Return the details of any node in the cluster.
+
+        Args:
+            node: The node's ID or name.
+        """
+        return self._call("GET", f"/nodes/{quote(node, safe='')}", NodeDetailView)
+
+    def logs(
+        self,
+        node: str | None = None,
+        *,
+        job: int | None = None,
+        limit: int = 200,
+        after: str | None = None,
+    ) -> LogsView:
+        """Return lines of a node log or job log. Not available to viewers or on loopback.
+
+        Args:
+            node: The ID or name of any node. Defaults to the node that ran the job's latest attempt
+                or, without `job`, to the connected node.
+            job: A work item's ID, to read its log instead of the node log.
+            limit: The maximum number of lines, from 1 to 1000.
+            after: The `cursor` of an earlier response. By default, the last lines are returned.
+
+        Returns:
+            The lines, oldest first, and the cursor that follows them.
+        """
+        params = _omit_none(node=node, job=job, limit=limit, after=after)
+        return self._call("GET", "/logs", LogsView, params=params)
+
+    def games(self) -> tuple[GameSummaryView, ...]:
+        """Return a sample of the cluster's recent self-play games, newest first."""
+        return self._call("GET", "/games", GamesView).games
+
+    def game(self, game: str) -> GameView:
+        """Return a recent self-play game with its moves and win estimates.
+
+        Args:
+            game: An ID returned by `games`.
+        """
+        return self._call("GET", f"/games/{quote(game, safe='')}", GameView)
+
+    def access(self) -> AccessView:
+        """Return the caller's role and permissions."""
+        return self._call("GET", "/access", AccessView)
 
     def act(self, request: ActionRequest) -> ActionReply:
         """Submit an action and wait for its commit. Requires the socket or the operator role.
@@ -687,6 +759,69 @@ class AsyncClient:
             RefusedError: The node's version does not have this route (status 404).
         """
         return await self._call("GET", "/day", DayView)
+
+    async def hour(self) -> DayView:
+        """Return the same metrics as `day` for the last hour, in shorter intervals."""
+        return await self._call("GET", "/hour", DayView)
+
+    async def work(self) -> tuple[WorkView, ...]:
+        """Return all work items: claimed, then pending, then finished."""
+        return (await self._call("GET", "/work", WorkListView)).items
+
+    async def work_item(self, item: int) -> WorkDetailView:
+        """Return a work item with its attempts and the nodes that could run it.
+
+        Args:
+            item: The work item's ID.
+        """
+        return await self._call("GET", f"/work/{item}", WorkDetailView)
+
+    async def node(self, node: str) -> NodeDetailView:
+        """Return the details of any node in the cluster.
+
+        Args:
+            node: The node's ID or name.
+        """
+        return await self._call("GET", f"/nodes/{quote(node, safe='')}", NodeDetailView)
+
+    async def logs(
+        self,
+        node: str | None = None,
+        *,
+        job: int | None = None,
+        limit: int = 200,
+        after: str | None = None,
+    ) -> LogsView:
+        """Return lines of a node log or job log. Not available to viewers or on loopback.
+
+        Args:
+            node: The ID or name of any node. Defaults to the node that ran the job's latest attempt
+                or, without `job`, to the connected node.
+            job: A work item's ID, to read its log instead of the node log.
+            limit: The maximum number of lines, from 1 to 1000.
+            after: The `cursor` of an earlier response. By default, the last lines are returned.
+
+        Returns:
+            The lines, oldest first, and the cursor that follows them.
+        """
+        params = _omit_none(node=node, job=job, limit=limit, after=after)
+        return await self._call("GET", "/logs", LogsView, params=params)
+
+    async def games(self) -> tuple[GameSummaryView, ...]:
+        """Return a sample of the cluster's recent self-play games, newest first."""
+        return (await self._call("GET", "/games", GamesView)).games
+
+    async def game(self, game: str) -> GameView:
+        """Return a recent self-play game with its moves and win estimates.
+
+        Args:
+            game: An ID returned by `games`.
+        """
+        return await self._call("GET", f"/games/{quote(game, safe='')}", GameView)
+
+    async def access(self) -> AccessView:
+        """Return the caller's role and permissions."""
+        return await self._call("GET", "/access", AccessView)
 
     async def act(self, request: ActionRequest) -> ActionReply:
         """Submit an action and wait for its commit. Requires the socket or the operator role.

@@ -43,7 +43,7 @@ COMMAND_GROUPS: Final = {
         ),
         Command(
             "doctor",
-            "status:doctor",
+            "doctor:doctor",
             "Diagnose this machine and suggest fixes.",
             "Exits 1 if a check fails. The first run compiles the game engine, which takes about "
             "two minutes.",
@@ -80,7 +80,7 @@ COMMAND_GROUPS: Final = {
     "Monitor": (
         Command(
             "tui",
-            "status:tui",
+            "dashboard:tui",
             "Open the dashboard for a running node.",
             "Quitting the dashboard does not stop the node.",
         ),
@@ -94,6 +94,12 @@ COMMAND_GROUPS: Final = {
         ),
         Command("members", "status:members", "List cluster members."),
         Command("events", "status:events", "Show or follow events."),
+        Command(
+            "logs",
+            "logs:logs",
+            "Show or follow the log of any node or job.",
+            "Requires the node's Unix socket or the operator role.",
+        ),
         Command("audit", "status:audit", "Show the audit log of cluster changes."),
     ),
     "Control training": (

@@ -1,10 +1,8 @@
-"""Monitoring commands: `status`, `members`, `events`, `audit`, `tui` and `doctor`."""
+"""Monitoring commands: `status`, `members`, `events` and `audit`."""
 
-import re
 import sys
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -12,22 +10,16 @@ from cyclopts import Parameter
 from rich.cells import cell_len
 
 from ringrift.cli.target import (
-    DEFAULT_PROFILE,
     LOCAL_NODE,
     AsJson,
-    DataDirectory,
-    PortOffset,
     Target,
-    fail,
     flag,
     number,
     open_client,
     print_json,
-    resolve_address,
 )
 from ringrift.tui import text
 from ringrift.tui.columns import clip
-from ringrift.tui.frame import ScreenName
 from ringrift.tui.rows import matching
 from ringrift.wire.text import printable
 from ringrift.wire.views import EventView, MemberView, StatusView
@@ -177,96 +169,3 @@ def follow_events(client: "Client", limit: int, match: str = "") -> Iterator[Eve
                 print(f"{error} Waiting to reconnect.", file=sys.stderr)
             warned = True
         time.sleep(RECONNECT_INTERVAL_S)
-
-
-def tui(
-    *,
-    target: Target = LOCAL_NODE,
-    screen: Annotated[ScreenName, Parameter(help="Screen to open.")] = "overview",
-    readonly: Annotated[bool, flag("Disable all actions.")] = False,
-    once: Annotated[bool, flag("Print one frame as text and exit.")] = False,
-    as_json: Annotated[
-        bool, flag("With --once, print the screen's data as JSON.", "--json")
-    ] = False,
-    screenshot: Annotated[
-        Path | None, Parameter(help="Save an SVG screenshot to this file and exit.")
-    ] = None,
-    size: Annotated[
-        str, Parameter(help="Screenshot size as COLUMNSxROWS, such as 200x60.")
-    ] = "120x40",
-) -> None:
-    """Open the dashboard for a running node. Quitting does not stop the node."""
-    import asyncio
-
-    from ringrift.tui import run
-
-    if as_json and not once:
-        fail("--json requires --once.", 2)
-    if once:
-        with open_client(target) as client:
-            if as_json:
-                print_json(run.facts(client, screen))
-            else:
-                sys.stdout.write(run.once(client, screen))
-        return
-    if screenshot is None and not (sys.stdin.isatty() and sys.stdout.isatty()):
-        fail("The dashboard needs a terminal; use --once for one frame of text.", 2)
-    columns, lines = _parse_size(size)
-    with open_client(target) as client:
-        client.status()  # Fail before opening the dashboard if the node is down.
-        address = resolve_address(target)
-        if screenshot is not None:
-            _require_parent_directory(screenshot)
-            asyncio.run(run.picture(address, screenshot, size=(columns, lines), screen=screen))
-        else:
-            asyncio.run(run.attach(address, readonly=readonly, screen=screen))
-
-
-def _parse_size(text: str) -> tuple[int, int]:
-    found = re.fullmatch(r"(\d{2,3})x(\d{2,3})", text)
-    if found is None:
-        fail(f"Invalid --size {text!r}: expected COLUMNSxROWS, such as 200x60.", 2)
-    return int(found[1]), int(found[2])
-
-
-def _require_parent_directory(path: Path) -> None:
-    if not path.parent.is_dir():
-        fail(f"--screenshot {path}: directory {path.parent} does not exist.", 2)
-
-
-def doctor(
-    *,
-    profile: Annotated[
-        str | None,
-        Parameter(help="Profile name or .toml path. Default: the one that the node last used."),
-    ] = None,
-    data: DataDirectory = None,
-    port_offset: PortOffset = 0,
-    as_json: AsJson = False,
-) -> None:
-    """Run all diagnostic checks and print the results."""
-    from ringrift.doctor.runner import (
-        all_passed,
-        build_checks,
-        format_report,
-        resolve_installation,
-        run_checks,
-    )
-    from ringrift.node.lifecycle.locate import locate
-    from ringrift.node.runtime.directory import PathError
-
-    # `resolve_directory` would exit on an unusable directory, which the checks should report.
-    try:
-        installation = resolve_installation(
-            locate(profile or DEFAULT_PROFILE, data).data, profile, port_offset
-        )
-    except PathError as error:
-        fail(str(error), 2)
-    if sys.stderr.isatty():
-        print("Checking this machine …", file=sys.stderr)
-    found = run_checks(build_checks(installation))
-    if as_json:
-        print_json(found)
-    else:
-        sys.stdout.write(format_report(found))
-    raise SystemExit(0 if all_passed(found) else 1)

@@ -28,6 +28,7 @@ from ringrift.node.data.history import Recorder
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.data.stranded import StrandedData
 from ringrift.node.data.timeseries import SAMPLE_INTERVAL_S, TimeSeries
+from ringrift.node.game_service import GameService
 from ringrift.node.health.machine import HostMonitor
 from ringrift.node.health.settings_check import build_settings_check_loop
 from ringrift.node.leader import ControllerDriver
@@ -40,6 +41,8 @@ from ringrift.node.lifecycle.restarts import EXIT_RESTART, EXIT_STOPPED
 from ringrift.node.lifecycle.role_change import RoleChange, prepare_next_boot
 from ringrift.node.lifecycle.shutdown import RequestTracker, step_down
 from ringrift.node.local import LocalNode
+from ringrift.node.log_service import LogService
+from ringrift.node.monitoring import Monitoring
 from ringrift.node.net.certificates import root_fingerprint
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.server import Bind, bind_loopback, bind_unix, build_server_loop
@@ -167,6 +170,9 @@ class Node:
             publish=self.events.publish,
         )
         self.day = TimeSeries(lambda: self.views.status, self.recorder, clock)
+        self.logs = LogService(base, self.cluster, self.recorder, self.recorded_events)
+        self.games = GameService(base, self.cluster, self.views)
+        self.monitoring = Monitoring(base, self.cluster, self.views)
         self.actions = ActionHandler(
             state=self._state,
             propose=self.propose,
@@ -228,7 +234,9 @@ class Node:
                 lambda: build_settings_view(self.replica.state, self.base.settings)
             ),
             routes.build_audit_route(self._state),
-            routes.build_day_route(self.day.view),
+            *self.day.routes,
+            *self.games.routes,
+            *self.monitoring.routes,
             self.backups.status_route,
             *build_probe_routes(self.views),
         ]
@@ -236,6 +244,7 @@ class Node:
             *read_routes,
             routes.build_actions_route(self.environment.guard(self.actions.act)),
             self.backups.request_route,
+            *self.logs.routes,
             build_tokens_route(self._state, self.clock),
         ]
         self.requests.track(member_routes)
@@ -245,6 +254,7 @@ class Node:
         return [
             *self.runner.loops,
             *self.environment.loops(),
+            *self.logs.loops,
             Loop("history", self.recorder.run_feed),
             Loop("local-events", self.recorder.run_local),
             Loop("watchdog", self.watchdog.run, node.lag_interval_s),
@@ -290,6 +300,8 @@ class Node:
             Loop("views", self.views.run, settings.node.view_interval_s),
             Loop("day", self.day.run, SAMPLE_INTERVAL_S),
             Loop("identity", self._build_duplicate_check().run),
+            *self.games.loops,
+            *self.monitoring.loops,
             *self._build_probe_loops(),
             Loop("http", self._build_server(read_routes, bind_http)),
             Loop("operators", self._build_server([*member_routes, snapshot], bind_socket)),

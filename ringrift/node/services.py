@@ -44,6 +44,7 @@ from ringrift.node.net.credentials import (
 from ringrift.node.net.joining import JoinHandler, build_join_route, build_renew_route
 from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
 from ringrift.node.net.peers import Peers
+from ringrift.node.net.queries import NodeQueries
 from ringrift.node.net.reachability import ReachabilityMonitor
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
@@ -72,6 +73,7 @@ class StandaloneServices:
 
     def __init__(self, base: Bootstrap, leader_api: LeaderApi | None) -> None:
         self._base = base
+        self.queries = NodeQueries(base.identity.node_id)
         self.gateway = LeaderClient(base.identity.node_id, {}, PendingRequests(base.clock, 1.0))
         self.gateway.connect(base.replica, leader_api)
 
@@ -124,6 +126,7 @@ class ClusterServices:
         identity, replica, clock, bulk = base.identity, base.replica, base.clock, base.bulk
         self._base, self._peers, self._soft_state = base, peers, soft_state
         peers.connect(replica, leader_api)
+        self.queries = NodeQueries(identity.node_id)
         self.gateway, self.key = peers.router.leader_client, peers.key
         self.connected_peers, self.reach = peers.connected_peers, peers.reach
         self._gossip = GossipDriver(

@@ -126,3 +126,8 @@ def moment(at: float) -> str:
 def clock(at: float) -> str:
     """The local time of day of a Unix time; the very first entry of a log has none."""
     return UNKNOWN if at <= 0 else time.strftime("%H:%M:%S", time.localtime(at))
+
+
+def plural(number: int, noun: str) -> str:
+    """Format a count with a regular noun, such as `1 node` or `2 nodes`."""
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"

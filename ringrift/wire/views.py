@@ -138,6 +138,34 @@ class ProgressView(View, frozen=True):
     figures: dict[str, float] = {}
 
 
+class WaitReasonView(View, frozen=True):
+    """The reason why a pending work item has not been claimed.
+
+    Attributes:
+        code: A stable reason code, such as `no_slot`.
+        text: A short phrase shared by all items with this reason, such as `no free slot`.
+        detail: Specifics for this item, such as `all 4 slots are in use`.
+        blocked: Whether the item needs an operator or a repair, rather than its turn in the queue.
+    """
+
+    code: str
+    text: str
+    detail: str = ""
+    blocked: bool = False
+
+
+class WaitCountView(View, frozen=True):
+    """The number of pending work items that share a reason.
+
+    Attributes:
+        reason: The shared reason, without item-specific detail.
+        count: The number of items.
+    """
+
+    reason: WaitReasonView
+    count: int
+
+
 class WorkView(View, frozen=True):
     """A work item.
 
@@ -156,6 +184,8 @@ class WorkView(View, frozen=True):
         age_s: Seconds since it ended, was claimed or was queued, in that order of preference.
         progress: The running job's progress, if known.
         target: The node that it is reserved for.
+        waiting: Why it has not been claimed, if it is pending.
+        last_node: The node that ran its latest attempt, if known.
     """
 
     id: int
@@ -172,6 +202,8 @@ class WorkView(View, frozen=True):
     age_s: float | None
     progress: ProgressView | None = None
     target: str | None = None
+    waiting: WaitReasonView | None = None
+    last_node: str | None = None
 
 
 class RatingView(View, frozen=True):
@@ -443,7 +475,7 @@ class GpuView(View, frozen=True):
         busy_percent: The GPU's utilization, which is unknown for a MIG instance.
         memory_used_bytes: Memory in use.
         memory_bytes: Total memory.
-        work: The jobs running on it. Reported only for this node's GPUs.
+        work: The jobs running on it.
     """
 
     name: str
@@ -451,6 +483,26 @@ class GpuView(View, frozen=True):
     memory_used_bytes: int | None
     memory_bytes: int | None
     work: tuple[str, ...] = ()
+
+
+class CircuitView(View, frozen=True):
+    """A circuit breaker, which suspends a failing operation.
+
+    Attributes:
+        name: The protected operation.
+        state: The breaker's state. A half-open breaker allows one attempt.
+        failures: The number of consecutive failures.
+        since_s: Seconds since failures began or, if it is closed, since the last success.
+        retry_in_s: Seconds until the next attempt.
+        reason: The latest error message.
+    """
+
+    name: str
+    state: CircuitState
+    failures: int
+    since_s: float
+    retry_in_s: float | None
+    reason: str
 
 
 class NodeView(View, frozen=True):
@@ -479,6 +531,20 @@ class NodeView(View, frozen=True):
         kinds: The kinds of work that it runs.
         restarting: Whether a planned restart is in progress.
         silent: Whether it is a voter that stopped responding, even before gossip confirms it.
+        unreachable_s: Seconds since it became unreachable, or None if it is not.
+        games_per_s: The combined speed of its running self-play jobs.
+        cores: The number of CPU cores available to it.
+        memory_bytes: Total memory.
+        disk_bytes: The size of the file system that holds its data directory.
+        circuits: The circuit breakers that are not closed. Long lists are truncated.
+        circuit_count: The total number of its circuit breakers.
+        failing_loops: Its unhealthy background loops. Long lists are truncated.
+        loop_count: The total number of its background loops.
+        inbound: Whether it accepts connections on its peer port. If not, it uses relays.
+        rtt_ms: The round-trip time from this node, if they are directly connected.
+        clock_offset_s: How far its clock is ahead of this node's clock.
+        certificate_expires_s: Seconds until its certificate expires.
+        signer: Whether it can sign certificates.
     """
 
     id: str
@@ -503,6 +569,20 @@ class NodeView(View, frozen=True):
     kinds: tuple[str, ...] | None = None
     restarting: bool = False
     silent: bool = False
+    unreachable_s: float | None = None
+    games_per_s: float | None = None
+    cores: int | None = None
+    memory_bytes: int | None = None
+    disk_bytes: int | None = None
+    circuits: tuple[CircuitView, ...] | None = None
+    circuit_count: int | None = None
+    failing_loops: tuple[LoopView, ...] | None = None
+    loop_count: int | None = None
+    inbound: bool | None = None
+    rtt_ms: float | None = None
+    clock_offset_s: float | None = None
+    certificate_expires_s: float | None = None
+    signer: bool | None = None
 
 
 class MemberView(View, frozen=True):
@@ -609,24 +689,36 @@ class HealthView(View, frozen=True):
     parts: tuple[ScoreComponentView, ...]
 
 
-class CircuitView(View, frozen=True):
-    """A circuit breaker, which suspends a failing operation.
+class ReplicasView(View, frozen=True):
+    """Replica counts of the files that the cluster needs, counting only reachable nodes.
 
     Attributes:
-        name: The protected operation.
-        state: The breaker's state. A half-open breaker allows one attempt.
-        failures: The number of consecutive failures.
-        since_s: Seconds since failures began or, if it is closed, since the last success.
-        retry_in_s: Seconds until the next attempt.
-        reason: The latest error message.
+        files: The number of required files.
+        wanted: The target number of replicas, limited by the number of nodes that can store them.
+        fewest: The lowest replica count of any required file, or None if there are no files.
+        under_replicated: The number of files with fewer than `wanted` replicas.
+        unavailable: The number of files with no reachable replica.
     """
 
-    name: str
-    state: CircuitState
-    failures: int
-    since_s: float
-    retry_in_s: float | None
-    reason: str
+    files: int
+    wanted: int
+    fewest: int | None
+    under_replicated: int
+    unavailable: int
+
+
+class BackupAgeView(View, frozen=True):
+    """The latest backup of a node that has backups configured.
+
+    Attributes:
+        node: The node's ID.
+        age_s: Seconds since its last successful backup, or None if it has not completed one.
+        interval_s: The configured time between backups.
+    """
+
+    node: str
+    age_s: float | None
+    interval_s: float
 
 
 class StatusView(View, frozen=True):
@@ -674,6 +766,11 @@ class StatusView(View, frozen=True):
         instance_id: This node's ID at the hosting provider.
         data: This node's data directory.
         port_offset: This node's `--port-offset`.
+        wait_reasons: All pending work items, counted by reason, most frequent first.
+        games_per_s: The cluster's current self-play speed, including jobs that are still running.
+        replicas: The replica counts of required files.
+        backups: The latest backup of each node that has backups configured.
+        election_s: Seconds without a leader before the latest election that this node observed.
     """
 
     at: float
@@ -717,6 +814,11 @@ class StatusView(View, frozen=True):
     instance_id: str | None = None
     data: str | None = None
     port_offset: int | None = None
+    wait_reasons: tuple[WaitCountView, ...] | None = None
+    games_per_s: float | None = None
+    replicas: ReplicasView | None = None
+    backups: tuple[BackupAgeView, ...] | None = None
+    election_s: float | None = None
 
 
 class ModelsView(View, frozen=True):
@@ -738,7 +840,7 @@ class ModelsView(View, frozen=True):
 
 
 class DayView(View, frozen=True):
-    """The response of `GET /day`: 24 hours in equal intervals, oldest first.
+    """The response of `GET /day` or `GET /hour`: metrics in equal intervals, oldest first.
 
     Attributes:
         at: The end of the last interval, in Unix seconds.
@@ -746,6 +848,11 @@ class DayView(View, frozen=True):
         games: Games added in each interval, by game configuration.
         health: The cluster's health score, or None where this node has no data.
         load: The fraction of CPU used, by node ID, or None where this node has no data.
+        gpu_load: The mean GPU utilization from 0 to 1, by the ID of each node that has GPUs.
+        games_per_s: The cluster's self-play speed.
+        resilience: This node's resilience score.
+        work: Series named `running` and `pending` (items), and `completed` and `failed` (items per
+            hour).
     """
 
     at: float
@@ -753,6 +860,10 @@ class DayView(View, frozen=True):
     games: dict[str, tuple[int, ...]]
     health: tuple[float | None, ...]
     load: dict[str, tuple[float | None, ...]]
+    gpu_load: dict[str, tuple[float | None, ...]] = {}
+    games_per_s: tuple[float | None, ...] = ()
+    resilience: tuple[float | None, ...] = ()
+    work: dict[str, tuple[float | None, ...]] = {}
 
 
 class EventView(View, frozen=True):

@@ -18,8 +18,8 @@ import dashboard
 import pytest
 from fake_node import fake_node
 
+from ringrift.cli.dashboard import tui
 from ringrift.cli.main import replace_with_ascii
-from ringrift.cli.status import tui
 from ringrift.cli.target import Target
 from ringrift.tui.frame import ScreenName
 from ringrift.tui.run import DRAWN_FROM, without_leading_blanks

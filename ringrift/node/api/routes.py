@@ -38,7 +38,6 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import (
     AuditLineView,
     AuditView,
-    DayView,
     EventsView,
     EventView,
     HealthView,
@@ -142,16 +141,6 @@ def build_settings_route(view: Callable[[], SettingsView]) -> Route:
         return json_response(view())
 
     return Route("/settings", settings, methods=["GET"])
-
-
-def build_day_route(view: Callable[[], Awaitable[DayView]]) -> Route:
-    """Build the route for `GET /day`."""
-
-    async def day(request: Request) -> Response:
-        """Return games, CPU load and cluster health for the last 24 hours as a `DayView`."""
-        return json_response(await view())
-
-    return Route("/day", day, methods=["GET"])
 
 
 def build_actions_route(act: ActionCallback) -> Route:

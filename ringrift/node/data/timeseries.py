@@ -10,7 +10,12 @@ from dataclasses import dataclass
 from functools import partial
 from statistics import fmean
 
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
 from ringrift.node.data.history import Recorder
+from ringrift.node.net.access import json_response
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire.views import DayView, StatusView
@@ -89,6 +94,16 @@ class TimeSeries:
     status: Callable[[], StatusView | None]
     recorder: Recorder
     clock: Clock
+
+    @property
+    def routes(self) -> list[Route]:
+        """The HTTP routes that serve the series."""
+
+        async def day(request: Request) -> Response:
+            """Return games, CPU load and cluster health for the last 24 hours as a `DayView`."""
+            return json_response(await self.view())
+
+        return [Route("/day", day, methods=["GET"])]
 
     async def view(self) -> DayView:
         """Return the last 24 hours, excluding the current, incomplete step."""
