@@ -73,7 +73,7 @@ class StandaloneServices:
 
     def __init__(self, base: Bootstrap, leader_api: LeaderApi | None) -> None:
         self._base = base
-        self.queries = NodeQueries(base.identity.node_id)
+        self.queries = NodeQueries(base.identity.node_id, base.clock)
         self.gateway = LeaderClient(base.identity.node_id, {}, PendingRequests(base.clock, 1.0))
         self.gateway.connect(base.replica, leader_api)
 
@@ -126,7 +126,7 @@ class ClusterServices:
         identity, replica, clock, bulk = base.identity, base.replica, base.clock, base.bulk
         self._base, self._peers, self._soft_state = base, peers, soft_state
         peers.connect(replica, leader_api)
-        self.queries = NodeQueries(identity.node_id)
+        self.queries = peers.router.queries
         self.gateway, self.key = peers.router.leader_client, peers.key
         self.connected_peers, self.reach = peers.connected_peers, peers.reach
         self._gossip = GossipDriver(

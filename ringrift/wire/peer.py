@@ -1,4 +1,4 @@
-"""Peer link messages: gossip, Raft, leader requests and the log stream.
+"""Peer link messages: gossip, Raft, leader requests, the log stream and queries.
 
 Each side starts with a `Hello`, after which the protocol is symmetric. A response repeats the ID of
 its request.
@@ -170,6 +170,13 @@ GossipMessage = GossipPacket | SyncRequest | SyncReply
 Text = Annotated[str, msgspec.Meta(max_length=500)]
 DIAL_BACK_PROTOCOL = 3
 """The protocol version that added `DialBack`, `DialBackResult` and `Stopping`."""
+QUERY_PROTOCOL = 4
+"""The protocol version that added `QueryChunk` and `QueryAck`."""
+MAX_QUERY_BODY_BYTES = 512 * 1024
+MAX_QUERY_CHUNK_BYTES = 16 * 1024
+MAX_QUERY_HOPS = 3
+"""The longest route: between two nodes behind NAT that have no relay in common."""
+MAX_QUERY_TIMEOUT_MS = 10_000
 MAX_CLAIMS = 256
 MAX_LOG_BATCH_ENTRIES = 256
 MAX_UNACKED_MESSAGES = 16
@@ -333,6 +340,55 @@ class LogSnapshotChunk(_Peer, frozen=True, gc=False, tag="fed_snapshot"):
     number: Number = 0
 
 
+class QueryChunk(_Peer, frozen=True, gc=False, tag="query_chunk"):
+    """Part of an encoded `QueryMessage`. The chunks of different messages are not interleaved."""
+
+    data: Annotated[bytes, msgspec.Meta(max_length=MAX_QUERY_CHUNK_BYTES)]
+    final: bool
+
+
+class QueryAck(_Peer, frozen=True, gc=False, tag="query_ack"):
+    """The number of `QueryChunk` data bytes received since the previous acknowledgment."""
+
+    size: Number
+
+
+QueryBody = Annotated[bytes, msgspec.Meta(max_length=MAX_QUERY_BODY_BYTES)]
+
+
+class Query(_Peer, frozen=True, gc=False, tag="query"):
+    """A read-only request for node `target`. Expects `QueryResponse` or `QueryFailed`.
+
+    `hops` is the number of links that the query may still cross after this one.
+    """
+
+    request: Number
+    target: NodeId
+    topic: Name
+    body: QueryBody
+    hops: Annotated[int, msgspec.Meta(ge=0, lt=MAX_QUERY_HOPS)]
+    timeout_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_QUERY_TIMEOUT_MS)]
+
+
+class QueryResponse(_Peer, frozen=True, gc=False, tag="query_response"):
+    """The target's response to a `Query`."""
+
+    request: Number
+    body: QueryBody
+
+
+class QueryFailed(_Peer, frozen=True, gc=False, tag="query_failed"):
+    """A `Query` failed at its target or at a relay. `status` is an HTTP status."""
+
+    request: Number
+    status: Annotated[int, msgspec.Meta(ge=400, le=599)]
+    text: Text
+    code: Name | None = None
+
+
+QueryMessage = Query | QueryResponse | QueryFailed
+
+
 PeerMessage = (
     Hello
     | KeepAlive
@@ -353,4 +409,6 @@ PeerMessage = (
     | LogAck
     | LogBatch
     | LogSnapshotChunk
+    | QueryChunk
+    | QueryAck
 )

@@ -117,12 +117,14 @@ class _Queue:
         return frame
 
 
-_CONSENSUS, _MEMBERSHIP, _LOG, _OTHER = range(4)
+_CONSENSUS, _MEMBERSHIP, _LOG, _OTHER, _QUERY = range(5)
 _PRIORITIES: dict[type[p.PeerMessage], int] = {
     p.Consensus: _CONSENSUS,
     p.Gossip: _MEMBERSHIP,
     p.LogBatch: _LOG,
     p.LogSnapshotChunk: _LOG,
+    p.QueryChunk: _QUERY,
+    p.QueryAck: _QUERY,
 }
 
 
@@ -140,7 +142,7 @@ class Link:
         self._stream, self._cluster_id, self._clock = stream, cluster_id, clock
         self._reader = FrameReader(cluster_id)
         self._early_messages: list[p.PeerMessage] = []
-        self._queues = (_Queue(4 << 20), *(_Queue(1 << 20) for _ in range(3)))
+        self._queues = (_Queue(4 << 20), *(_Queue(1 << 20) for _ in range(4)))
         self._queued = trio.Event()
         self._space_available = trio.lowlevel.ParkingLot()
         self._last_received_at = clock.now()

@@ -31,6 +31,7 @@ from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequest
 from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.log_stream import LogStream, LogSubscription
 from ringrift.node.net.mesh import DIAL_TIMEOUT_S, Address, ConnectionPolicy, Mesh, choose_relays
+from ringrift.node.net.queries import NodeQueries
 from ringrift.node.net.server import bind
 from ringrift.node.net.tls import PeerPort, TlsContexts, TlsDialer
 from ringrift.node.raft.observer import Observer
@@ -49,7 +50,7 @@ from ringrift.wire.join import MAX_TOKEN_ADDRESSES, Place, Token, write_token
 from ringrift.wire.peer import GossipMessage, Hello
 from ringrift.wire.proxy import Proxy, parse_proxy
 
-PROTOCOL = p.DIAL_BACK_PROTOCOL
+PROTOCOL = p.QUERY_PROTOCOL
 """The newest peer protocol version. Version 2 added clock comparison."""
 CLOCK_REPORT_INTERVAL_S = 60.0
 FLUSH_S = 0.05
@@ -65,7 +66,7 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("peers")
 
 
 class PeerRouter:
-    """Routes peer messages to the Raft voter, leader API, log stream or gossip.
+    """Routes peer messages to the Raft voter, leader API, log stream, gossip or queries.
 
     `ignored_raft_messages` counts Raft messages dropped because either side is a non-voter.
     """
@@ -93,6 +94,7 @@ class PeerRouter:
         self._requests = PendingRequests(clock, 2 * timing.leader_timeout)
         self.leader_client = LeaderClient(me.node, self.mesh.links, self._requests)
         self.dial_backs = DialBacks(policy.dial, clock)
+        self.queries = NodeQueries(me.node, clock, self._list_relays)
         self.stopping = False
         self.stopped_peers: set[str] = set()
         """Peers that announced their shutdown and have not reconnected since."""
@@ -100,6 +102,7 @@ class PeerRouter:
         self.clocks = ClockSkew()
         self._clock_sent_at = clock.now()
         self._leader_hint: str | None = None
+        self._replica: Voter | Observer | None = None
         self._voter: Voter | None = None
         self._leader_api: LeaderApi | None = None
         self.log_stream: LogStream | None = None
@@ -110,7 +113,7 @@ class PeerRouter:
     def connect(self, replica: Voter | Observer, leader_api: LeaderApi | None) -> None:
         """Serve peers from `replica`. If it is an observer, also subscribe it to the log."""
         self.leader_client.connect(replica, leader_api)
-        self._leader_api = leader_api
+        self._replica, self._leader_api = replica, leader_api
         self.log_stream = LogStream(replica, self._cluster_id, self._clock, self._timing)
         if isinstance(replica, Voter):
             self._voter = replica
@@ -187,7 +190,12 @@ class PeerRouter:
         eligible = row is not None and row.role == "voter"
         return eligible or peer in voter.voters or peer == self._leader_hint or state.index == 0
 
+    def _list_relays(self, node: str) -> Sequence[str]:
+        row = None if self._replica is None else self._replica.state.members.rows.get(node)
+        return () if row is None else row.reach.anchors
+
     def _on_connected(self, peer: str) -> None:
+        self.queries.on_connected(self.mesh.links[peer])
         self.stopped_peers.discard(peer)
         self._send_stopping(self.mesh.links[peer])
         self._send_clock(self.mesh.links[peer])
@@ -198,6 +206,7 @@ class PeerRouter:
 
     def _on_disconnected(self, peer: str) -> None:
         self._requests.on_disconnected(peer)
+        self.queries.on_disconnected(peer)
         self.clocks.forget(peer)
         for part in (self._gossip, self.log_stream, self._subscription):
             if part is not None:
@@ -241,6 +250,8 @@ class PeerRouter:
                 self._subscription.receive(link, message)
             case p.Gossip(message=gossip) if self._gossip is not None:
                 self._gossip.receive(link.peer, gossip)
+            case p.QueryChunk() | p.QueryAck():
+                self.queries.receive(self._nursery, link, message)
             case _:
                 pass  # A hello, a keepalive, or a message for a component that is not running.
 
