@@ -1,15 +1,18 @@
-"""Record 24 hours of cluster metrics in five-minute steps for the dashboard's graphs.
+"""Record cluster metrics for the dashboard's graphs.
 
-Game counts come from the history. Cluster health and CPU load are averages of this node's own
+The last 24 hours are stored in the history in five-minute steps, and the last hour is kept in
+memory in ten-second steps. Game counts come from the history. The other series are this node's own
 samples, which rely on gossip for other nodes.
 """
 
-from collections import defaultdict
+import sys
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from statistics import fmean
 
+import trio
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -18,11 +21,30 @@ from ringrift.node.data.history import Recorder
 from ringrift.node.net.access import json_response
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import LoopReporter
+from ringrift.wire.events import WorkCompleted, WorkFailed
 from ringrift.wire.views import DayView, StatusView
 
-STEP_MS, STEPS = 300_000, 288
-SAMPLE_INTERVAL_S = 10.0
-HEALTH, LOAD = "health", "load "
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """A span of `steps` equal intervals. Steps are numbered from the Unix epoch."""
+
+    step_ms: int
+    steps: int
+
+
+DAY, HOUR = Period(300_000, 288), Period(10_000, 360)
+SAMPLE_INTERVAL_S = HOUR.step_ms / 1000
+MAX_EVENT_AGE_S = 300.0
+"""Older events are being replayed after a disconnection, and do not count towards current rates."""
+
+# The history stores these series names. Those that end in a space are prefixes.
+HEALTH, RESILIENCE, GAMES_PER_S = "health", "resilience", "games_per_s"
+LOAD, GPU_LOAD, WORK = "load ", "gpu ", "work "
+_OUTCOME_BY_EVENT = {
+    str(WorkCompleted.__struct_config__.tag): "completed",
+    str(WorkFailed.__struct_config__.tag): "failed",
+}
 
 
 class StepAverager:
@@ -52,83 +74,158 @@ class StepAverager:
 
 
 def extract_readings(status: StatusView) -> dict[str, float]:
-    """Return the health score and CPU loads as fractions from 0 to 1, omitting unknown values."""
-    loads = {LOAD + node.id: node.cpu_percent for node in status.nodes if node.alive}
-    known = {name: load / 100 for name, load in loads.items() if load is not None}
-    score = None if status.health is None else status.health.score
-    return known if score is None else {**known, HEALTH: score}
+    """Return the current value of each series that the status provides, omitting unknown values."""
+    readings: dict[str, float | None] = {
+        HEALTH: None if status.health is None else status.health.score,
+        RESILIENCE: None if status.resilience is None else status.resilience.score,
+        GAMES_PER_S: status.games_per_s,
+        WORK + "running": status.work_counts.get("claimed"),
+        WORK + "pending": status.work_counts.get("pending"),
+    }
+    for node in status.nodes:
+        if node.alive and node.cpu_percent is not None:
+            readings[LOAD + node.id] = node.cpu_percent / 100
+        if node.alive and node.gpus_busy_percent:
+            readings[GPU_LOAD + node.id] = fmean(node.gpus_busy_percent) / 100
+    # An hour of samples is kept in memory, so they share their names.
+    return {sys.intern(name): value for name, value in readings.items() if value is not None}
 
 
-def build_day_view(
-    now: int, games: Iterable[tuple[str, int, int]], means: Iterable[tuple[str, int, float]]
+def build_view(
+    period: Period,
+    end: int,
+    games: Iterable[tuple[str, int, int]],
+    values: Iterable[tuple[str, int, float]],
 ) -> DayView:
-    """Build the view of the 24 hours before step `now`.
+    """Build the view of the period before step `end`. Rows outside the period are ignored.
 
     Args:
-        now: The current step, which is excluded.
+        period: The length and number of steps.
+        end: The first step that is excluded.
         games: Rows of (configuration, step, game count).
-        means: Rows of (series name, step, mean).
+        values: Rows of (series name, step, value).
     """
-    first = now - STEPS
-    game_counts: defaultdict[str, list[int]] = defaultdict(lambda: [0] * STEPS)
+    first = end - period.steps
+    game_counts: defaultdict[str, list[int]] = defaultdict(lambda: [0] * period.steps)
     for config, step, count in games:
-        game_counts[config][step - first] = count
-    series: defaultdict[str, list[float | None]] = defaultdict(lambda: [None] * STEPS)
-    for name, step, mean in means:
-        series[name][step - first] = round(mean, 3)
-    health = tuple(series[HEALTH])
-    del series[HEALTH]
+        if first <= step < end:
+            game_counts[config][step - first] += count
+    series: defaultdict[str, list[float | None]] = defaultdict(lambda: [None] * period.steps)
+    for name, step, value in values:
+        if first <= step < end:
+            # A game on a large board can take many minutes.
+            series[name][step - first] = round(value, 6 if name == GAMES_PER_S else 3)
+
+    def select(prefix: str) -> dict[str, tuple[float | None, ...]]:
+        names = (name for name in series if name.startswith(prefix))
+        return {name.removeprefix(prefix): tuple(series[name]) for name in names}
+
     return DayView(
-        at=now * STEP_MS / 1000,
-        step_s=STEP_MS // 1000,
+        at=end * period.step_ms / 1000,
+        step_s=period.step_ms // 1000,
         games={config: tuple(counts) for config, counts in game_counts.items()},
-        health=health,
-        load={name.removeprefix(LOAD): tuple(values) for name, values in series.items()},
+        health=tuple(series[HEALTH]),
+        load=select(LOAD),
+        gpu_load=select(GPU_LOAD),
+        games_per_s=tuple(series[GAMES_PER_S]),
+        resilience=tuple(series[RESILIENCE]),
+        work={
+            name: tuple(series[WORK + name])
+            for name in ("running", "pending", *_OUTCOME_BY_EVENT.values())
+        },
     )
 
 
-@dataclass(frozen=True, slots=True)
 class TimeSeries:
-    """The background loop that samples the cluster status and serves the last 24 hours."""
+    """The background loop that samples the cluster status, and the routes that serve the series.
 
-    status: Callable[[], StatusView | None]
-    recorder: Recorder
-    clock: Clock
+    Views are built in the database thread, because one takes 0.1 s for 200 nodes.
+    """
+
+    def __init__(
+        self, status: Callable[[], StatusView | None], recorder: Recorder, clock: Clock
+    ) -> None:
+        self._status, self._recorder, self._clock = status, recorder, clock
+        self._samples: deque[tuple[int, dict[str, float]]] = deque(maxlen=HOUR.steps)
 
     @property
     def routes(self) -> list[Route]:
         """The HTTP routes that serve the series."""
 
         async def day(request: Request) -> Response:
-            """Return games, CPU load and cluster health for the last 24 hours as a `DayView`."""
-            return json_response(await self.view())
+            """Return games, load, work and health for the last 24 hours as a `DayView`."""
+            return json_response(await self.read_day())
 
-        return [Route("/day", day, methods=["GET"])]
+        async def hour(request: Request) -> Response:
+            """Return the last hour in ten-second steps as a `DayView`."""
+            return json_response(await self.read_hour())
 
-    async def view(self) -> DayView:
+        return [Route("/day", day, methods=["GET"]), Route("/hour", hour, methods=["GET"])]
+
+    async def read_day(self) -> DayView:
         """Return the last 24 hours, excluding the current, incomplete step."""
-        now, history = self._current_step(), self.recorder.history
-        # Build the view in the database thread, because it takes 0.1 s for 200 nodes.
-        return await self.recorder.execute(
-            lambda: build_day_view(now, *history.read_series(now - STEPS, now, STEP_MS))
+        end, history = self._current_step(DAY), self._recorder.history
+        return await self._recorder.execute(
+            lambda: build_view(DAY, end, *history.read_series(end - DAY.steps, end, DAY.step_ms))
         )
 
-    async def run(self, reporter: LoopReporter) -> None:
-        """Sample the status and store each step's means, until cancelled."""
-        means, history = StepAverager(), self.recorder.history
-        while True:
-            status = self.status()
-            if status is not None:
-                now = self._current_step()
-                step, completed = means.add(now, extract_readings(status))
-                if completed:
-                    # A brief forward jump of the clock must not delete the stored data.
-                    first = min(step, now) - STEPS
-                    await self.recorder.execute(
-                        partial(history.store_means, step, completed, first, STEP_MS)
-                    )
-            reporter.report()
-            await self.clock.sleep(SAMPLE_INTERVAL_S)
+    async def read_hour(self) -> DayView:
+        """Return the last hour. Only game counts are available from before this node started."""
+        end, samples = self._current_step(HOUR), list(self._samples)
+        if samples and samples[-1][0] == end - 2:
+            end -= 1  # The step that just ended is about to be sampled.
 
-    def _current_step(self) -> int:
-        return self.clock.wall_ms() // STEP_MS
+        def build() -> DayView:
+            shards = self._recorder.history.list_games_since((end - HOUR.steps) * HOUR.step_ms)
+            games = ((config, at_ms // HOUR.step_ms, count) for config, at_ms, count in shards)
+            values = (
+                (name, step, value) for step, sample in samples for name, value in sample.items()
+            )
+            return build_view(HOUR, end, games, values)
+
+        return await self._recorder.execute(build)
+
+    async def run(self, reporter: LoopReporter) -> None:
+        """Take a sample at the end of each ten-second step, until cancelled."""
+        outcomes, means = Counter[str](), StepAverager()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._count_outcomes, outcomes)
+            while True:
+                reporter.report()
+                previous = self._current_step(HOUR)
+                while (step := self._current_step(HOUR)) == previous:
+                    await self._clock.sleep(SAMPLE_INTERVAL_S - self._seconds_into_step())
+                hours = max(step - previous, 1) * SAMPLE_INTERVAL_S / 3600
+                rates = {WORK + name: outcomes[name] / hours for name in _OUTCOME_BY_EVENT.values()}
+                outcomes.clear()
+                if (status := self._status()) is not None:
+                    readings = extract_readings(status) | rates
+                    self._samples.append((step - 1, readings))
+                    await self._store_means(means, readings)
+
+    async def _count_outcomes(self, outcomes: Counter[str]) -> None:
+        """Count finished work items from events, because the state keeps only recent items."""
+        started_at = self._clock.wall_ms() / 1000
+        with self._recorder.recorded.subscribe() as events:
+            async for event in events:
+                now = self._clock.wall_ms() / 1000
+                # After a backward jump of the clock, the start time is in the future.
+                oldest = max(started_at if started_at <= now else 0, now - MAX_EVENT_AGE_S)
+                if event.name in _OUTCOME_BY_EVENT and event.at >= oldest:
+                    outcomes[_OUTCOME_BY_EVENT[event.name]] += 1
+
+    async def _store_means(self, means: StepAverager, readings: Mapping[str, float]) -> None:
+        now = self._current_step(DAY)
+        step, completed = means.add(now, readings)
+        if completed:
+            # A brief forward jump of the clock must not delete the stored data.
+            first = min(step, now) - DAY.steps
+            await self._recorder.execute(
+                partial(self._recorder.history.store_means, step, completed, first, DAY.step_ms)
+            )
+
+    def _current_step(self, period: Period) -> int:
+        return self._clock.wall_ms() // period.step_ms
+
+    def _seconds_into_step(self) -> float:
+        return self._clock.wall_ms() % HOUR.step_ms / 1000
