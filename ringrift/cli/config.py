@@ -8,11 +8,10 @@ import msgspec
 from cyclopts import App, Parameter
 
 from ringrift.cli.submit import require_upgraded_node, submit_action
+from ringrift.cli.table import format_table
 from ringrift.cli.target import LOCAL_NODE, AsJson, Profile, Target, fail, open_client, print_json
 from ringrift.tui import text
-from ringrift.tui.cluster import names
-from ringrift.tui.columns import lines
-from ringrift.tui.settings import changes
+from ringrift.tui.summary import build_display_names
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.setting_names import (
     DuplicateSettingError,
@@ -21,10 +20,12 @@ from ringrift.wire.setting_names import (
     with_stored_names,
 )
 from ringrift.wire.views import (
+    ADOPTED,
     FEEDBACK_SETTING,
     FROM_PROFILE,
     FeedbackName,
     FeedbackView,
+    SettingChangeView,
     SettingsView,
     SettingView,
 )
@@ -112,18 +113,31 @@ def history(
     name: SettingName | None = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
 ) -> None:
     """Show the change history of one setting or of all settings, newest first."""
-    from ringrift.tui.run import text_width
-
     with open_client(target) as client:
-        view, member_names = client.settings(), names(client.status())
+        view, member_names = client.settings(), build_display_names(client.status())
     settings = view.settings if name is None else (_find_setting(view, name),)
     if any(setting.history is None for setting in settings):
         fail("This node's version does not report setting history. Upgrade it", 1)
     if as_json:
         print_json({setting.name: setting.history for setting in settings})
         return
-    renamed = tuple(msgspec.structs.replace(s, name=display_name(s.name)) for s in settings)
-    print("\n".join(lines(changes(renamed, member_names), text_width())))
+    changes = [(setting.name, change) for setting in settings for change in setting.history or ()]
+    changes.sort(key=lambda pair: -pair[1].index)
+    rows = [_format_change(setting, change, member_names) for setting, change in changes]
+    table = format_table(("CHANGED", "LOG", "SETTING", "VALUE", "BY"), rows, right=("LOG",))
+    print("\n".join(table) if rows else "No changes.")
+
+
+def _format_change(
+    setting: str, change: SettingChangeView, member_names: Mapping[str, str]
+) -> tuple[str, ...]:
+    return (
+        text.UNKNOWN if change.at is None else text.moment(change.at),
+        f"#{change.index}",
+        display_name(setting),
+        "(profile)" if change.value == FROM_PROFILE else change.value or text.UNKNOWN,
+        "profile" if change.by == ADOPTED else member_names.get(change.by, change.by),
+    )
 
 
 def _find_setting(view: SettingsView, name: str) -> SettingView:
@@ -180,7 +194,7 @@ def show_feedback(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> No
     """Show each feedback loop's signal and effect for each game configuration."""
     with open_client(target) as client:
         status = client.status()
-    found, member_names = status.feedback, names(status)
+    found, member_names = status.feedback, build_display_names(status)
     if found is None:
         fail("This node's version does not support feedback loops. Upgrade it", 1)
     if as_json:

@@ -7,7 +7,7 @@ from cyclopts import App, Parameter
 from ringrift.cli.submit import NodeName, submit_action
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, open_client, print_json
 from ringrift.node.health.codes import is_link_circuit
-from ringrift.tui.health import details, unsettled
+from ringrift.tui.summary import find_unsettled_reason, format_problem
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.views import HealthView
 from ringrift.wire.work_kinds import WORK_KINDS
@@ -29,7 +29,7 @@ def health(
         status = client.status()
     if status.health is None or status.problems is None:
         fail(UNSUPPORTED_MESSAGE, 1)
-    condition = unsettled(status)
+    condition = find_unsettled_reason(status)
     if as_json:
         scores = {"health": status.health, "resilience": status.resilience}
         print_json({**scores, "problems": status.problems, "readiness": status.readiness})
@@ -45,7 +45,7 @@ def health(
         if restarting := [node.name for node in status.nodes if node.restarting]:
             print(f"restarting as planned: {', '.join(restarting)}")
         for problem in status.problems:
-            print("\n" + "\n".join(details(problem)))
+            print("\n" + "\n".join(format_problem(problem)))
     has_problem = any(problem.severity == "problem" for problem in status.problems)
     raise SystemExit(1 if has_problem or condition else 0)
 

@@ -1,5 +1,7 @@
 """Monitoring commands: `status`, `members`, `events` and `audit`."""
 
+import re
+import shutil
 import sys
 import time
 from collections.abc import Iterator
@@ -7,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from cyclopts import Parameter
-from rich.cells import cell_len
 
+from ringrift.cli.status_report import format_full_report, format_screen
+from ringrift.cli.table import format_table
 from ringrift.cli.target import (
     LOCAL_NODE,
     AsJson,
@@ -18,25 +21,49 @@ from ringrift.cli.target import (
     open_client,
     print_json,
 )
+from ringrift.cli.work_report import fetch_work
 from ringrift.tui import text
-from ringrift.tui.columns import clip
-from ringrift.tui.rows import matching
-from ringrift.wire.text import printable
+from ringrift.tui.summary import build_display_names, event_matches
+from ringrift.wire.setting_names import DISPLAY_NAMES, display_name
 from ringrift.wire.views import EventView, MemberView, StatusView
 
 if TYPE_CHECKING:
     from ringrift.client import Client
 
+MIN_SCREEN_COLUMNS = 60
+MIN_SCREEN_LINES = 24
 
-def status(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Show pipeline stages, work, game configurations, nodes and background loops."""
-    from ringrift.tui.run import once
 
+def status(
+    *,
+    show_all: Annotated[
+        bool, flag("Show every problem, configuration, job, node and background loop.", "--all")
+    ] = False,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
+    """Show the cluster's health, throughput, problems and work on one screen."""
     with open_client(target) as client:
         if as_json:
             print_json(client.status())
         else:
-            sys.stdout.write(once(client, "overview"))
+            print_status(client, show_all=show_all)
+
+
+def print_status(client: "Client", *, show_all: bool = False) -> None:
+    """Print the cluster's status as plain text that fits the terminal, or in full.
+
+    Raises:
+        ClientError: The node cannot be queried.
+    """
+    status = client.status()
+    if show_all:
+        lines = format_full_report(status, fetch_work(client, status))
+    else:
+        size = shutil.get_terminal_size()
+        height = max(size.lines, MIN_SCREEN_LINES) - 1  # The shell's prompt takes a line.
+        lines = format_screen(status, max(size.columns, MIN_SCREEN_COLUMNS), height)
+    print("\n".join(lines))
 
 
 def members(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
@@ -46,12 +73,8 @@ def members(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     if as_json:
         print_json(status.members)
         return
-    lines = [MEMBER_COLUMNS, *(_format_member(member, status) for member in status.members)]
-    widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
-    for line in lines:
-        padded = (clip(text, width) for text, width in zip(line, widths, strict=True))
-        print("  ".join(padded).rstrip())
-
+    rows = (_format_member(member, status) for member in status.members)
+    print("\n".join(format_table(MEMBER_COLUMNS, rows)))
     if not status.voter_quorum_ok:
         print("This node has no leader, so the list may be out of date.", file=sys.stderr)
 
@@ -80,7 +103,7 @@ def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
         liveness = "restarting"
     else:
         liveness = {True: "alive", False: "unreachable", None: "unknown"}[member.alive]
-    cells = (
+    return (
         member.id,
         member.role,
         vote,
@@ -92,7 +115,6 @@ def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
         {True: "yes", False: "no", None: ""}[member.ephemeral],
         member.instance_id or "",
     )
-    return tuple(map(printable, cells))
 
 
 RECONNECT_INTERVAL_S = 1.0
@@ -115,7 +137,7 @@ def events(
             else iter(client.recent_events(limit, match=match))
         )
         for event in found:
-            if not matching(event, match):
+            if not event_matches(event, match):
                 continue
             if as_json:
                 line = msgspec.json.encode(event).decode()
@@ -134,13 +156,21 @@ def audit(
     """Show changes made by operators or the leader, with their results."""
     with open_client(target) as client:
         lines = client.audit(limit)
-        names = {member.id: member.name for member in client.status().members}
+        names = build_display_names(client.status())
     if as_json:
         print_json(lines)
         return
     for line in lines:
-        result = f"refused: {line.result}" if line.refused else line.result
+        result = ("refused: " if line.refused else "") + _rename_settings(line.result)
         print(f"{text.moment(line.at)}  #{line.index}  {names.get(line.by, line.by)}: {result}")
+
+
+_STORED_SETTING_NAME = re.compile(rf"\b(?:{'|'.join(map(re.escape, DISPLAY_NAMES))})\b")
+
+
+def _rename_settings(result: str) -> str:
+    """Replace the stored names of settings, which the audit log keeps, with their display names."""
+    return _STORED_SETTING_NAME.sub(lambda match: display_name(match[0]), result)
 
 
 def follow_events(client: "Client", limit: int, match: str = "") -> Iterator[EventView]:

@@ -6,7 +6,7 @@ import socket
 import sys
 import unicodedata
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NoReturn
@@ -18,6 +18,7 @@ from ringrift.wire.text import printable_lines
 if TYPE_CHECKING:
     from ringrift.client import Address, Client, Remote
     from ringrift.node.runtime.settings import Settings
+    from ringrift.wire.views import StatusView
 
 DEFAULT_PROFILE = "laptop"
 
@@ -80,7 +81,8 @@ class Target:
         str | None,
         Parameter(
             help="Node URL. https://HOST:8775 uses the credentials in --data; "
-            "http://127.0.0.1:PORT is read-only."
+            "http://127.0.0.1:PORT is read-only. Default: the local node or, for an operator or "
+            "viewer, the address shown by `ringrift remote`."
         ),
     ] = None
 
@@ -221,58 +223,131 @@ def exit_on_setup_error() -> Generator[None]:
 
 
 def resolve_address(target: Target) -> "Address":
-    """Return the target's address, including credentials for a remote node."""
+    """Return the target's preferred address, including credentials for a remote node."""
+    return resolve_addresses(target)[0]
+
+
+def resolve_addresses(target: Target) -> "list[Address]":
+    """Return the target's preferred address, followed by its failover candidates.
+
+    Only an operator or viewer without `--url` has candidates. Exits with code 2 on failure.
+    """
     from ringrift.cli.proxy import resolve_proxy
     from ringrift.client import Remote, node_socket_path
 
     if target.url is not None and target.url.startswith("https:"):
         credentials = resolve_directory(target.profile, target.data, remote=True)
-        return Remote(target.url.rstrip("/"), credentials, resolve_proxy(target.profile))
+        return [Remote(target.url.rstrip("/"), credentials, resolve_proxy(target.profile))]
     if target.url is not None:
-        return target.url
-    directory = resolve_directory(target.profile, target.data)
-    _reject_user_directory(directory)
-    return node_socket_path(directory)
+        return [target.url]
+    directory = resolve_target_directory(target.profile, target.data)
+    if not is_user_directory(directory):
+        return [node_socket_path(directory)]
+    proxy = resolve_proxy(target.profile)
+    return [Remote(url, directory, proxy) for url in load_known_urls(directory)]
 
 
-def _reject_user_directory(directory: Path) -> None:
-    """Exit and suggest `--url` if the directory holds operator or viewer credentials."""
+def resolve_target_directory(profile: str, data: Path | None) -> Path:
+    """Return the local node's directory or, if there is no node, an operator's or viewer's."""
+    directory = resolve_directory(profile, data)
+    if data is None and not os.access(directory / "identity.json", os.F_OK):
+        return resolve_directory(profile, None, remote=True)
+    return directory
+
+
+def is_user_directory(directory: Path) -> bool:
+    """Return whether a data directory holds an operator's or viewer's credentials."""
     from ringrift.node.lifecycle.locate import holds_user_credentials
-    from ringrift.node.runtime.directory import NodePaths, PathError
+    from ringrift.node.runtime.directory import NodePaths
 
-    paths = NodePaths(directory)
-    if not holds_user_credentials(paths):
-        return
-    from ringrift.client import peer_url
-    from ringrift.node.lifecycle.create import load_seeds
+    return holds_user_credentials(NodePaths(directory))
+
+
+def load_known_urls(directory: Path) -> list[str]:
+    """Return an operator's or viewer's node URLs, preferred first, or exit with code 2."""
+    from ringrift.cli.known_nodes import load_urls
+    from ringrift.node.runtime.directory import PathError
 
     try:
-        urls = [peer_url(endpoints[0]) for endpoints in load_seeds(paths).values() if endpoints]
-    except PathError:
-        urls = []
-    options = " or ".join(f"`--url {shlex.quote(url)}`" for url in urls or ["https://HOST:8775"])
-    fail(
-        f"{directory} holds an operator's or viewer's credentials, not a node. "
-        f"Add the address of a node: {options}",
-        2,
-    )
+        urls = load_urls(directory)
+    except PathError as error:
+        fail(str(error), 2)
+    if not urls:
+        fail(
+            f"{directory} holds credentials but no node address. "
+            "Set one with `ringrift remote set https://HOST:8775`",
+            2,
+        )
+    return urls
+
+
+def remember_address(address: "Address", status: "StatusView | None" = None) -> None:
+    """Make a working address an operator's or viewer's default. Other addresses are ignored.
+
+    Args:
+        address: The address of a node that has just responded.
+        status: That node's status, from which the failover candidates are updated.
+    """
+    from ringrift.client import Remote
+
+    if isinstance(address, Remote) and is_user_directory(address.data):
+        from ringrift.cli.known_nodes import save_urls
+
+        # Credentials may be mounted read-only. The next command then repeats the failover.
+        with suppress(OSError):
+            save_urls(address.data, address.url, status)
 
 
 @contextmanager
 def open_client(target: Target) -> Generator["Client"]:
-    """Connect to the target. On a client error, print its message and exit."""
+    """Connect to the target. On a client error, print its message and exit.
+
+    Failover happens only here, with a read-only request, so an action is never sent twice.
+    """
     from ringrift.client import AddressError, Client, ClientError, Remote
 
-    address = resolve_address(target)
-    if isinstance(address, Remote):
-        renew_if_due(address)
+    addresses = resolve_addresses(target)
+    preferred = addresses[0]
+    if isinstance(preferred, Remote):
+        renew_if_due(preferred)
+    may_fail_over = isinstance(preferred, Remote) and target.url is None
     try:
-        with Client(address) as client:
+        with _connect_to_any(addresses) if may_fail_over else Client(preferred) as client:
             yield client
+        if not may_fail_over:
+            remember_address(preferred)
     except AddressError as error:
         fail(str(error), 2)
     except ClientError as error:
         fail(str(error), 1)
+
+
+def _connect_to_any(addresses: "Sequence[Address]") -> "Client":
+    """Return a client for the first node that reports its status, and remember its address."""
+    from ringrift.client import Client, ClientError, NotRunningError, RefusedError
+
+    errors: list[ClientError] = []
+    for address in addresses:
+        with ExitStack() as on_failure:
+            client = on_failure.enter_context(Client(address))
+            try:
+                status = client.status()
+            except ClientError as error:
+                if isinstance(error, RefusedError) and error.status in (401, 403):
+                    raise  # Every node would reject these credentials.
+                errors.append(error)
+                continue
+            if errors:
+                warn(f"{addresses[0]} is unavailable; using {status.name} at {address}.")
+            remember_address(address, status)
+            on_failure.pop_all()
+            return client
+    # A certificate error says more than a refused connection.
+    reasons = [f" {error}" for error in errors if not isinstance(error, NotRunningError)]
+    raise NotRunningError(
+        f"No node is available at {', '.join(map(str, addresses))}.{''.join(reasons[:1])} "
+        "To use another address, run `ringrift remote set https://HOST:8775`."
+    )
 
 
 EXPIRY_WARNING_DAYS = 5

@@ -1,7 +1,7 @@
 """`ringrift node` and `ringrift up`: run a supervised node, optionally with its dashboard.
 
-Without a terminal, `up` prints new models, evaluations, promotion decisions and failures as they
-happen, and a status line every ten seconds.
+Without a terminal or with TERM=dumb, `up` prints new models, evaluations, promotion decisions and
+failures as they happen, and a status line every ten seconds.
 """
 
 import os
@@ -455,7 +455,7 @@ def _require_alive(sentinel: _SentinelProcess | None) -> None:
 
 
 def _watch_node(client: "Client", sentinel: _SentinelProcess | None) -> None:
-    if sys.stdin.isatty() and sys.stdout.isatty():
+    if sys.stdin.isatty() and sys.stdout.isatty() and os.environ.get("TERM") != "dumb":
         import asyncio
 
         from ringrift.tui.run import attach
@@ -466,6 +466,9 @@ def _watch_node(client: "Client", sentinel: _SentinelProcess | None) -> None:
 
     view = LiveView()
     while True:
+        if sentinel is not None and sentinel.process.poll() == 0:
+            _print_line("The node was stopped.")
+            return
         _require_alive(sentinel)
         try:
             status, models = client.status(), client.models()

@@ -184,7 +184,9 @@ def test_overlong_data_path_is_rejected(tmp_path: Path) -> None:
 
 def test_status_prints_text_or_json(node: FakeNode, data: Path) -> None:
     page = ringrift("status", "--data", data).stdout
-    assert "laptop/anvil" in page and "40/64 games" in page and "▲ unhealthy" in page
+    assert "leader anvil" in page and "40/64 games" in page and "failing loop: history" in page
+    assert "watchdog" not in page
+    assert "watchdog" in ringrift("status", "--all", "--data", data).stdout
     assert max(map(len, page.splitlines())) <= 100
     as_json = ringrift("status", "--json", "--data", data).stdout
     assert msgspec.json.decode(as_json, type=StatusView) == dashboard.STATUS
@@ -212,7 +214,7 @@ def test_output_works_with_non_utf8_encodings(
     assert (done.returncode, done.stderr) == (0, b"")
     output = done.stdout.decode(encoding)
     assert "?" not in output
-    assert "laptop/anvil" in output and "new_games_available" in output
+    assert "leader anvil" in output and "new_games_available" in output
 
 
 def test_closed_standard_streams_are_tolerated(node: FakeNode, data: Path) -> None:

@@ -199,8 +199,7 @@ def test_token_is_read_despite_encoding_comments_and_line_wrapping(cluster, enco
         assert source.read() == cluster.token
 
 
-def test_operator_directory_suggests_a_url(cluster):
+def test_operator_needs_no_options_after_joining(cluster):
     cluster.role = "operator"
-    ringrift("join", cluster.text)
-    done = ringrift("status")
-    assert done.returncode == 2 and f"--url https://{VOTER}" in done.stderr
+    ringrift("join", cluster.text, "--profile", "cpu")
+    assert str(resolve_address(Target())) == f"https://{VOTER}"

@@ -1,0 +1,263 @@
+"""Lay out the text of `ringrift status`, either on one screen or in full."""
+
+import math
+import textwrap
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from rich.cells import cell_len
+
+from ringrift.cli.status_summary import (
+    Topic,
+    format_verdict,
+    list_node_conditions,
+    list_topics,
+    sort_nodes,
+)
+from ringrift.cli.table import clip, format_table
+from ringrift.tui import text
+from ringrift.tui.summary import UNIT_LABELS, build_display_names, estimate_remaining_s
+from ringrift.tui.summary import format_problem as format_full_problem
+from ringrift.wire.fixes import format_fix
+from ringrift.wire.views import ConfigView, ProblemView, StatusView, WorkView
+
+LABEL_WIDTH = 11
+MAX_FIX_LINES = 4
+"""The most screen lines that one problem's fix may use on the one-screen report."""
+
+Block = list[str]
+
+
+@dataclass(slots=True)
+class _Section:
+    """A list whose first `shown` entries fit on the screen. `total` may exceed the entries."""
+
+    noun: str
+    header: Block
+    entries: list[Block]
+    total: int
+    shown: int = 0
+
+    def render(self) -> Block:
+        lines = [line for entry in self.entries[: self.shown] for line in entry]
+        return ["", *self.header, *lines] if lines else []
+
+
+def format_screen(status: StatusView, columns: int, lines: int) -> list[str]:
+    """Format the most important facts for a screen of this size, and state what was left out."""
+    names = build_display_names(status)
+    summary = [clip(format_verdict(status), columns)]
+    summary += (_fit_topic(topic, columns) for topic in list_topics(status, names))
+    problems = _sort_problems(status)
+    running = [item for item in status.work if item.state == "claimed"]
+    sections = [
+        _Section("problem", [], [_fit_problem(each, columns) for each in problems], len(problems)),
+        _split_table("config", _format_configs(status, columns), len(status.configs)),
+        _split_table(
+            "job",
+            _format_running(running, names, columns),
+            status.work_counts.get("claimed", len(running)),
+        ),
+    ]
+
+    def render() -> Block:
+        body = [line for section in sections for line in section.render()]
+        return [*summary, *body, *_format_omissions(sections, columns)]
+
+    # Start with everything, because the note about omissions takes a line itself.
+    for section in sections:
+        section.shown = min(len(section.entries), lines)
+    while count_screen_lines(render(), columns) > lines and any(each.shown for each in sections):
+        max(reversed(sections), key=_rank_for_trimming).shown -= 1
+    return render()
+
+
+def format_full_report(status: StatusView, work: Iterable[WorkView]) -> list[str]:
+    """Format the whole status without clipping. `work` must include every running item."""
+    names = build_display_names(status)
+    summary = [format_verdict(status)]
+    for topic in list_topics(status, names):
+        facts = topic.facts[:1] if topic.label == "Nodes" else topic.facts  # Nodes have a table.
+        summary.append(f"{topic.label:<{LABEL_WIDTH}}{' · '.join(facts)}")
+    tables = (
+        _format_configs(status, None),
+        _format_running([item for item in work if item.state == "claimed"], names, None),
+        _format_nodes(status, names),
+        _format_stages(status),
+        _format_loops(status),
+        _format_circuits(status),
+    )
+    blocks = [
+        *map(format_full_problem, _sort_problems(status)),
+        *(table for table in tables if len(table) > 1),
+    ]
+    return [*summary, *(line for block in blocks for line in ("", *block))]
+
+
+def count_screen_lines(lines: Iterable[str], columns: int) -> int:
+    """Count the lines that text occupies on a terminal that wraps long lines."""
+    return sum(max(1, math.ceil(cell_len(line) / columns)) for line in lines)
+
+
+def _rank_for_trimming(section: _Section) -> int:
+    """Rank the section with the most entries first. In a tie, table rows go before problems."""
+    return 0 if section.shown == 0 else 2 * section.shown + (section.noun != "problem")
+
+
+def _split_table(noun: str, table: Block, total: int) -> _Section:
+    return _Section(noun, table[:1], [[row] for row in table[1:]], total)
+
+
+def _format_omissions(sections: Sequence[_Section], columns: int) -> Block:
+    omitted = [
+        text.plural(section.total - section.shown, section.noun)
+        for section in sections
+        if section.total > section.shown
+    ]
+    if not omitted:
+        return []
+    return textwrap.wrap(f"Not shown: {', '.join(omitted)}. Use --all for everything.", columns)
+
+
+def _fit_topic(topic: Topic, columns: int) -> str:
+    """Format as many facts as fit on one line, followed by the number of the others."""
+    line, rest = "", ""
+    for shown in range(min(len(topic.facts), columns), 0, -1):
+        line = f"{topic.label:<{LABEL_WIDTH}}{' · '.join(topic.facts[:shown])}"
+        rest = f" · {len(topic.facts) - shown} more" if shown < len(topic.facts) else ""
+        if cell_len(line + rest) <= columns:
+            break
+    return clip(line, columns - len(rest)) + rest
+
+
+def _sort_problems(status: StatusView) -> list[ProblemView]:
+    return sorted(status.problems or (), key=lambda problem: problem.severity != "problem")
+
+
+def _fit_problem(problem: ProblemView, columns: int) -> Block:
+    """Format a problem's title, cause and fix. Commands stay whole so that they can be pasted."""
+    title, cause = format_full_problem(problem)[:2]
+    commands = {step.shell for step in problem.fix} if problem.fix else {problem.cure}
+    indent = " " * len("  cause   ")
+    fix: Block = []
+    for line in format_fix(problem):
+        is_command = line.strip() in commands
+        fix += [line] if is_command else textwrap.wrap(line, columns - len(indent))
+    if count_screen_lines((indent + line for line in fix), columns) > MAX_FIX_LINES:
+        fix = ["See the steps in `ringrift health`."]
+    steps = [f"  {'' if number else 'fix':<8}{line}" for number, line in enumerate(fix)]
+    return [clip(title, columns), clip(cause, columns), *steps]
+
+
+def _format_configs(status: StatusView, width: int | None) -> Block:
+    configs = sorted(status.configs, key=lambda config: (config.mode != "active", -config.games))
+    return format_table(
+        ("CONFIG", "GAMES", "SPEED", "GEN", "CHAMPION", "ELO", "NEXT TRAINING"),
+        (
+            (
+                config.name,
+                text.count(config.games),
+                text.rate(config.games_per_s),
+                str(config.generation),
+                text.player(config.champion),
+                text.elo(config.champion_rating),
+                _format_next_training(config),
+            )
+            for config in configs
+        ),
+        right=("GAMES", "SPEED", "GEN"),
+        width=width,
+    )
+
+
+def _format_next_training(config: ConfigView) -> str:
+    if config.mode == "paused":
+        return "paused"
+    if config.new_rows is None or not config.rows_due:
+        return text.UNKNOWN
+    if config.new_rows >= config.rows_due:
+        return "due"
+    return f"{100 * config.new_rows // config.rows_due}% of samples"
+
+
+def _format_running(items: list[WorkView], names: Mapping[str, str], width: int | None) -> Block:
+    # Training and evaluation come first, because self-play jobs are many and alike.
+    items = sorted(items, key=lambda item: (item.kind == "selfplay", item.id))
+    return format_table(
+        ("JOB", "KIND", "CONFIG", "NODE", "PROGRESS", "ETA"),
+        (
+            (
+                f"#{item.id}",
+                item.kind,
+                item.config,
+                names.get(item.node or "", item.node or text.UNKNOWN),
+                _format_short_progress(item),
+                text.age(estimate_remaining_s(item.progress)),
+            )
+            for item in items
+        ),
+        right=("ETA",),
+        width=width,
+    )
+
+
+def _format_short_progress(item: WorkView) -> str:
+    if (progress := item.progress) is None:
+        return "not reported yet"
+    return f"{progress.done:,}/{progress.total:,} {UNIT_LABELS.get(progress.unit, progress.unit)}"
+
+
+def _format_nodes(status: StatusView, names: Mapping[str, str]) -> Block:
+    return format_table(
+        ("NODE", "RAFT", "SLOTS", "SPEED", "CPU", "MEMORY", "DISK FREE", "VERSION", "STATUS"),
+        (
+            (
+                names[node.id],
+                "leader" if node.id == status.leader_id else "voter" if node.votes else "",
+                f"{text.count(node.slots_busy)}/{text.count(node.slots)}",
+                text.rate(node.games_per_s),
+                text.percent(node.cpu_percent),
+                text.percent(node.memory_percent),
+                text.size(node.disk_free_bytes),
+                node.version or text.UNKNOWN,
+                ", ".join(list_node_conditions(node)) or "healthy",
+            )
+            for node in sort_nodes(status)
+        ),
+        right=("SLOTS", "SPEED", "CPU", "MEMORY", "DISK FREE"),
+    )
+
+
+def _format_stages(status: StatusView) -> Block:
+    return format_table(
+        ("STAGE", "STATE", "LAST DONE", "DETAILS"),
+        (
+            (stage.name, stage.state, text.age(stage.last_done_age_s), stage.reason)
+            for stage in status.stages
+        ),
+        right=("LAST DONE",),
+    )
+
+
+def _format_loops(status: StatusView) -> Block:
+    health = {False: "unhealthy", None: "unknown", True: "healthy"}
+    return format_table(
+        ("BACKGROUND LOOP", "STATE", "HEALTH", "FAILURES", "DETAILS"),
+        (
+            (loop.name, loop.state, health[loop.healthy], text.count(loop.failures), loop.reason)
+            for loop in sorted(status.loops, key=lambda loop: list(health).index(loop.healthy))
+        ),
+        right=("FAILURES",),
+    )
+
+
+def _format_circuits(status: StatusView) -> Block:
+    return format_table(
+        ("CIRCUIT BREAKER", "STATE", "FAILURES", "ERROR"),
+        (
+            (circuit.name, circuit.state, text.count(circuit.failures), circuit.reason)
+            for circuit in status.circuits or ()
+            if circuit.state != "closed"
+        ),
+        right=("FAILURES",),
+    )

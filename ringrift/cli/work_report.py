@@ -1,0 +1,138 @@
+"""Fetch and format work items for `ringrift work list` and `ringrift work show`."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from http import HTTPStatus
+from typing import TYPE_CHECKING
+
+from ringrift.cli.table import format_fields, format_table
+from ringrift.tui import text
+from ringrift.tui.summary import estimate_remaining_s, format_progress
+from ringrift.wire.details import PlacementView, WorkDetailView
+from ringrift.wire.views import StatusView, WaitReasonView, WorkView
+
+if TYPE_CHECKING:
+    from ringrift.client import Client
+
+MAX_NAMES_PER_PLACEMENT = 3
+
+
+def fetch_work(client: "Client", status: StatusView) -> tuple[WorkView, ...]:
+    """Return all work items or, from an older node, the subset that its status lists."""
+    from ringrift.client import RefusedError
+
+    try:
+        return client.work()
+    except RefusedError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        return status.work
+
+
+def format_work_list(items: Sequence[WorkView], names: Mapping[str, str]) -> list[str]:
+    """Format work items as a table, with the progress, waiting reason or error of each."""
+    return format_table(
+        ("ID", "STATE", "KIND", "CONFIG", "NODE", "AGE", "STATUS", "DESCRIPTION"),
+        (
+            (
+                f"#{item.id}",
+                item.state,
+                item.kind,
+                item.config,
+                _format_location(item, names),
+                text.age(item.age_s),
+                _format_item_status(item),
+                item.summary,
+            )
+            for item in items
+        ),
+        right=("AGE",),
+    )
+
+
+def format_work_detail(detail: WorkDetailView, names: Mapping[str, str], options: str) -> list[str]:
+    """Format one work item in full.
+
+    Args:
+        detail: The item with its placement and attempts.
+        names: Display names by member ID.
+        options: The options that select the node, for the suggested commands.
+    """
+    blocks = [format_fields(list(_list_fields(detail, names, options)))]
+    if detail.parameters:
+        blocks.append(format_table(("PARAMETER", "VALUE"), detail.parameters.items()))
+    if detail.placement:
+        blocks.append(_format_placement(detail.placement, names))
+    if detail.attempts:
+        rows = (
+            (
+                text.moment(attempt.started_at),
+                names.get(attempt.node, attempt.node),
+                text.age(attempt.duration_s),
+                attempt.outcome,
+                attempt.reason,
+            )
+            for attempt in detail.attempts
+        )
+        header = ("ATTEMPT STARTED", "NODE", "DURATION", "OUTCOME", "REASON")
+        blocks.append(format_table(header, rows, right=("DURATION",)))
+    return [line for block in blocks for line in ("", *block)][1:]
+
+
+def _list_fields(
+    detail: WorkDetailView, names: Mapping[str, str], options: str
+) -> Iterator[tuple[str, str]]:
+    item = detail.item
+    yield "ID", f"#{item.id}"
+    yield "Work", f"{item.kind} for {item.config}: {item.summary}"
+    age = "" if item.age_s is None else f" for {text.age(item.age_s)}"
+    if age and item.state not in ("pending", "claimed"):
+        age = f" {text.age(item.age_s)} ago"
+    yield "State", item.state + age
+    if location := _format_location(item, names):
+        yield "Node", location
+    if item.state == "claimed":
+        remaining_s = estimate_remaining_s(item.progress)
+        remaining = "" if remaining_s is None else f" · {text.age(remaining_s)} left"
+        yield "Progress", _format_item_status(item) + remaining
+    if item.waiting is not None:
+        yield "Blocked" if item.waiting.blocked else "Waiting", _format_reason(item.waiting)
+    if item.error:
+        yield "Last error", item.error
+    yield "Priority", str(item.priority)
+    yield "Attempts", f"{item.attempts} of {item.max_attempts} used"
+    if detail.attempts or item.node or item.last_node:
+        yield "Log", f"ringrift logs --job {item.id}{options}"
+    if item.state in ("failed", "cancelled"):
+        yield "Retry", f"ringrift work retry {item.id}{options}"
+
+
+def _format_placement(placement: Sequence[PlacementView], names: Mapping[str, str]) -> list[str]:
+    """Format each node's ability to run an item, with one row for nodes that are alike."""
+    groups: dict[tuple[str, str], list[str]] = {}
+    for each in placement:
+        groups.setdefault((each.prospect, each.reason), []).append(names.get(each.node, each.node))
+    rows: list[tuple[str, ...]] = []
+    for (prospect, reason), nodes in groups.items():
+        omitted = len(nodes) - MAX_NAMES_PER_PLACEMENT
+        listed = ", ".join(nodes[:MAX_NAMES_PER_PLACEMENT])
+        rows.append((f"{listed} and {omitted} more" if omitted > 0 else listed, prospect, reason))
+    return format_table(("NODE", "CAN RUN IT", "REASON"), rows)
+
+
+def _format_location(item: WorkView, names: Mapping[str, str]) -> str:
+    if item.state == "pending":
+        return "" if item.target is None else f"for {names.get(item.target, item.target)}"
+    node = item.node or item.last_node or ""
+    return names.get(node, node)
+
+
+def _format_item_status(item: WorkView) -> str:
+    if item.state == "claimed":
+        return "not reported yet" if item.progress is None else format_progress(item.progress)
+    if item.waiting is not None:
+        return ("blocked: " if item.waiting.blocked else "") + item.waiting.text
+    return item.error or ""
+
+
+def _format_reason(reason: WaitReasonView) -> str:
+    return f"{reason.text} ({reason.detail})" if reason.detail else reason.text
