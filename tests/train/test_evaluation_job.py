@@ -128,3 +128,12 @@ def test_progress_is_monotonic_across_chunks():
     counts = [line.done for line in lines]
     assert counts == sorted(counts)
     assert all(line.total == 140 for line in lines)
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_progress_reports_the_candidates_share_of_wins(reverse: bool):
+    finished, lines = run(config="hex8_3p", simulations=0, reverse=reverse)
+    assert isinstance(finished.result, EvaluationDone)
+    lone_share = sum(finished.result.blocks) / 60
+    assert "score" not in lines[0].figures
+    assert lines[-1].figures["score"] == pytest.approx(1 - lone_share if reverse else lone_share)

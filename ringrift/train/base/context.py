@@ -1,7 +1,7 @@
 """Clock, stop flag, progress reporting and seed derivation for a running job."""
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from ringrift.wire.job import JobLine, Progress
@@ -58,10 +58,12 @@ class ProgressReporter:
         self._initial_counters: dict[str, int] = {}
         self._first_done = 0
 
-    def report(self, done: int, counters: dict[str, int]) -> None:
+    def report(
+        self, done: int, counters: dict[str, int], gauges: Mapping[str, float] | None = None
+    ) -> None:
         """Emit a progress message if one is due, with each counter's rate as `<name>_per_s`.
 
-        Rates are omitted until they can be computed.
+        Rates are omitted until they can be computed. `gauges` are reported unchanged.
         """
         now = self._context.clock()
         if self._started_at is None:
@@ -70,10 +72,10 @@ class ProgressReporter:
             return
         self._reported_at = now
         seconds = now - self._started_at
-        rate, metrics = None, dict[str, float]()
+        rate, metrics = None, dict(gauges or {})
         if seconds > 0:
-            rate = (done - self._first_done) / seconds if done else None
-            metrics = {
+            rate = (done - self._first_done) / seconds if done > self._first_done else None
+            metrics |= {
                 f"{name}_per_s": (count - self._initial_counters[name]) / seconds
                 for name, count in counters.items()
             }

@@ -227,6 +227,7 @@ def play_match(
     judge: ValueFunction | None = None,
     stopping: Callable[[], bool],
     progress: Callable[[int, int], None],
+    on_result: Callable[[bool], None] = lambda won: None,
 ) -> Match | None:
     """Play each opening with `lone` in every seat, running all games concurrently.
 
@@ -243,6 +244,7 @@ def play_match(
         judge: Value function used to skip unbalanced openings.
         stopping: Polled before each round of moves.
         progress: Called with (games finished, decisions made) after each round.
+        on_result: Called after each game with whether `lone` won it.
 
     Returns:
         The results, or None if `stopping` returned True.
@@ -270,7 +272,9 @@ def play_match(
         _play_round(referee, running, lone, others)
         for game in running:
             if len(game.legal) == 0:
-                wins[game.opening] += winning_seat(game.state) == game.seat
+                won = winning_seat(game.state) == game.seat
+                wins[game.opening] += won
+                on_result(won)
                 finals[game.opening][game.seat] = int(position_hash(tables, game.state))
         running = [game for game in running if len(game.legal) > 0]
         progress(total - len(running), decisions)
@@ -361,7 +365,7 @@ class _Arena:
         self._reporter = ProgressReporter(
             context, unit=GAMES_UNIT, total=job.openings * self.tables.players
         )
-        self._games = self._decisions = 0
+        self._games = self._decisions = self._candidate_wins = 0
 
     def play_blocks(self, first: int, openings: int) -> Match | None:
         """Play `openings` blocks from offset `first` in the job. Return None if stopped."""
@@ -374,7 +378,9 @@ class _Arena:
                 "decisions": self._decisions + decisions,
                 "evaluations": sum(player.evaluations for player in self._model_players),
             }
-            self._reporter.report(self._games + games, counters)
+            finished = self._games + games
+            gauges = {"score": self._candidate_wins / finished} if finished else {}
+            self._reporter.report(finished, counters, gauges)
 
         match = play_match(
             self.tables,
@@ -386,10 +392,14 @@ class _Arena:
             judge=self._value_function,
             stopping=self._context.stopping,
             progress=progress,
+            on_result=self._count_result,
         )
         self._games += games
         self._decisions += decisions
         return match
+
+    def _count_result(self, lone_won: bool) -> None:
+        self._candidate_wins += lone_won != self._job.reverse
 
     def _create_player(self, weights: Weights) -> NetworkPlayer:
         slots = min(self._job.openings * self.tables.players, _MAX_SLOTS)
