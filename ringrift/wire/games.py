@@ -44,9 +44,11 @@ class GamesView(View, frozen=True):
 
     Attributes:
         games: A sample of the cluster's recent self-play games, newest first.
+        unavailable: The IDs of queried nodes that did not respond in time or are too old.
     """
 
     games: tuple[GameSummaryView, ...]
+    unavailable: tuple[str, ...] = ()
 
 
 class CellChange(msgspec.Struct, frozen=True, array_like=True):
@@ -94,8 +96,11 @@ class GameStepView(View, frozen=True):
         target: The cell that the move ended on, if any.
         eliminated: The rings that each seat has eliminated after the move.
         territory: The cells that each seat owns after the move.
-        values: Each seat's win estimate from 0 to 1 when the move was chosen, if a model searched.
-        candidates: The most likely moves, best first.
+        values: Each seat's win estimate before the move, according to the search. They sum to 1.
+            With three or four players, they are approximated from utilities that also reward rank.
+            None for forced moves, random opening moves and moves by a baseline.
+        candidates: The most likely moves and the played move, best first. Only full searches (by
+            default a quarter of decisions) record them.
     """
 
     seat: int
@@ -119,7 +124,7 @@ class GameView(View, frozen=True):
         cells: The coordinates of each cell: column and row, or axial q and r on hexagonal boards.
         rings_to_win: The number of eliminated rings that wins the game.
         territory_to_win: The minimum number of territory cells that can win the game.
-        steps: The moves in order.
+        steps: The moves in order, without forced moves that change nothing.
     """
 
     summary: GameSummaryView

@@ -75,6 +75,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
         opponent_share: The fraction of games that include `opponent`.
         teacher: A baseline that plays every seat instead. Its moves become the policy targets.
         seed: Replaces `run_id` as the random seed.
+        recent_games_dir: Where to save a sample of finished games for display. Jobs can share it.
     """
 
     games: Positive
@@ -99,6 +100,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     opponent_share: Share = 0.0
     teacher: Teacher | None = None
     seed: RunId | msgspec.UnsetType = msgspec.UNSET
+    recent_games_dir: Path | None = None
 
 
 class TrainingJob(_Job, frozen=True, tag="training"):

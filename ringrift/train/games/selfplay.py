@@ -6,6 +6,7 @@ with a different model.
 """
 
 import logging
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,6 +25,7 @@ from ringrift.train.games.batch import (
     remove_carry,
     write_carry,
 )
+from ringrift.train.games.sampler import GameSampler
 from ringrift.train.games.warm_start import WarmStartGames
 from ringrift.train.inference.serving.client import ServerLostError
 from ringrift.train.search.search import Budget, SearchEvaluator
@@ -122,6 +124,7 @@ def _play_and_write(
     started = context.clock()
     buffer = ShardBuffer(job.games_per_shard)
     reporter = ProgressReporter(context, unit=GAMES_UNIT, total=job.games)
+    sampler = GameSampler(job, tables_for(Config.parse(job.config)), context.clock, time.time)
     done, decisions = 0, 0
     server_error = None
     while not (complete := batch.is_finished or done >= job.games) and not context.stopping():
@@ -133,6 +136,7 @@ def _play_and_write(
         for game in finished:
             done += 1
             decisions += len(game.rows)
+            sampler.offer(game)
             shard = buffer.add(game)
             if shard:
                 context.emit(_write_shard(job, shard))

@@ -6,6 +6,7 @@ from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayOutcome, SelfplayWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
+from ringrift.wire import game_files
 from ringrift.wire.job import SelfplayDone, SelfplayJob, ShardWritten
 
 UNTRAINED = "untrained"
@@ -41,6 +42,7 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
             carry=str(context.cache_dir / f"{context.run_id}.carry"),
             adopt=tuple(map(str, sorted(context.cache_dir.glob("*.carry")))),
             ongoing=True,
+            recent_games_dir=str(context.cache_root / game_files.DIRECTORY),
         )
 
     def build_outcome(
