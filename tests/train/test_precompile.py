@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import pytest
@@ -66,6 +67,33 @@ def test_job_compiles_unlocked_groups_then_waits_until_stopped(cache: Path) -> N
     assert not any(precompile.is_compiled((part,)) for part in ("lists", "turns", "roots", "games"))
     assert progress_counts(lines) == [(done, len(precompile.SELFPLAY)) for done in (0, 1, 2, 2, 2)]
     assert len(waits) == 2
+
+
+def test_progress_advances_while_a_group_is_being_compiled(
+    cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(precompile, "PROGRESS_INTERVAL_S", 0.01)
+    folder = cache / "digest" / "kernels"
+    folder.mkdir(parents=True)
+    (folder / "earlier.1.nbc").touch()
+    lines: list[Progress] = []
+    advanced = threading.Event()
+
+    def emit(line: JobLine) -> None:
+        assert isinstance(line, Progress)
+        lines.append(line)
+        if line.figures:
+            advanced.set()
+
+    def compile_elsewhere(seconds: float) -> None:
+        (folder / "new.1.nbc").touch()
+        assert advanced.wait(30)
+
+    with (cache / "compiled-lists.lock").open("w") as held:
+        fcntl.flock(held, fcntl.LOCK_EX)
+        context = JobContext(lambda: 0.0, emit, advanced.is_set)
+        precompile.compile_kernels(context, compile_elsewhere, ("lists",))
+    assert [(line.done, line.figures) for line in lines[:2]] == [(0, {}), (0, {"kernels": 1})]
 
 
 def test_search_kernels_are_specialized_once() -> None:

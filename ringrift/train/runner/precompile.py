@@ -8,8 +8,10 @@ cache. Self-play needs the fewest groups, so it can start before the rest are co
 import fcntl
 import hashlib
 import os
+import threading
 import time
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -41,7 +43,7 @@ from ringrift.engine.kernels.territory import list_regions
 from ringrift.engine.moves import PLACE, encode
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import Tables, new_state, tables_for
-from ringrift.train.base.context import JobContext
+from ringrift.train.base.context import PROGRESS_INTERVAL_S, JobContext
 from ringrift.train.base.header import has_lookahead
 from ringrift.train.data.replay import Replayer
 from ringrift.train.data.shards import GameRecord
@@ -92,13 +94,54 @@ def compile_kernels(
     If the job is stopped, return after the current group.
     """
     parts = ALL if parts is None else parts
-    while missing := [part for part in parts if not is_compiled((part,))]:
-        done = len(parts) - len(missing)
-        world.emit(Progress(done=done, total=len(parts), unit=COMPILING, rate=None))
-        if world.stopping():
-            return
-        if not any(_compile(part) for part in missing if is_compiled(_PARTS[part].after)):
-            wait(_POLL_INTERVAL_S)
+    if is_compiled(parts):
+        return
+    with _CompileProgress(world, parts) as progress:
+        while missing := [part for part in parts if not is_compiled((part,))]:
+            progress.report()
+            if world.stopping():
+                return
+            if not any(_compile(part) for part in missing if is_compiled(_PARTS[part].after)):
+                wait(_POLL_INTERVAL_S)
+
+
+class _CompileProgress:
+    """Reports finished groups, and as `kernels` the kernels that any job has cached meanwhile.
+
+    A group can take 20 s, so a thread also reports each time the kernel count rises.
+    """
+
+    def __init__(self, context: JobContext, parts: Collection[str]) -> None:
+        self._context, self._parts = context, parts
+        self._cached_before, self._kernels = _count_cached_kernels(), 0
+        self._finished, self._lock = threading.Event(), threading.Lock()
+        self._thread = threading.Thread(target=self._watch_cache, daemon=True)
+
+    def __enter__(self) -> "_CompileProgress":
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._finished.set()
+        self._thread.join()
+
+    def report(self) -> None:
+        with self._lock:
+            done = sum(is_compiled((part,)) for part in self._parts)
+            figures = {"kernels": float(self._kernels)} if self._kernels else {}
+            self._context.emit(Progress(done, len(self._parts), COMPILING, None, figures))
+
+    def _watch_cache(self) -> None:
+        while not self._finished.wait(PROGRESS_INTERVAL_S):
+            if (kernels := _count_cached_kernels() - self._cached_before) > self._kernels:
+                self._kernels = kernels
+                self.report()
+
+
+def _count_cached_kernels() -> int:
+    with suppress(OSError):  # The cache may be deleted at any time.
+        return sum(1 for _ in cache_root().glob("*/*/*.nbc"))
+    return 0
 
 
 def load_kernels() -> None:
