@@ -377,7 +377,11 @@ def renew_expired_certificate(
         return False
     signer = certificates.create_signer(root, identity.node_id, now)
     new = certificates.issue_certificate(
-        signer, identity.node_id, credentials.key.public_key(), now
+        signer,
+        identity.node_id,
+        credentials.key.public_key(),
+        now,
+        server_auth=certificates.is_node_certificate(credentials.chain[0]),
     )
     own.write_private_file(
         paths.tls / own.CHAIN, certificates.encode_certificates(new, signer.certificate)

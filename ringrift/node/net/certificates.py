@@ -25,6 +25,11 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 ALPN_PEER = "ringrift/1"
 ALPN_HTTP = "http/1.1"
 SCHEME = "ringrift:"
+SERVER_NAME = "node.ringrift.internal"
+"""The DNS name in every node's certificate, for standard TLS clients such as Prometheus.
+
+Addresses change and may be unknown to the signer, so all nodes share a name in a reserved domain.
+"""
 ROOT_DAYS = 3650
 INTERMEDIATE_DAYS = 730
 NODE_DAYS = 30
@@ -98,7 +103,8 @@ def issue_certificate(
 ) -> x509.Certificate:
     """Issue a member certificate for 30 days, or until the signer expires if that is sooner.
 
-    Operator and viewer certificates omit `server_auth`, so they cannot impersonate a node.
+    Operator and viewer certificates omit `server_auth`. They get neither the server key usage nor
+    `SERVER_NAME`, so they cannot impersonate a node.
 
     Raises:
         CertificateError: The signer has expired.
@@ -112,12 +118,14 @@ def issue_certificate(
     expires_at = min(now + dt.timedelta(days=NODE_DAYS), signer_cert.not_valid_after_utc)
     builder = _create_builder(_build_name(node), signer_cert.subject, key, now, expires_at)
     uses = [ExtendedKeyUsageOID.CLIENT_AUTH]
-    usage = x509.ExtendedKeyUsage([*uses, ExtendedKeyUsageOID.SERVER_AUTH] if server_auth else uses)
-    names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(SCHEME + node)])
+    names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(SCHEME + node)]
+    if server_auth:
+        uses.append(ExtendedKeyUsageOID.SERVER_AUTH)
+        names.append(x509.DNSName(SERVER_NAME))
     return (
         builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(usage, critical=True)
-        .add_extension(names, critical=True)
+        .add_extension(x509.ExtendedKeyUsage(uses), critical=True)
+        .add_extension(x509.SubjectAlternativeName(names), critical=True)
         .sign(signer.key, hashes.SHA256())
     )
 
@@ -141,6 +149,13 @@ def is_node_certificate(certificate: x509.Certificate) -> bool:
     return ExtendedKeyUsageOID.SERVER_AUTH in usage
 
 
+def lacks_server_name(certificate: x509.Certificate) -> bool:
+    """Return whether a node's certificate was issued by a release that omits `SERVER_NAME`."""
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    has_name = SERVER_NAME in names.get_values_for_type(x509.DNSName)
+    return is_node_certificate(certificate) and not has_name
+
+
 def read_server_subject(extensions: Mapping[str, Any]) -> Subject | None:
     """Return the server's subject from the extensions of an httpx response."""
     tls = extensions["network_stream"].get_extra_info("ssl_object")
@@ -154,6 +169,14 @@ def parse_peer_subject(der: bytes | None) -> Subject | None:
     try:
         return read_subject(x509.load_der_x509_certificate(der))
     except (CertificateError, ValueError):
+        return None
+
+
+def parse_peer_expiry(der: bytes | None) -> dt.datetime | None:
+    """Return when a peer's DER certificate expires, or None if it is missing or invalid."""
+    try:
+        return None if der is None else x509.load_der_x509_certificate(der).not_valid_after_utc
+    except ValueError:
         return None
 
 

@@ -7,6 +7,7 @@ tls/signer.*      a voter's intermediate key and certificate, used to sign membe
 """
 
 import datetime as dt
+import math
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -42,6 +43,8 @@ SIGNER_KEY, SIGNER = "signer.key", "signer.pem"
 CHECK_INTERVAL_S = 30.0
 MIN_BACKOFF_S, MAX_BACKOFF_S = 2.0, 300.0
 """Bounds of the exponential backoff after a failed check."""
+REISSUE_INTERVAL_S = 600.0
+"""The time between requests for a server name while the signer runs an earlier release."""
 UNHEALTHY_DAYS = 5.0
 SIGNER_WARNING_DAYS = 60.0
 """Warn when a voter's signing certificate expires within this many days."""
@@ -274,7 +277,10 @@ class CredentialHolder(Protocol):
 
 @dataclass(slots=True)
 class CertificateRenewer:
-    """Renews this node's certificate, and stores the result in `holder` and `directory`."""
+    """Renews this node's certificate, and stores the result in `holder` and `directory`.
+
+    A certificate without a server name is replaced as soon as a signer can add the name.
+    """
 
     holder: CredentialHolder
     directory: Path
@@ -284,6 +290,7 @@ class CertificateRenewer:
     clock: Clock
     blocking: BlockingRunner
     renewed: int = 0
+    _reissue_at: float = -math.inf
 
     async def run(self, pulse: LoopReporter) -> None:
         """Check certificate expiry and cluster membership until cancelled."""
@@ -301,6 +308,10 @@ class CertificateRenewer:
         messages = [f"the certificate is valid for {days:.1f} days", clock, failure]
         signer_expiring = signer_days is not None and signer_days < SIGNER_WARNING_DAYS
         no_signers = self.state().members.signers() == [] and self.state().index > 0
+        if certificates.lacks_server_name(current.chain[0]):
+            messages.append(
+                "Prometheus cannot verify it until an upgraded signer reissues it automatically"
+            )
         if no_signers:
             messages.append(
                 "no node can sign certificates, so none will be renewed: run "
@@ -325,7 +336,9 @@ class CertificateRenewer:
         may_sign = clocks.may_sign()
         if not may_sign:  # The local clock is wrong, so use the majority's time.
             now -= dt.timedelta(seconds=clocks.offset_s())
-        if not current.is_renewal_due(now):
+        is_due = current.is_renewal_due(now)
+        needs_name = certificates.lacks_server_name(current.chain[0])
+        if not is_due and not (needs_name and self.clock.now() >= self._reissue_at):
             return ""
         try:
             # A certificate cannot outlive its signer, so prefer a peer if ours expires soon.
@@ -342,7 +355,10 @@ class CertificateRenewer:
                 if current.signer is None or not may_sign:
                     raise
                 chain = _renew_locally(current, now)
-            await self._install(current.with_chain(chain))
+            new = current.with_chain(chain)
+            self._reissue_at = self.clock.now() + REISSUE_INTERVAL_S
+            if is_due or not certificates.lacks_server_name(new.chain[0]):
+                await self._install(new)
         except (RenewalError, certificates.CertificateError, msgspec.DecodeError) as error:
             return f"cannot renew the certificate: {error}"
         except OSError as error:

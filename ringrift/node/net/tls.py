@@ -18,7 +18,7 @@ from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import ASGIFramework
 from starlette.types import ASGIApp
 
-from ringrift.node.net.certificates import ALPN_PEER, Subject, parse_peer_subject
+from ringrift.node.net.certificates import ALPN_PEER, Subject, parse_peer_expiry, parse_peer_subject
 from ringrift.node.net.link import LinkError
 from ringrift.node.net.mesh import Address
 from ringrift.node.net.server import SafeTCPServer, build_server_config
@@ -106,8 +106,9 @@ class PeerPort:
     """Accepts TLS connections on a listening socket.
 
     Peer links that pass `is_trusted` go to `accept(stream, peer)`; other peer links are closed.
-    HTTP requests go to `app`. Their `request.state` contains the client's verified `subject` (None
-    without a certificate) and `hang_up`, which closes the connection immediately.
+    HTTP requests go to `app`. Their `request.state` contains the client's verified `subject` and
+    `certificate_expiry` (both None without a certificate), and `hang_up`, which closes the
+    connection immediately.
     """
 
     def __init__(
@@ -159,7 +160,11 @@ class PeerPort:
     async def _dispatch(self, stream: TlsStream) -> None:
         subject = _read_peer_subject(stream)
         if stream.selected_alpn_protocol() != ALPN_PEER:
-            state = {"subject": subject, "hang_up": partial(trio.aclose_forcefully, stream)}
+            state = {
+                "subject": subject,
+                "certificate_expiry": parse_peer_expiry(stream.getpeercert(binary_form=True)),
+                "hang_up": partial(trio.aclose_forcefully, stream),
+            }
             await SafeTCPServer(self._app, self._config, WorkerContext(None), state, stream).run()
             return
         if subject is None or not self._is_trusted(subject):
