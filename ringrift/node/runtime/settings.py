@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from typing import Annotated, Literal, get_type_hints
+from urllib.parse import urlsplit
 
 import msgspec
 from msgspec import Meta
@@ -26,6 +27,7 @@ Share = Annotated[float, Meta(ge=0, le=1)]
 Count = Annotated[int, Meta(ge=1, le=10_000_000)]
 MAX_SIMULATIONS = 4096
 Budget = Annotated[int, Meta(ge=2, le=MAX_SIMULATIONS)]
+REDACTED = "***"
 
 
 class SettingsError(ValueError):
@@ -474,6 +476,26 @@ class BackupSettings(Section, frozen=True):
     ] = False
 
 
+class AlertsSettings(Section, frozen=True):
+    """Webhook notifications when a problem starts and ends. Set these on every voter."""
+
+    webhook_url: Annotated[
+        str,
+        Meta(
+            max_length=2000,
+            description="secret http:// or https:// URL that receives Slack-compatible JSON; empty "
+            "disables notifications",
+        ),
+    ] = ""
+    min_severity: Annotated[
+        Literal["warning", "problem"], Meta(description="lowest severity that is sent")
+    ] = "warning"
+
+    def __repr__(self) -> str:
+        url = REDACTED if self.webhook_url else ""
+        return f"AlertsSettings(webhook_url={url!r}, min_severity={self.min_severity!r})"
+
+
 class Settings(Section, frozen=True):
     """All sections of a profile."""
 
@@ -486,6 +508,7 @@ class Settings(Section, frozen=True):
     discovery: DiscoverySettings = DiscoverySettings()
     peers: PeersSettings = PeersSettings()
     backup: BackupSettings = BackupSettings()
+    alerts: AlertsSettings = AlertsSettings()
 
 
 SECTIONS: dict[str, type[Section]] = {
@@ -493,6 +516,19 @@ SECTIONS: dict[str, type[Section]] = {
     for field in msgspec.structs.fields(Settings)
     if isinstance(field.default, Section)
 }
+
+
+def redact_settings(settings: Settings) -> dict[str, object]:
+    """Return every value by its stored `section.field` name, with secrets hidden for display."""
+    values = {
+        f"{section}.{field}": value
+        for section in SECTIONS
+        for field, value in msgspec.to_builtins(getattr(settings, section)).items()
+    }
+    return values | {
+        "peers.proxy": str(parse_proxy(settings.peers.proxy) or ""),
+        "alerts.webhook_url": REDACTED if settings.alerts.webhook_url else "",
+    }
 
 
 FACTOR_RANGE = 0.25, 4.0
@@ -541,6 +577,27 @@ def _check_peers(peers: PeersSettings, origin: Callable[..., str]) -> None:
         raise SettingsError(f"{origin('peers', 'proxy')}: [peers] proxy: {error}") from error
 
 
+def _is_http_url(text: str) -> bool:
+    if not (text.isascii() and text.isprintable()) or " " in text:
+        return False
+    try:
+        url = urlsplit(text)
+        host = (url.hostname or "").encode("idna")
+        return url.scheme in ("http", "https") and bool(host) and url.port != 0
+    except ValueError:
+        return False
+
+
+def _check_alerts(alerts: AlertsSettings, origin: Callable[..., str]) -> None:
+    url = alerts.webhook_url.strip()
+    if alerts.webhook_url and not _is_http_url(url):  # The message must not include the secret.
+        raise SettingsError(
+            f"{origin('alerts', 'webhook_url')}: [alerts] webhook_url: invalid URL: expected "
+            "https://HOST[:PORT]/PATH or http://HOST[:PORT]/PATH, with spaces and non-ASCII "
+            "characters percent-encoded"
+        )
+
+
 def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
     """Check constraints that field types cannot express, raising `SettingsError`.
 
@@ -561,6 +618,7 @@ def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
         where = origin("peers", "port")
         raise SettingsError(f"{where}: [peers] port: must differ from the [http] ports")
     _check_peers(settings.peers, origin)
+    _check_alerts(settings.alerts, origin)
     pipeline = settings.pipeline
     for kind in ("full", "cheap"):
         considered: int = getattr(pipeline, f"{kind}_considered")
