@@ -1,121 +1,278 @@
-"""Export the status view as Prometheus metrics."""
+"""Export the status of a node, its cluster and its sentinel as Prometheus metrics."""
 
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+import datetime as dt
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from typing import get_args
 
+import trio
+from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
+from starlette.requests import Request
+from starlette.responses import Response
 
+from ringrift.node.api.metric_catalog import METRICS
+from ringrift.wire.job import GAMES_UNIT, SAMPLES_UNIT
 from ringrift.wire.views import (
+    ModelsView,
+    NodeView,
     ProblemView,
+    SentinelView,
     Severity,
     StatusView,
 )
 
-DESCRIPTIONS = {
-    "ringrift_applied_index": "Index of the last Raft entry applied on this node",
-    "ringrift_champion_elo": "Elo rating of each game configuration's champion",
-    "ringrift_circuits": "Circuit breakers on this node, by state",
-    "ringrift_disk_free_bytes": "Free disk space on this node, in bytes",
-    "ringrift_event_loop_lag_ms": "99th percentile of event loop lag, in milliseconds",
-    "ringrift_games": "Games registered for each game configuration",
-    "ringrift_generation": "Latest model generation of each game configuration",
-    "ringrift_gpu_busy_percent": "Utilization of each local GPU, in percent",
-    "ringrift_gpu_memory_used_bytes": "Memory in use on each local GPU, in bytes",
-    "ringrift_health_score": "Cluster health score, from 0 (worst) to 1 (best)",
-    "ringrift_loop_failures": "Background loop failures since this node started",
-    "ringrift_loop_healthy": "1 if the background loop is healthy, otherwise 0",
-    "ringrift_memory_percent": "Memory usage on this node, in percent",
-    "ringrift_problems": "Current problems, by severity and kind",
-    "ringrift_ready": "1 if this node is ready, otherwise 0",
-    "ringrift_slots": "Compute slots on this node",
-    "ringrift_slots_busy": "Compute slots in use on this node",
-    "ringrift_term": "Current Raft term",
-    "ringrift_uptime_seconds": "Seconds since this node started",
-    "ringrift_voter_quorum_ok": "1 if the cluster has a quorum, otherwise 0",
-    "ringrift_work_items": "Work items in the cluster queue, by state",
-}
-"""The help text of every metric. Counters are exported with the suffix `_total`."""
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+LOSS_HEADS = ("policy", "value")
+"""The exported losses. Jobs may report any name, so a fixed list bounds the label values."""
+ALWAYS_LISTED = (
+    "ringrift_champion_elo",
+    "ringrift_circuits",
+    "ringrift_games",
+    "ringrift_generation",
+    "ringrift_gpu_busy_percent",
+    "ringrift_gpu_memory_used_bytes",
+    "ringrift_loop_failures",
+    "ringrift_loop_healthy",
+)
+"""Metrics whose HELP and TYPE lines are exported even without samples, as in earlier releases."""
+
+Sample = tuple[str, tuple[str, ...], float | None]
+"""A metric's name, its label values, and its value or None if unknown."""
 
 
 class StatusCollector(Collector):
-    """Converts a `StatusView` to Prometheus metrics, omitting unknown values."""
+    """Converts a node's views to Prometheus metrics, omitting unknown values.
 
-    def __init__(self, view: StatusView | None) -> None:
-        self._view = view
+    Args:
+        view: The node's status, or None while it is starting.
+        models: The models, which provide the losses of finished training jobs.
+        client_expiry: When the certificate of the requesting client expires, if it has one.
+    """
+
+    def __init__(
+        self,
+        view: StatusView | None,
+        models: ModelsView | None = None,
+        client_expiry: dt.datetime | None = None,
+    ) -> None:
+        self._view, self._models, self._client_expiry = view, models, client_expiry
 
     def collect(self) -> Iterator[Metric]:
-        status = self._view
-        if status is None:
-            return
-        yield from _collect_node_metrics(status)
-        yield from _collect_config_metrics(status)
-        yield _build_family("ringrift_work_items", "state", status.work_counts)
-        yield _count_problems(status.problems or ())
-        states = Counter(circuit.state for circuit in status.circuits or ())
-        yield _build_family("ringrift_circuits", "state", states)
-        healthy = {x.name: float(x.healthy) for x in status.loops if x.healthy is not None}
-        yield _build_family("ringrift_loop_healthy", "loop", healthy)
-        failures = {loop.name: loop.failures for loop in status.loops}
-        yield _build_family("ringrift_loop_failures", "loop", failures, counter=True)
+        if self._view is not None:
+            yield from _group_samples(self._list_samples(self._view), ALWAYS_LISTED)
+
+    def _list_samples(self, status: StatusView) -> Iterator[Sample]:
+        yield from _sample_consensus(status)
+        yield from _sample_local_node(status)
+        yield from _sample_health(status)
+        yield from _sample_configs(status)
+        yield from _sample_work(status)
+        yield from _sample_storage(status)
+        for node in status.nodes:
+            yield from _sample_node(node)
+        for member in status.members:
+            if member.machine and not member.revoked and not member.left:
+                yield "ringrift_node_ephemeral", (member.id,), member.ephemeral
+        if self._models is not None:
+            yield from _sample_model_losses(self._models)
+        if self._client_expiry is not None:
+            remaining_s = self._client_expiry.timestamp() - status.at
+            yield "ringrift_scraper_certificate_expiry_seconds", (), remaining_s
 
 
-def _collect_node_metrics(status: StatusView) -> Iterator[Metric]:
-    local = next((node for node in status.nodes if node.id == status.node_id), None)
-    samples: tuple[tuple[str, float | None], ...] = (
-        ("ringrift_voter_quorum_ok", float(status.voter_quorum_ok)),
-        ("ringrift_ready", float(status.readiness == "ready")),
-        ("ringrift_term", status.term),
-        ("ringrift_applied_index", status.applied_index),
-        ("ringrift_uptime_seconds", status.uptime_s),
-        ("ringrift_slots", local.slots if local else None),
-        ("ringrift_slots_busy", local.slots_busy if local else None),
-        ("ringrift_memory_percent", local.memory_percent if local else None),
-        ("ringrift_disk_free_bytes", local.disk_free_bytes if local else None),
-        ("ringrift_event_loop_lag_ms", local.loop_lag_ms if local else None),
-    )
-    score = None if status.health is None else status.health.score
-    for name, value in (*samples, ("ringrift_health_score", score)):
+class SentinelCollector(Collector):
+    """Converts a sentinel's view to Prometheus metrics, omitting unknown values."""
+
+    def __init__(self, view: SentinelView, *, is_ready: bool) -> None:
+        self._view, self._is_ready = view, is_ready
+
+    def collect(self) -> Iterator[Metric]:
+        view = self._view
+        values = {
+            "ringrift_sentinel_node_running": view.node_alive,
+            "ringrift_sentinel_node_responding": view.node_answers,
+            "ringrift_sentinel_node_ready": self._is_ready,
+            "ringrift_sentinel_restarts": view.restarts,
+            "ringrift_sentinel_resilience_score": view.resilience_score,
+        }
+        return _group_samples((name, (), value) for name, value in values.items())
+
+
+def build_metrics_response(collector: Collector) -> Response:
+    """Render a collector's metrics in the Prometheus text format."""
+    return Response(generate_latest(collector), media_type=CONTENT_TYPE)
+
+
+async def serve_metrics(
+    request: Request, status: StatusView | None, models: ModelsView | None
+) -> Response:
+    """Respond to `GET /metrics`. A large cluster has thousands of samples, so use a thread."""
+    # Only requests on the peer port have a client certificate.
+    expiry: dt.datetime | None = getattr(request.state, "certificate_expiry", None)
+    collector = StatusCollector(status, models, expiry)
+    return await trio.to_thread.run_sync(build_metrics_response, collector)
+
+
+def _group_samples(
+    samples: Iterable[Sample], always_listed: Sequence[str] = ()
+) -> Iterator[Metric]:
+    known = defaultdict[str, list[tuple[tuple[str, ...], float]]](list)
+    known.update({name: [] for name in always_listed})
+    for name, labels, value in samples:
         if value is not None:
-            yield GaugeMetricFamily(name, DESCRIPTIONS[name], value=value)
-    busy = {str(index): load for index, load in enumerate(local.gpus_busy_percent if local else ())}
-    yield _build_family("ringrift_gpu_busy_percent", "gpu", busy)
-    gpus = enumerate(local.cards if local else ())
-    used = {str(n): gpu.memory_used_bytes for n, gpu in gpus if gpu.memory_used_bytes is not None}
-    yield _build_family("ringrift_gpu_memory_used_bytes", "gpu", used)
+            known[name].append((labels, float(value)))
+    for name, series in sorted(known.items()):
+        spec = METRICS[name]
+        family_type = CounterMetricFamily if spec.is_counter else GaugeMetricFamily
+        family = family_type(name, spec.description, labels=spec.labels)
+        for labels, value in series:
+            family.add_metric(labels, value)
+        yield family
 
 
-def _collect_config_metrics(status: StatusView) -> Iterator[Metric]:
-    games = {config.name: config.games for config in status.configs}
-    yield _build_family("ringrift_games", "config", games, counter=True)
-    generations = {config.name: config.generation for config in status.configs}
-    yield _build_family("ringrift_generation", "config", generations)
-    elos = {
-        config.name: config.champion_rating.elo
-        for config in status.configs
-        if config.champion_rating is not None and config.champion_rating.elo is not None
+def _sample_consensus(status: StatusView) -> Iterator[Sample]:
+    alive = {node.id for node in status.nodes if node.alive and not node.silent}
+    values = {
+        "ringrift_voter_quorum_ok": status.voter_quorum_ok,
+        "ringrift_has_leader": status.leader_id is not None,
+        "ringrift_is_leader": status.leader_id == status.node_id,
+        "ringrift_term": status.term,
+        "ringrift_election_duration_seconds": status.election_s,
+        "ringrift_commit_index": status.commit_index,
+        "ringrift_applied_index": status.applied_index,
     }
-    yield _build_family("ringrift_champion_elo", "config", elos)
+    yield from ((name, (), value) for name, value in values.items())
+    if status.nodes:  # Otherwise this node has not received the cluster state.
+        yield "ringrift_peers_alive", (), status.alive_peers
+        yield "ringrift_voters", (), len(status.voters)
+        yield "ringrift_voters_alive", (), len(alive.intersection(status.voters))
 
 
-def _count_problems(problems: Sequence[ProblemView]) -> Metric:
+def _sample_local_node(status: StatusView) -> Iterator[Sample]:
+    yield "ringrift_build_info", (status.cluster, status.node_id, status.build or status.version), 1
+    yield "ringrift_ready", (), status.readiness == "ready"
+    yield "ringrift_uptime_seconds", (), status.uptime_s
+    local = next((node for node in status.nodes if node.id == status.node_id), None)
+    if local is None:
+        return
+    yield "ringrift_slots", (), local.slots
+    yield "ringrift_slots_busy", (), local.slots_busy
+    yield "ringrift_memory_percent", (), local.memory_percent
+    yield "ringrift_disk_free_bytes", (), local.disk_free_bytes
+    yield "ringrift_event_loop_lag_ms", (), local.loop_lag_ms
+    for index, percent in enumerate(local.gpus_busy_percent):
+        yield "ringrift_gpu_busy_percent", (str(index),), percent
+    for index, gpu in enumerate(local.cards):
+        yield "ringrift_gpu_memory_used_bytes", (str(index),), gpu.memory_used_bytes
+
+
+def _sample_health(status: StatusView) -> Iterator[Sample]:
+    yield "ringrift_health_score", (), None if status.health is None else status.health.score
+    yield from _count_problems(status.problems or ())
+    for state, count in Counter(circuit.state for circuit in status.circuits or ()).items():
+        yield "ringrift_circuits", (state,), count
+    for loop in status.loops:
+        yield "ringrift_loop_healthy", (loop.name,), loop.healthy
+        yield "ringrift_loop_failures", (loop.name,), loop.failures
+
+
+def _count_problems(problems: Sequence[ProblemView]) -> Iterator[Sample]:
     """Count problems by severity and kind. An unused severity reports 0 with an empty kind."""
-    name = "ringrift_problems"
-    family = GaugeMetricFamily(name, DESCRIPTIONS[name], labels=("severity", "kind"))
     for severity in get_args(Severity):
         kinds = Counter(problem.kind for problem in problems if problem.severity == severity)
         for kind, count in (kinds or {"": 0}).items():
-            family.add_metric((severity, kind), count)
-    return family
+            yield "ringrift_problems", (severity, kind), count
 
 
-def _build_family(
-    name: str, label: str, values: Mapping[str, float], *, counter: bool = False
-) -> Metric:
-    family = (CounterMetricFamily if counter else GaugeMetricFamily)(
-        name, DESCRIPTIONS[name], labels=[label]
-    )
-    for key, value in values.items():
-        family.add_metric([key], value)
-    return family
+def _sample_configs(status: StatusView) -> Iterator[Sample]:
+    for config in status.configs:
+        labels, rating = (config.name,), config.champion_rating
+        yield "ringrift_games", labels, config.games
+        yield "ringrift_generation", labels, config.generation
+        yield "ringrift_champion_elo", labels, None if rating is None else rating.elo
+
+
+def _sample_work(status: StatusView) -> Iterator[Sample]:
+    for state, count in status.work_counts.items():
+        yield "ringrift_work_items", (state,), count
+    waiting = Counter[str]()
+    for entry in status.wait_reasons or ():
+        waiting[entry.reason.code] += entry.count
+    for code, count in waiting.items():
+        yield "ringrift_work_items_waiting", (code,), count
+    yield "ringrift_selfplay_games_per_second", (), status.games_per_s
+
+    running = [item for item in status.work if item.state == "claimed"]
+    training = {
+        item.config: item.progress
+        for item in running
+        if item.kind == "training" and item.progress and item.progress.unit == SAMPLES_UNIT
+    }
+    for config, progress in training.items():
+        completed = progress.done / progress.total if progress.total else None
+        yield "ringrift_training_progress_ratio", (config,), completed
+        yield "ringrift_training_samples_per_second", (config,), progress.rate
+        for head in LOSS_HEADS:
+            yield "ringrift_training_loss", (config, head), progress.figures.get(f"{head}_loss")
+
+    if len(running) < status.work_counts.get("claimed", 0):
+        return  # The list is truncated, so a sum over it would be too low.
+    speeds = defaultdict[str, float](float)
+    for item in running:
+        progress = item.progress if item.kind == "evaluation" else None
+        if progress is not None and progress.unit == GAMES_UNIT and progress.rate is not None:
+            speeds[item.config] += progress.rate
+    for config, speed in speeds.items():
+        yield "ringrift_evaluation_games_per_second", (config,), speed
+
+
+def _sample_model_losses(models: ModelsView) -> Iterator[Sample]:
+    newest = {model.config: model.training for model in models.models if model.training}
+    for config, training in newest.items():
+        losses = {
+            ("policy", "training"): training.policy_loss,
+            ("value", "training"): training.value_loss,
+            ("policy", "validation"): training.holdout_policy_loss,
+            ("value", "validation"): training.holdout_value_loss,
+        }
+        for (head, split), loss in losses.items():
+            yield "ringrift_model_loss", (config, head, split), loss
+
+
+def _sample_storage(status: StatusView) -> Iterator[Sample]:
+    if (replicas := status.replicas) is not None:
+        yield "ringrift_files_required", (), replicas.files
+        yield "ringrift_files_under_replicated", (), replicas.under_replicated
+        yield "ringrift_files_unavailable", (), replicas.unavailable
+        yield "ringrift_replicas_target", (), replicas.wanted
+        yield "ringrift_replicas_min", (), replicas.fewest
+    for backup in status.backups or ():
+        yield "ringrift_backup_age_seconds", (backup.node,), backup.age_s
+        yield "ringrift_backup_interval_seconds", (backup.node,), backup.interval_s
+
+
+def _sample_node(node: NodeView) -> Iterator[Sample]:
+    values = {
+        "ringrift_node_up": node.alive,
+        "ringrift_node_voter": node.votes,
+        "ringrift_node_slots": node.slots,
+        "ringrift_node_slots_busy": node.slots_busy,
+        "ringrift_node_cpu_usage_ratio": _to_ratio(node.cpu_percent),
+        "ringrift_node_memory_usage_ratio": _to_ratio(node.memory_percent),
+        "ringrift_node_disk_free_bytes": node.disk_free_bytes,
+        "ringrift_node_disk_size_bytes": node.disk_bytes,
+        "ringrift_node_selfplay_games_per_second": node.games_per_s,
+        "ringrift_node_certificate_expiry_seconds": node.certificate_expires_s,
+    }
+    yield from ((name, (node.id,), value) for name, value in values.items())
+    for index, gpu in enumerate(node.cards):
+        labels = (node.id, str(index))
+        yield "ringrift_node_gpu_usage_ratio", labels, _to_ratio(gpu.busy_percent)
+        yield "ringrift_node_gpu_memory_used_bytes", labels, gpu.memory_used_bytes
+        yield "ringrift_node_gpu_memory_size_bytes", labels, gpu.memory_bytes
+
+
+def _to_ratio(percent: float | None) -> float | None:
+    return None if percent is None else percent / 100

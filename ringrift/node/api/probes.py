@@ -20,7 +20,7 @@ def build_probe_routes(views: ViewCache) -> list[Route]:
 
         The body is `{"live": ..., "reason": ...}`.
         """
-        return _build_response("live", "stalled" if views.is_stale else "live")
+        return build_probe_response("live", "stalled" if views.is_stale else "live")
 
     async def ready(request: Request) -> Response:
         """Readiness probe: respond with 200 if the node is ready, or 503 otherwise.
@@ -29,7 +29,7 @@ def build_probe_routes(views: ViewCache) -> list[Route]:
         `catching_up`, `stopping`, `duplicate`, `diverged` or `stalled`.
         """
         reason = None if views.status is None else views.status.readiness
-        return _build_response("ready", "stalled" if views.is_stale else reason or "starting")
+        return build_probe_response("ready", "stalled" if views.is_stale else reason or "starting")
 
     return [Route("/live", live, methods=["GET"]), Route("/ready", ready, methods=["GET"])]
 
@@ -39,6 +39,7 @@ def build_probe_app(views: ViewCache) -> ASGIApp:
     return RequestGuard(Router(build_probe_routes(views), redirect_slashes=False), 0, local=False)
 
 
-def _build_response(probe: str, reason: str) -> Response:
+def build_probe_response(probe: str, reason: str) -> Response:
+    """Respond with 200 if `reason` is the name of the probe, and with 503 otherwise."""
     passed = reason == probe
     return json_response({probe: passed, "reason": reason}, 200 if passed else 503)

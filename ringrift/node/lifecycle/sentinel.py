@@ -22,6 +22,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ringrift.engine.caches import CacheError, build_cache_environment
+from ringrift.node.api.metrics import SentinelCollector, build_metrics_response
+from ringrift.node.api.probes import build_probe_response
 from ringrift.node.api.routes import build_app
 from ringrift.node.health.resilience import FORMULA, WEIGHTS
 from ringrift.node.lifecycle.environment.installation import run_self_test
@@ -96,9 +98,10 @@ _status_decoder: msgspec.json.Decoder[StatusView] = json_decoder(StatusView)
 
 
 class _Liveness(msgspec.Struct):
-    """The part of `/status` that proves liveness. The node may be newer than its sentinel."""
+    """The part of `/status` that probes need. The node may be newer or older than its sentinel."""
 
     pid: int
+    readiness: str | None = None
 
 
 def build_node_environment(inherited: Mapping[str, str], paths: NodePaths) -> dict[str, str]:
@@ -132,7 +135,7 @@ class Sentinel:
                 self._arguments += [option, value]
         self._environment = build_node_environment(os.environ, options.paths)
         self._profile_error: str | None = None
-        self._responsive = False
+        self._liveness: _Liveness | None = None
         self._clock = clock
         self._tracker = RestartTracker(RestartPolicy(), random.Random(secrets.randbits(64)))
         self._process: trio.Process | None = None
@@ -142,10 +145,13 @@ class Sentinel:
     async def run(self) -> int:
         """Supervise the node until a signal or a final exit, and return the exit code."""
         http = self._options.settings.http
-        app = build_app(
-            [Route("/status", self._show_status), Route("/health", self._show_health)],
-            http.max_body_bytes,
-        )
+        routes = [
+            Route("/status", self._show_status),
+            Route("/health", self._show_health),
+            Route("/ready", self._show_readiness),
+            Route("/metrics", self._show_metrics),
+        ]
+        app = build_app(routes, http.max_body_bytes)
         with bind_loopback(http.sentinel_port + self._options.port_offset) as listener:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(serve, app, listener, http.keep_alive_s)
@@ -231,8 +237,7 @@ class Sentinel:
                 await process.wait()
                 nursery.cancel_scope.cancel()
         finally:
-            self._process = self._status = None
-            self._responsive = False
+            self._process = self._status = self._liveness = None
             with trio.CancelScope(shield=True):
                 if process.returncode is None:
                     process.kill()
@@ -266,16 +271,17 @@ class Sentinel:
 
     async def _probe(self) -> None:
         port = self._options.settings.http.port + self._options.port_offset
-        responsive, status = False, None
+        liveness, status = None, None
         try:
             body = await get(port, "/status", PROBE_TIMEOUT_S)
-            pid = json_decoder(_Liveness).decode(body).pid
-            responsive = self._process is not None and pid == self._process.pid
-            status = _status_decoder.decode(body) if responsive else None
+            response = json_decoder(_Liveness).decode(body)
+            if self._process is not None and response.pid == self._process.pid:
+                liveness = response
+                status = _status_decoder.decode(body)
         except (ProbeError, msgspec.DecodeError, UnicodeDecodeError) as error:
             log.debug("cannot read the node's status", reason=str(error))
-        self._responsive, self._status = responsive, status
-        if responsive:
+        self._liveness, self._status = liveness, status
+        if liveness is not None:
             self._tracker.record_response(self._clock.now())
 
     async def _show_status(self, request: Request) -> Response:
@@ -288,6 +294,21 @@ class Sentinel:
             reason = f"the node will start when its profile is fixed: {self._profile_error}"
         return json_response({"healthy": view.node_answers, "reason": reason})
 
+    async def _show_readiness(self, request: Request) -> Response:
+        return build_probe_response("ready", self._get_readiness())
+
+    async def _show_metrics(self, request: Request) -> Response:
+        is_ready = self._get_readiness() == "ready"
+        return build_metrics_response(SentinelCollector(self.view(), is_ready=is_ready))
+
+    def _get_readiness(self) -> str:
+        """Return the node's readiness at the latest probe, or why the node did not report it."""
+        if self._liveness is not None:
+            return self._liveness.readiness or "unknown"
+        if self._process is None:
+            return "down"
+        return "unresponsive" if self._tracker.has_responded else "starting"
+
     def view(self) -> SentinelView:
         """Return the sentinel's status. Values that the node has not reported are None."""
         tracker, status, now = self._tracker, self._status, self._clock.now()
@@ -297,7 +318,7 @@ class Sentinel:
         return SentinelView(
             node_pid=None if self._process is None else self._process.pid,
             node_alive=self._process is not None,
-            node_answers=self._responsive,
+            node_answers=self._liveness is not None,
             restarts=tracker.restarts,
             last_exit=tracker.last_exit,
             last_restart_age_s=None if restarted is None else now - restarted,
