@@ -5,6 +5,7 @@ import gc
 import os
 import signal
 import sys
+import traceback
 from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -24,6 +25,8 @@ from ringrift.node.runtime.preflight import describe_os_error, require_usable
 from ringrift.node.runtime.reporting import print_error, print_warning
 from ringrift.node.runtime.variables import list_variable_warnings
 from ringrift.node.state.commands import CommandError
+from ringrift.wire.redaction import REDACTOR
+from ringrift.wire.text import printable_lines
 
 TRANSIENT_ERRORS = (errno.EAGAIN, errno.ENOMEM, errno.ENFILE, errno.ESTALE, errno.ETIMEDOUT)
 
@@ -52,6 +55,9 @@ def main(arguments: Sequence[str]) -> int:
             return _report(EXIT_FAILED, "the disk is full; free up space for the data directory")
         code = EXIT_FAILED if error.errno in TRANSIENT_ERRORS else EXIT_REFUSED
         return _report(code, describe_os_error(error))
+    except Exception:  # noqa: BLE001 - the interpreter would print the traceback unredacted
+        sys.stderr.write(printable_lines(REDACTOR.redact(traceback.format_exc())))
+        return EXIT_FAILED
 
 
 async def run(options: Options) -> int:

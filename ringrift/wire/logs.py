@@ -1,10 +1,15 @@
 """The response body of `GET /logs`."""
 
-from typing import Literal
+from typing import Final, Literal
 
 from ringrift.wire.views import View
 
 LogLevel = Literal["debug", "info", "warning", "error"]
+LOG_LEVELS: Final[tuple[LogLevel, ...]] = ("debug", "info", "warning", "error")
+"""The levels, from least to most severe."""
+DEFAULT_LOG_LINES: Final = 200
+MAX_LOG_LINES: Final = 1_000
+MAX_JOB_ID: Final = 2**53
 
 
 class LogLineView(View, frozen=True):

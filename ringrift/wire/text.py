@@ -8,6 +8,7 @@ CONTROL_SEQUENCE = re.compile(
 )
 """An ANSI CSI sequence, C0 or C1 control, line separator, or bidirectional override or isolate."""
 
+_UNSAFE_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 _WHITESPACE = frozenset("\t\n\r\u2028\u2029")
 # The same characters in UTF-8 JSON, where C0 controls are always escaped.
 _JSON_CONTROL = re.compile(
@@ -25,6 +26,11 @@ def printable(text: str) -> str:
 def printable_lines(text: str) -> str:
     """Return `text` without control characters other than newlines."""
     return "\n".join(map(printable, text.split("\n")))
+
+
+def escape_controls(text: str) -> str:
+    """Return `text` as one line with its control characters shown as Python escape sequences."""
+    return _UNSAFE_CHARACTER.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
 def sanitize_json(document: bytes | bytearray) -> bytes | bytearray:

@@ -43,6 +43,7 @@ from ringrift.node.runtime.directory import (
     start_next_boot,
 )
 from ringrift.node.runtime.guarded_disk import GuardedDisk
+from ringrift.node.runtime.known_secrets import find_node_secrets
 from ringrift.node.runtime.limits import raise_open_file_limit
 from ringrift.node.runtime.lock import DirectoryLock
 from ringrift.node.runtime.reporting import logging_to
@@ -51,6 +52,7 @@ from ringrift.node.state.formats import FormatError
 from ringrift.node.state.members import Boot, Reach
 from ringrift.node.state.snapshot import SnapshotError
 from ringrift.wire.join import TOKEN_VARIABLE
+from ringrift.wire.redaction import REDACTOR
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("node")
 
@@ -111,6 +113,7 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     Raises `DiskFullError` or one of `STARTUP_ERRORS`.
     """
     settings, paths = options.settings, options.paths
+    REDACTOR.add_secrets(find_node_secrets(paths, settings))
     os.environ.pop(TOKEN_VARIABLE, None)  # jobs must not inherit the secret
     raise_open_file_limit()
     restarted = bool(options.previous_exit)

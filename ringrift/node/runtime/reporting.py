@@ -1,11 +1,12 @@
 """A bounded event bus and structured logging.
 
 Neither blocks the event loop. A slow subscriber loses its oldest events, and a full log queue drops
-new records. Both kinds of loss are counted.
+new records. Both kinds of loss are counted. Records are redacted before they are written.
 """
 
 import logging
 import logging.handlers
+import os
 import queue
 import signal
 import sys
@@ -13,16 +14,20 @@ from collections import deque
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Generic, TextIO, TypeVar, cast
 
 import structlog
 import trio
 
 from ringrift.node.runtime.log_files import LogFileHandler
+from ringrift.node.runtime.log_records import convert_record, format_line, supports_color
+from ringrift.wire.redaction import REDACTOR, find_secrets
 from ringrift.wire.text import printable_lines
 
 T = TypeVar("T")
 MAX_QUEUED_RECORDS = 10_000
+EXIT_LOGGER = "exit"
+"""The logger for fatal errors. It skips stderr, where the process reports them itself."""
 
 
 def signal_name(number: int) -> str:
@@ -35,12 +40,12 @@ def signal_name(number: int) -> str:
 
 def print_error(message: str) -> None:
     """Print why a node or its sentinel cannot run. `ringrift up` looks for the prefix."""
-    sys.stderr.write(f"ringrift: {printable_lines(message)}\n")
+    sys.stderr.write(f"ringrift: {printable_lines(REDACTOR.redact(message))}\n")
 
 
 def print_warning(message: str) -> None:
     """Print a startup warning to stderr, without terminal control characters."""
-    sys.stderr.write(f"Warning: {printable_lines(message)}\n")
+    sys.stderr.write(f"Warning: {printable_lines(REDACTOR.redact(message))}\n")
 
 
 class Subscription(Generic[T]):
@@ -124,9 +129,30 @@ class _DroppingQueueHandler(logging.handlers.QueueHandler):
             self.dropped += 1
 
 
+def _redact_record(
+    _logger: object, _method: str, fields: structlog.typing.EventDict
+) -> structlog.typing.EventDict:
+    return cast(structlog.typing.EventDict, REDACTOR.redact_value(fields))
+
+
+def _select_renderer(stream: TextIO) -> structlog.typing.Processor:
+    """Return a renderer of readable lines for a terminal, or of JSON for any other stream."""
+    if not stream.isatty():
+        return structlog.processors.JSONRenderer()
+    color = supports_color(stream)
+    return lambda _logger, _method, fields: "\n".join(
+        format_line(line, color=color) for line in convert_record(fields)
+    )
+
+
 @contextmanager
 def logging_to(path: Path | None, level: str, *, stderr: bool = True) -> Generator[None]:
-    """Send this process's logs to `path`, and optionally to stderr, within the context."""
+    """Send this process's logs to `path`, and optionally to stderr, within the context.
+
+    The file contains JSON lines. So does stderr, unless it is a terminal. An exception that leaves
+    the context is recorded in the file.
+    """
+    REDACTOR.add_secrets(find_secrets(os.environ))
     shared: list[structlog.typing.Processor] = [
         structlog.contextvars.merge_contextvars,
         structlog.stdlib.add_log_level,
@@ -140,19 +166,21 @@ def logging_to(path: Path | None, level: str, *, stderr: bool = True) -> Generat
         wrapper_class=structlog.stdlib.BoundLogger,
         cache_logger_on_first_use=False,
     )
-    formatter = structlog.stdlib.ProcessorFormatter(
-        foreign_pre_chain=shared,
-        processors=[
-            structlog.stdlib.ProcessorFormatter.remove_processors_meta,
-            structlog.processors.JSONRenderer(),
-        ],
-    )
-    sinks: list[logging.Handler] = [logging.StreamHandler(sys.stderr)] if stderr else []
+    sinks: dict[logging.Handler, structlog.typing.Processor] = {}
+    if stderr:
+        console = logging.StreamHandler(sys.stderr)
+        console.addFilter(lambda record: record.name != EXIT_LOGGER)
+        sinks[console] = _select_renderer(sys.stderr)
     if path is not None:
         path.parent.mkdir(parents=True, exist_ok=True)
-        sinks.append(LogFileHandler(path))
-    for sink in sinks:
-        sink.setFormatter(formatter)
+        sinks[LogFileHandler(path)] = structlog.processors.JSONRenderer()
+    remove_metadata = structlog.stdlib.ProcessorFormatter.remove_processors_meta
+    for sink, renderer in sinks.items():
+        sink.setFormatter(
+            structlog.stdlib.ProcessorFormatter(
+                foreign_pre_chain=shared, processors=[remove_metadata, _redact_record, renderer]
+            )
+        )
     records: queue.Queue[logging.LogRecord] = queue.Queue(MAX_QUEUED_RECORDS)
     handler = _DroppingQueueHandler(records)
     listener = logging.handlers.QueueListener(records, *sinks)
@@ -165,6 +193,9 @@ def logging_to(path: Path | None, level: str, *, stderr: bool = True) -> Generat
     listener.start()
     try:
         yield
+    except Exception:
+        structlog.get_logger(EXIT_LOGGER).exception("exiting after an error")
+        raise
     finally:
         root.removeHandler(handler)
         listener.stop()
