@@ -8,6 +8,8 @@ NumPy, PyTorch and numba read their thread counts from the environment on import
 imported only after the spec has been read.
 """
 
+import faulthandler
+import io
 import os
 import signal
 import sys
@@ -142,11 +144,14 @@ def _claim_stdout() -> int:
     sys.stdout.flush()
     fd = os.dup(1)
     os.dup2(2, 1)
+    if isinstance(sys.stdout, io.TextIOWrapper):  # A crash would lose buffered lines.
+        sys.stdout.reconfigure(line_buffering=True)
     return fd
 
 
 def main() -> int:
     """Run the job read from stdin and return the exit status."""
+    faulthandler.enable()  # Print every thread's stack on a segmentation fault or abort.
     stop = StopFlag()
     lines = JobLineWriter(_claim_stdout(), time.monotonic, unheard=stop.set)
     signal.signal(signal.SIGTERM, lambda _signal, _frame: stop.set())

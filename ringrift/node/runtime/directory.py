@@ -51,6 +51,7 @@ class NodePaths:
         self.cache = data / "cache"  # compiled kernels, if the home directory is not writable
         self.socket = data / "node.sock"  # the local operator API
         self.logs = data / "node.jsonl"  # the rotating log file
+        self.job_logs = data / "job-logs"  # the output of recent jobs
 
 
 def resolve_data_directory(profile: str, given: Path | None) -> Path:

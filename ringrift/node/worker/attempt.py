@@ -36,6 +36,7 @@ from ringrift.node.state.formats import LOST_FILES, REPLICA_TRACKING, SHARD_QUAL
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import Item, Kind, Payload
 from ringrift.node.worker.admission import Slots
+from ringrift.node.worker.job_log import JobLog, format_fields
 from ringrift.node.worker.kinds import HANDLERS, list_input_files
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
 from ringrift.node.worker.process import JobProcess, ProcessLimits
@@ -56,6 +57,7 @@ from ringrift.wire.job import (
     Progress,
     ShardWritten,
 )
+from ringrift.wire.redaction import REDACTOR
 
 REGISTER_TIMEOUT_S = 20.0
 """Time to wait for a file to be published and registered before continuing anyway."""
@@ -114,6 +116,7 @@ class Attempt:
         self.environment_changed = False
         self._context = context
         self._workspace, self._blocking = context.workspace, context.blocking
+        self._log = JobLog(context.workspace.job_logs, item.id, context.clock, context.blocking)
         self._download: InputDownload | None = None
         self._process: JobProcess | None = None
         self._verified_inputs: tuple[str, ...] = ()
@@ -134,6 +137,7 @@ class Attempt:
         """Request that the job save its results and exit, even if it has not started yet."""
         if self.stop_reason is None:
             self.stop_reason = reason
+            self._log.write(f"stopping the job: {reason}")
         if self._download is not None:
             self._download.stop()
         if self._process is not None:
@@ -150,6 +154,29 @@ class Attempt:
 
         A failure caused by a change on this machine does not count against the item's attempts.
         """
+        item = self.item
+        self._log.write(
+            f"attempt {item.attempts} of {item.max_attempts} started on {self._workspace.node_id}: "
+            f"{item.kind} #{item.id} for {item.config}"
+        )
+        async with self._log.writing():
+            command = await self._run_and_classify()
+            self._log_result(command)
+        await self._blocking(self._workspace.prune_job_logs)
+        return command
+
+    def _log_result(self, command: FinalCommand) -> None:
+        duration = f"after {self._context.awake_clock.now() - self.started_at:.1f} s"
+        match command:
+            case CompleteWork():
+                self._log.write(f"completed {duration}: {format_fields(command.outcome)}")
+            case ReturnWork():
+                self._log.write(f"released {duration}: {command.reason}", "warning")
+            case FailWork():
+                self._log.write_failure(f"failed {duration}: {command.reason}")
+                log.error(f"job #{self.item.id} failed", reason=command.reason)
+
+    async def _run_and_classify(self) -> FinalCommand:
         try:
             reason = await self._workspace.check_environment()
             if reason is None:
@@ -174,12 +201,13 @@ class Attempt:
         self.slots = 0
 
     def _build_release(self, reason: str, checkpoint: str | UnsetType = UNSET) -> ReturnWork:
-        return ReturnWork(
-            item=self.item.id, claim=self.claim, reason=truncate_reason(reason), left=checkpoint
-        )
+        reason = truncate_reason(REDACTOR.redact(reason))
+        return ReturnWork(item=self.item.id, claim=self.claim, reason=reason, left=checkpoint)
 
     def _build_failure(self, reason: str) -> FailWork:
-        return FailWork(item=self.item.id, claim=self.claim, reason=truncate_reason(reason))
+        # The reason is replicated to every node and cannot be removed from the Raft log.
+        reason = truncate_reason(REDACTOR.redact(reason))
+        return FailWork(item=self.item.id, claim=self.claim, reason=reason)
 
     async def _find_external_cause(self) -> str | None:
         """Return the change on this machine that explains the job's failure, if there is one."""
@@ -243,6 +271,7 @@ class Attempt:
             return payload
         reason = str(next(iter(failures.values())))
         log.warning("skipping unavailable input files", files=len(failures), reason=reason)
+        self._log.write(f"skipping {len(failures)} unavailable input files: {reason}", "warning")
         shards = self.handler.list_input_shards(payload)
         lost = tuple(shard for shard in shards if isinstance(failures.get(shard), BlobLostError))
         await self._forget_shards(lost)
@@ -279,6 +308,7 @@ class Attempt:
             workspace.command, job, self.claim_dir.directory, limits, context.awake_clock
         )
         process.on_exit = self._free_slots
+        process.on_stderr = self._log.feed_output
         if self.stop_reason is not None:
             process.stop()
 
@@ -296,13 +326,16 @@ class Attempt:
                 process.abort(str(error))
 
         with workspace.devices.allocate(job) as gpus:
+            self._log.write_start(job, gpus)
             final_line = await process.run(on_start, on_line, gpus)
+            self._log.end_output()
             workspace.devices.record_result(gpus, final_line)
         workspace.on_job_exit()
         return final_line
 
     def _record_progress(self, progress: Progress) -> None:
         self.progress, self.progress_at = progress, self._context.clock.now()
+        self._log.write_progress(progress)
 
     async def _register_shard(self, job: JobSpec, line: ShardWritten) -> None:
         facts = self.handler.describe_shard(job, line)

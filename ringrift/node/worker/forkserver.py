@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+import structlog
 import trio
 
 from ringrift.node.runtime.loops import LoopReporter
@@ -19,6 +20,8 @@ SOCKET: Final = "template.sock"
 SPAWN_COMMAND: Final = (*PYTHON, "-m", "ringrift.train.job")
 COMMAND: Final = (sys.executable, "-I", "-S", launch.__file__, f"../{SOCKET}")
 """The command that starts a job. It runs in the claim directory, whose parent holds the socket."""
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("forkserver")
 
 
 class ForkServerError(RuntimeError):
@@ -50,7 +53,7 @@ class ForkServerLauncher:
                 reporter.report({"pid": process.pid}, "the fork server is running")
                 file = SocketFile(self._directory / SOCKET)
                 nursery.start_soon(file.cancel_when_lost, nursery.cancel_scope)
-            reason = await wait_for_exit(process)
+            reason = await wait_for_exit(process, log.warning)
             nursery.cancel_scope.cancel()
         if reason:
             raise ForkServerError(reason)

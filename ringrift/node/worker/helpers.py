@@ -8,6 +8,8 @@ from pathlib import Path
 
 import trio
 
+from ringrift.wire.redaction import REDACTOR
+
 STOP_TIMEOUT_S = 5.0
 MAX_STDERR_LINE_BYTES = 4096
 
@@ -70,8 +72,8 @@ async def wait_for_exit(
         partial = partial[-MAX_STDERR_LINE_BYTES:]
         for line in lines:
             if text := line.decode(errors="replace").strip():
-                last = text[-MAX_STDERR_LINE_BYTES:]
+                last = REDACTOR.redact(text)[-MAX_STDERR_LINE_BYTES:]
                 on_stderr(last)
     await process.wait()
-    last = partial.decode(errors="replace").strip() or last
+    last = REDACTOR.redact(partial.decode(errors="replace").strip()) or last
     return f"process exited with code {process.returncode}{last and f': {last}'}"

@@ -27,6 +27,7 @@ from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker.admission import Admission, Slots
+from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds.base import BuildContext, JobError
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.process import JobProcess, ProcessLimits
@@ -38,7 +39,7 @@ from ringrift.node.worker.workspace import (
     claim_directory,
     list_claim_directories,
 )
-from ringrift.wire.job import Failed, JobLine
+from ringrift.wire.job import Failed, JobLine, Progress
 
 POLL_INTERVAL_S = 1.0
 OFFLINE_BACKOFF = BackoffPolicy(first_s=30.0, max_delays_s=(60.0, 300.0, 900.0, 3600.0))
@@ -190,11 +191,15 @@ class OfflineSelfplay:
             grace_s=self._worker.stop_grace_s,
         )
 
+        job_log = JobLog(self._workspace.job_logs, OFFLINE_ITEM, self._clock, self._blocking)
+
         async def on_start(pid: int) -> None:
             await self._blocking(lambda: claim_dir.record_process(pid))
 
-        async def on_line(_: JobLine) -> None:
-            """Ignore job messages. Shards are collected from the output directory."""
+        async def on_line(line: JobLine) -> None:
+            # Shards are collected from the output directory.
+            if isinstance(line, Progress):
+                job_log.write_progress(line)
 
         try:
             context = BuildContext(
@@ -213,8 +218,16 @@ class OfflineSelfplay:
                 self._workspace.command, job, claim_dir.directory, limits, AwakeClock()
             )
             self._processes[number] = process
-            with self._workspace.devices.allocate(job) as device:
-                result = await process.run(on_start, on_line, device)
+            process.on_stderr = job_log.feed_output
+            async with job_log.writing():
+                with self._workspace.devices.allocate(job) as device:
+                    job_log.write_start(job, device)
+                    result = await process.run(on_start, on_line, device)
+                job_log.end_output()
+                if isinstance(result, Failed):
+                    job_log.write_failure(f"offline self-play of {config} failed: {result.reason}")
+                else:
+                    job_log.write(f"offline self-play of {config} finished")
             if isinstance(result, Failed):
                 raise JobError(result.reason)
             self._circuits.record_success("selfplay", self._clock.now())

@@ -25,9 +25,12 @@ from ringrift.node.runtime.reporting import signal_name
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, JobLine, JobSpec
+from ringrift.wire.redaction import REDACTOR
 
 MAX_LINE_BYTES = 2 << 20
 """Maximum size of a job message: twice the largest match result (10,000 openings)."""
+MAX_EXCERPT_BYTES = 16 * 1024
+"""The amount of output that is redacted before an error message quotes part of it."""
 
 _decoder: msgspec.json.Decoder[JobLine] = json_decoder(JobLine)
 
@@ -54,11 +57,13 @@ def _decode(line: bytes) -> JobLine:
     try:
         return _decoder.decode(line)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        excerpt = line[:80].decode(errors="backslashreplace")
+        excerpt = REDACTOR.redact(line[:MAX_EXCERPT_BYTES].decode(errors="backslashreplace"))[:80]
         raise LineError(f"job printed invalid output {excerpt!r}: {error}") from error
 
 
-STDERR_TAIL_BYTES = 4_096
+STDERR_READ_INTERVAL_S = 0.01
+"""Pause between reads of stderr, so that a flood slows the job instead of the node."""
+STDERR_DRAIN_TIMEOUT_S = 1.0
 DRAIN_TIMEOUT_S = 2.0
 """Time to wait for EOF after the job exits. Only its subprocesses can hold the pipe open."""
 CLOCK_POLL_INTERVAL_S = 10.0
@@ -102,6 +107,8 @@ class JobProcess:
         self._stderr = b""
         self.on_exit: Callable[[], object] = lambda: None
         """Called when the process exits, possibly before all its output has been handled."""
+        self.on_stderr: Callable[[bytes], object] = lambda _data: None
+        """Called with each chunk of stderr. It must not block."""
 
     def stop(self) -> None:
         """Request that the job save its results and exit. It is killed after the grace period."""
@@ -158,7 +165,8 @@ class JobProcess:
         self, process: trio.Process, on_line: Callable[[JobLine], Awaitable[None]]
     ) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._capture_stderr, process)
+            stderr_done = trio.Event()
+            nursery.start_soon(self._capture_stderr, process, stderr_done)
             nursery.start_soon(self._terminate_on_request, process)
             nursery.start_soon(self._enforce_timeout)
             nursery.start_soon(self._send_spec, process)
@@ -175,6 +183,8 @@ class JobProcess:
                     if not self._handling_line:
                         break
                 readers.cancel_scope.cancel()
+            with trio.move_on_after(STDERR_DRAIN_TIMEOUT_S):
+                await stderr_done.wait()  # A traceback may still be in the pipe.
             nursery.cancel_scope.cancel()
 
     async def _send_spec(self, process: trio.Process) -> None:
@@ -230,10 +240,14 @@ class JobProcess:
             await trio.sleep_forever()
         self.abort(f"job timed out after {run_s:g} s")
 
-    async def _capture_stderr(self, process: trio.Process) -> None:
+    async def _capture_stderr(self, process: trio.Process, done: trio.Event) -> None:
         assert process.stderr is not None
         while data := bytes(await process.stderr.receive_some(65_536)):
-            self._stderr = (self._stderr + data)[-STDERR_TAIL_BYTES:]
+            self._stderr = (self._stderr + data)[-MAX_EXCERPT_BYTES:]
+            self.on_stderr(data)
+            with trio.move_on_after(STDERR_READ_INTERVAL_S):
+                await process.wait()
+        done.set()
 
     async def _terminate_on_request(self, process: trio.Process) -> None:
         await self._stop.wait()
@@ -250,13 +264,22 @@ class JobProcess:
         if isinstance(reported, Finished) and returncode == 0 and self._error is None:
             return reported
         if isinstance(reported, Failed):
-            return reported
+            return msgspec.structs.replace(
+                reported, reason=REDACTOR.redact(reported.reason[:MAX_EXCERPT_BYTES])
+            )
         if self._stop.is_set() and self._error is None and returncode == -signal.SIGTERM:
-            # The job was stopped during startup, before it had any results.
-            return Finished(result=None, partial=True)
+            # The signal arrived during startup or exit, when the job does not handle it.
+            return reported or Finished(result=None, partial=True)
         reason = self._error or f"job exited without a result ({_describe_exit(returncode)})"
-        stderr = self._stderr.decode(errors="replace").strip().splitlines()
-        return Failed(f"{reason}; stderr: {stderr[-1][-300:]}" if stderr else reason)
+        stderr = _summarize_stderr(self._stderr)
+        return Failed(f"{reason}; stderr: {stderr}" if stderr else reason)
+
+
+def _summarize_stderr(tail: bytes) -> str:
+    """Return the interpreter's report of a fatal signal, or else the last line, redacted."""
+    lines = REDACTOR.redact(tail.decode(errors="replace")).strip().splitlines() or [""]
+    fatal = (line for line in lines if line.startswith("Fatal Python error"))
+    return next(fatal, lines[-1])[-300:]
 
 
 def _signal_group(process: trio.Process, number: signal.Signals) -> None:

@@ -25,6 +25,8 @@ import trio
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
@@ -34,6 +36,7 @@ from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Item
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.inference_server import InferenceServerLauncher
+from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds import HANDLERS
 from ringrift.train.base.artifacts import create_directory
 from ringrift.train.data.shards import RecordError, read_shard
@@ -200,6 +203,16 @@ class Workspace:
         """The directory for files that later jobs can reuse. It is safe to delete."""
         return self.directory / CACHE_DIRECTORY
 
+    @property
+    def job_logs(self) -> JobLogFiles:
+        """The job logs, which are stored next to the work directory."""
+        return JobLogFiles(NodePaths(self.directory.parent).job_logs)
+
+    def prune_job_logs(self) -> None:
+        """Delete old job logs (blocking I/O). A failure is retried after the next job."""
+        with suppress(OSError):
+            self.job_logs.prune({claim.item for claim in list_claim_directories(self.directory)})
+
 
 @dataclass(frozen=True, slots=True)
 class ClaimDirectory:
@@ -328,7 +341,10 @@ class JobRecovery:
         """
         games = 0
         for claim_dir in await self._blocking(self._list_directories):
+            job_log = JobLog(self._workspace.job_logs, claim_dir.item, self._clock, self._blocking)
             await self.stop_orphan(claim_dir)
+            job_log.write_failure("the node or its worker restarted before the attempt was closed")
+            await job_log.flush()
             games += await self.recover(claim_dir)
             await self._blocking(claim_dir.remove)
         return games

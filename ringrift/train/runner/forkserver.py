@@ -16,6 +16,7 @@ import socket
 import sys
 import threading
 import time
+import traceback
 from contextlib import ExitStack, suppress
 from importlib import import_module
 from pathlib import Path
@@ -142,6 +143,8 @@ def _run_forked_job(launcher: socket.socket, request: bytes, fds: list[int]) -> 
         sys.stdout.flush()
         sys.stderr.flush()
         os.write(LAUNCHER_FD, encode_message("s", status))
+    except BaseException:  # noqa: BLE001 - `os._exit` would discard the traceback
+        traceback.print_exc()
     finally:
         os._exit(status)
 

@@ -16,6 +16,7 @@ from power_loss import PowerLoss
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import SystemClock, ThreadRunner
+from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
 from ringrift.node.state.results import Refused, ShardKept
@@ -35,6 +36,7 @@ FAKE_JOB = Path(__file__).parents[1] / "fake_child.py"
 class FakeWorkspace:
     def __init__(self, directory: Path) -> None:
         self.directory = directory / "work"
+        self.job_logs = JobLogFiles(directory / "job-logs")
         self.blobs = BlobStore(directory / "blobs")
         self.proposed: list[RegisterShard] = []
         self.refuse = self.crash = False
