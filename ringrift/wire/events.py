@@ -3,9 +3,11 @@
 tests/node/test_events.py checks that every event has a source and a one-line summary.
 """
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import msgspec
+
+from ringrift.wire.logs import LogLevel
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="event"):
@@ -447,3 +449,28 @@ AnyEvent = (
     | CircuitOpened
     | CircuitClosed
 )
+
+_EVENTS_BY_LEVEL: Final[dict[LogLevel, tuple[type[Event], ...]]] = {
+    "debug": (WorkQueued, WorkClaimed, WorkCompleted, WorkReleased, ShardRegistered),
+    "warning": (
+        WorkReturned,
+        MemberRevoked,
+        MemberExpired,
+        ChampionRolledBack,
+        TrainingRolledBack,
+        ChampionLost,
+        EventLoopBlocked,
+        TierChanged,
+        ProblemBegan,
+        CircuitOpened,
+    ),
+    "error": (WorkFailed, GamesLost, LoopFailed),
+}
+_LEVELS: Final[dict[object, LogLevel]] = {
+    kind.__struct_config__.tag: level for level, kinds in _EVENTS_BY_LEVEL.items() for kind in kinds
+}
+
+
+def event_level(name: str) -> LogLevel:
+    """Return the log level of the event with this name. Routine queue events are `debug`."""
+    return _LEVELS.get(name, "info")
