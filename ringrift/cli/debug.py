@@ -1,0 +1,78 @@
+"""The `debug` command."""
+
+import os
+import sys
+from collections.abc import Generator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Annotated, BinaryIO
+
+from cyclopts import Parameter
+
+from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, print_json, resolve_address
+from ringrift.wire.text import printable
+
+
+def debug(
+    *,
+    output: Annotated[
+        Path | None,
+        Parameter(
+            help="New file to write, or a directory for it. Default: ringrift-debug-TIME.tar.gz in "
+            "the working directory."
+        ),
+    ] = None,
+    skip_doctor: Annotated[bool, flag("Do not run `ringrift doctor`.")] = False,
+    as_json: AsJson = False,
+    target: Target = LOCAL_NODE,
+) -> None:
+    """Write a support archive, and report anything that could not be collected."""
+    from ringrift.bounded import format_size
+    from ringrift.cli.support_archive import SupportArchive
+    from ringrift.cli.support_sources import collect_all
+    from ringrift.client import AddressError, Client, ClientError
+
+    now = datetime.now(UTC)
+    name = f"ringrift-debug-{now:%Y%m%dT%H%M%SZ}"
+    path = output or Path()
+    path = path / f"{name}.tar.gz" if os.path.isdir(path) else path  # noqa: PTH112 - never raises
+    try:
+        client = Client(resolve_address(target))
+    except ClientError as error:
+        fail(str(error), 2 if isinstance(error, AddressError) else 1)
+    with client, _create_private_file(path) as file:
+        if sys.stderr.isatty():
+            print("Collecting diagnostics …", file=sys.stderr)
+        archive = SupportArchive(name, now)
+        collect_all(archive, client, run_doctor=not skip_doctor)
+        manifest = archive.write(file)
+        size = file.tell()
+    if as_json:
+        result = {"path": str(path.absolute()), "bytes": size}
+        print_json(result | {"files": manifest.files, "missing": manifest.missing})
+        return
+    print(f"Wrote {printable(str(path))} ({len(manifest.files)} files, {format_size(size)}).")
+    reasons: dict[str, list[str]] = {}
+    for missing, reason in manifest.missing.items():
+        reasons.setdefault(reason, []).append(missing)
+    for reason, names in reasons.items():
+        print(printable(f"Not collected: {', '.join(names)}") + f"\n  {printable(reason)}")
+    print("Secrets are redacted, but host names, addresses and paths are included.")
+
+
+@contextmanager
+def _create_private_file(path: Path) -> Generator[BinaryIO]:
+    """Create a new file with mode 0600, and delete it if the block fails."""
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    except OSError as error:
+        fail(f"Cannot create {path}: {error.strerror}. Choose another path with --output", 2)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            yield file
+    except BaseException as error:
+        path.unlink(missing_ok=True)
+        if isinstance(error, OSError):
+            fail(f"Cannot write {path}: {error.strerror}. Choose another path with --output", 1)
+        raise
