@@ -31,9 +31,9 @@ COMMAND_GROUPS: Final = {
             "up:up",
             "Start a node and open its dashboard.",
             "Creates a standalone node if needed, or joins a cluster if a token is given. Without "
-            "a terminal, prints progress as plain text. Ctrl-C stops the node after its jobs save "
-            "their results; run the command again to resume. If a node is already running in the "
-            "data directory, attaches to it and leaves it running.",
+            "a terminal or with TERM=dumb, prints progress as plain text. Ctrl-C stops the node "
+            "after its jobs save their results; run the command again to resume. If a node is "
+            "already running in the data directory, attaches to it and leaves it running.",
         ),
         Command(
             "play",
@@ -47,6 +47,12 @@ COMMAND_GROUPS: Final = {
             "Diagnose this machine and suggest fixes.",
             "Exits 1 if a check fails. The first run compiles the game engine, which takes about "
             "two minutes.",
+        ),
+        Command(
+            "completion",
+            "completion:completion",
+            "Print a completion script for bash, zsh or fish.",
+            "Save the script where your shell loads completions, and again after an upgrade.",
         ),
     ),
     "Set up a cluster": (
@@ -75,6 +81,20 @@ COMMAND_GROUPS: Final = {
             "A sentinel process restarts the node if it crashes or hangs. Ctrl-C or SIGTERM stops "
             "it after its jobs save their results.",
         ),
+        Command(
+            "stop",
+            "stop:stop",
+            "Stop the node on this machine.",
+            "Running jobs save their results, and the sentinel exits instead of restarting the "
+            "node. Exits 0 if the node is already stopped.",
+        ),
+        Command(
+            "remote",
+            "remote:app",
+            "Show or change the node that an operator or viewer connects to.",
+            "Without --url, commands use the last address that worked. If that node is "
+            "unavailable, they try the cluster's other nodes.",
+        ),
         Command("profile", "profile:app", "List, show, validate and create machine profiles."),
     ),
     "Monitor": (
@@ -84,7 +104,12 @@ COMMAND_GROUPS: Final = {
             "Open the dashboard for a running node.",
             "Quitting the dashboard does not stop the node.",
         ),
-        Command("status", "status:status", "Show an overview of the pipeline, work and nodes."),
+        Command(
+            "status",
+            "status:status",
+            "Show health, throughput, problems and work on one screen.",
+            "The last line counts anything that did not fit.",
+        ),
         Command(
             "health",
             "health:health",
@@ -98,14 +123,15 @@ COMMAND_GROUPS: Final = {
             "logs",
             "logs:logs",
             "Show or follow the log of any node or job.",
-            "Requires the node's Unix socket or the operator role.",
+            "Requires the node's Unix socket or the operator role. If the local node is stopped, "
+            "reads its log files. With --job, --follow ends when the work item has finished.",
         ),
         Command("audit", "status:audit", "Show the audit log of cluster changes."),
     ),
     "Control training": (
         Command("config", "config:app", "Show and change cluster settings."),
         Command("feedback", "config:feedback", "Show, enable or disable training feedback loops."),
-        Command("work", "work:work", "List, add, cancel and retry work items."),
+        Command("work", "work:work", "List, inspect, add, cancel and retry work items."),
         Command(
             "pause",
             "work:pause",
@@ -138,7 +164,7 @@ COMMAND_GROUPS: Final = {
         ),
         Command("undrain", "nodes:undrain", "Allow a drained node to claim work again."),
         Command("restart", "nodes:restart", "Restart a node gracefully."),
-        Command("circuits", "health:circuits", "List or reset a node's circuit breakers."),
+        Command("circuits", "health:circuits", "List or reset any node's circuit breakers."),
         Command(
             "operator", "operator:operator", "Manage voters, roles, timing and disaster recovery."
         ),

@@ -52,15 +52,18 @@ def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
 def set_values(
     *settings: Annotated[str, Parameter(help="Assignments, such as pipeline.learning_rate=0.002.")],
     target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Change cluster settings. The values persist across restarts and leader changes."""
     if not settings:
         fail("Expected at least one setting, such as pipeline.learning_rate=0.002", 2)
-    _submit_settings(target, dict(map(_parse_assignment, settings)))
+    _submit_settings(target, dict(map(_parse_assignment, settings)), as_json)
 
 
 @app.command(name="import")
-def import_profile(profile: Profile, /, *, target: Target = LOCAL_NODE) -> None:
+def import_profile(
+    profile: Profile, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
+) -> None:
     """Apply a profile's [pipeline] and [promotion] settings to the cluster."""
     from ringrift.node.pipeline.shared import list_shared_values
     from ringrift.node.runtime.profile import load_settings, read_setting_origins
@@ -75,24 +78,24 @@ def import_profile(profile: Profile, /, *, target: Target = LOCAL_NODE) -> None:
         fail(str(error), 2)
     if not values:
         fail(f"{profile} has no cluster settings in [pipeline] or [promotion]", 2)
-    _submit_settings(target, values)
+    _submit_settings(target, values, as_json)
 
 
 SettingName = Annotated[str, Parameter(help="Setting name, such as pipeline.learning_rate.")]
 
 
 @app.command
-def undo(name: SettingName, /, *, target: Target = LOCAL_NODE) -> None:
+def undo(name: SettingName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Restore a setting's previous value."""
     with open_client(target) as client:
         setting = _find_setting(client.settings(), name)
     if setting.undo_value is None:
         fail(f"{display_name(setting.name)} has no previous value to restore", 1)
-    _submit_settings(target, {setting.name: setting.undo_value})
+    _submit_settings(target, {setting.name: setting.undo_value}, as_json)
 
 
 @app.command
-def unset(*settings: SettingName, target: Target = LOCAL_NODE) -> None:
+def unset(*settings: SettingName, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Return settings to their profile values.
 
     A single node follows its profile again, including later edits. A cluster of several machines
@@ -105,7 +108,7 @@ def unset(*settings: SettingName, target: Target = LOCAL_NODE) -> None:
         view = client.settings()
     for name in settings:
         _find_setting(view, name)  # exits if the setting is unknown
-    _submit_settings(target, {name.lower(): FROM_PROFILE for name in settings})
+    _submit_settings(target, {name.lower(): FROM_PROFILE for name in settings}, as_json)
 
 
 @app.command
@@ -148,12 +151,12 @@ def _find_setting(view: SettingsView, name: str) -> SettingView:
     return settings[key]
 
 
-def _submit_settings(target: Target, values: dict[str, str]) -> None:
+def _submit_settings(target: Target, values: dict[str, str], as_json: bool) -> None:
     try:
         stored = with_stored_names(values.items())
     except DuplicateSettingError as error:
         fail(str(error), 2)
-    submit_action(target, ShareSettings(values=tuple(stored.items())))
+    submit_action(target, ShareSettings(values=tuple(stored.items())), as_json=as_json)
 
 
 def _parse_assignment(assignment: str) -> tuple[str, str]:
@@ -230,12 +233,12 @@ def _format_author(row: FeedbackView, member_names: Mapping[str, str]) -> str:
 
 
 @feedback.command
-def on(name: LoopName, /, *, target: Target = LOCAL_NODE) -> None:
+def on(name: LoopName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Enable a feedback loop for the whole cluster."""
-    _submit_settings(target, {FEEDBACK_SETTING.format(name): "true"})
+    _submit_settings(target, {FEEDBACK_SETTING.format(name): "true"}, as_json)
 
 
 @feedback.command
-def off(name: LoopName, /, *, target: Target = LOCAL_NODE) -> None:
+def off(name: LoopName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Disable a feedback loop for the whole cluster. It still reports what it would do."""
-    _submit_settings(target, {FEEDBACK_SETTING.format(name): "false"})
+    _submit_settings(target, {FEEDBACK_SETTING.format(name): "false"}, as_json)

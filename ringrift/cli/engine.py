@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift.bounded import UnsuitableFileError
-from ringrift.cli.target import fail, flag
+from ringrift.cli.target import AsJson, fail, flag, print_json
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
@@ -25,6 +25,7 @@ _PROGRESS_INTERVAL_S = 5.0
 @app.command
 def verify(
     *files: Annotated[Path, Parameter(help="JSON Lines files, optionally gzipped.")],
+    as_json: AsJson = False,
 ) -> None:
     """Replay recorded games and test vectors, checking legal moves, states and results.
 
@@ -35,7 +36,7 @@ def verify(
 
     if not files:
         fail("Expected at least one file of recorded games or test vectors.", 2)
-    differences = 0
+    reports: list[Report] = []
     for path in files:
         started = time.monotonic()
         last_report = started
@@ -53,9 +54,12 @@ def verify(
         except EngineError as error:
             fail(str(error), 2)
         seconds = time.monotonic() - started
-        differences += report.differences
-        print("\n".join(map(printable, _format_report(report, seconds))))
-    raise SystemExit(1 if differences else 0)
+        reports.append(report)
+        if not as_json:
+            print("\n".join(map(printable, _format_report(report, seconds))))
+    if as_json:
+        print_json(reports)
+    raise SystemExit(1 if any(report.differences for report in reports) else 0)
 
 
 def _format_report(report: "Report", seconds: float) -> list[str]:
@@ -80,6 +84,7 @@ def bench(
     *configs: Annotated[str, Parameter(help="Game configurations, such as hex8_2p. Default: all.")],
     seconds: Annotated[float, Parameter(help="CPU time for each configuration.")] = 3.0,
     seed: Annotated[int, Parameter(help="Random seed.")] = 1,
+    as_json: AsJson = False,
 ) -> None:
     """Benchmark the engine on one core: time per decision and random-play throughput.
 
@@ -94,6 +99,9 @@ def bench(
             raise EngineError(f"--seconds must be above 0 and below 3600, got {seconds:g}.")
     except EngineError as error:
         fail(str(error), 2)
+    if as_json:
+        print_json([measure(config, seconds, seed) for config in selected])
+        return
     print("CPU time on one core. A decision applies a move and forced steps, lists legal moves and")
     print("encodes input planes. The reference engine was timed once, on a development machine.")
     header = f"{'':13} {'decision':>9} {'no planes':>9}  {'moves/s':>9} {'games/s':>8}"
@@ -113,6 +121,7 @@ def show(
     state: Annotated[str, Parameter(help="Position in RR1|... notation. Quote it for the shell.")],
     *,
     legal: Annotated[bool, Parameter(help="Also list the legal moves.")] = False,
+    as_json: AsJson = False,
 ) -> None:
     """Render a position and show which seat is to move."""
     from ringrift.engine.config import EngineError
@@ -127,14 +136,17 @@ def show(
         tables, row = parse_state(state)
     except EngineError as error:
         fail(str(error), 2)
+    choices = list(format_legal_moves(tables, row, new_scratch(tables)))
+    position = Position.read(state)
+    if as_json:
+        winner = int(position.winner) if position.winner.isdigit() else None
+        turn = {"seat": position.seat or None, "phase": position.phase, "winner": winner}
+        print_json({"state": state, **turn, "legal_moves": choices})
+        return
     coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     columns = shutil.get_terminal_size((120, 40)).columns
     for line in render_position(state, tables, ("",) * tables.players, columns):
         print(to_ansi(line, True) if coloured else to_plain_text(line))
-    choices, position = (
-        list(format_legal_moves(tables, row, new_scratch(tables))),
-        Position.read(state),
-    )
     if choices:
         print(
             f"seat {position.seat}, {position.phase}: "

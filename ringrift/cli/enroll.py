@@ -9,6 +9,7 @@ from functools import partial
 from http import HTTPStatus
 
 from ringrift.cli.join_token import TokenSource
+from ringrift.cli.known_nodes import save_join_urls
 from ringrift.cli.target import exit_on_setup_error, fail, require_settings, resolve_node_name, warn
 from ringrift.client import ClientError, NotRunningError, RefusedError, request_join
 from ringrift.node.lifecycle import intent
@@ -95,6 +96,8 @@ def enroll(
                 fail(f"Could not join: {error}", 1)
             fail(f"Could not join: {error} Get a new token from `ringrift token create`", 2)
         complete_join(paths, token, reply)
+        if reply.role in ("operator", "viewer"):
+            save_join_urls(paths.data, token, reply)
         intent.complete(paths)
     return reply
 

@@ -11,7 +11,7 @@ from ringrift.cli.submit import (
     require_upgraded_node,
     submit_action,
 )
-from ringrift.cli.target import LOCAL_NODE, Target, fail, flag
+from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag
 from ringrift.wire.actions import DropGames
 
 app = App(name="games")
@@ -38,7 +38,11 @@ DryRun = Annotated[bool, flag("Count the matching games without changing anythin
 
 @app.command
 def drop(
-    *, selection: Selection = NO_FILTERS, dry_run: DryRun = False, target: Target = LOCAL_NODE
+    *,
+    selection: Selection = NO_FILTERS,
+    dry_run: DryRun = False,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Exclude games from training. Models already trained on them are not affected.
 
@@ -46,17 +50,21 @@ def drop(
     """
     request = _build_drop_request(selection, undo=False, dry_run=dry_run)
     require_upgraded_node(target)
-    submit_action(target, request)
+    submit_action(target, request, as_json=as_json)
 
 
 @app.command
 def undrop(
-    *, selection: Selection = NO_FILTERS, dry_run: DryRun = False, target: Target = LOCAL_NODE
+    *,
+    selection: Selection = NO_FILTERS,
+    dry_run: DryRun = False,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Return dropped games to training, if their grace period has not ended."""
     request = _build_drop_request(selection, undo=True, dry_run=dry_run)
     require_upgraded_node(target)
-    submit_action(target, request)
+    submit_action(target, request, as_json=as_json)
 
 
 def _build_drop_request(selection: Selection, *, undo: bool, dry_run: bool) -> DropGames:

@@ -1,16 +1,21 @@
 """`ringrift health` and `ringrift circuits`: cluster health and circuit breakers."""
 
-from typing import Annotated
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.submit import NodeName, submit_action
+from ringrift.cli.identifiers import resolve_node_id
+from ringrift.cli.submit import NodeName, select_node, submit_all
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, open_client, print_json
 from ringrift.node.health.codes import is_link_circuit
-from ringrift.tui.summary import find_unsettled_reason, format_problem
+from ringrift.tui.summary import build_display_names, find_unsettled_reason, format_problem
 from ringrift.wire.actions import ResetCircuits
-from ringrift.wire.views import HealthView
+from ringrift.wire.views import CircuitView, HealthView, StatusView
 from ringrift.wire.work_kinds import WORK_KINDS
+
+if TYPE_CHECKING:
+    from ringrift.client import Client
 
 UNSUPPORTED_MESSAGE = "This node's version does not support this command. Upgrade it"
 
@@ -61,12 +66,12 @@ circuits = App(name="circuits")
 
 
 @circuits.default
-def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """List a node's open circuit breakers and their retry times."""
+def show(node: NodeName = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
+    """List any node's open circuit breakers and their retry times."""
     with open_client(target) as client:
-        breakers = client.status().circuits
-    if breakers is None:
-        fail(UNSUPPORTED_MESSAGE, 1)
+        status = client.status()
+        node_id = status.node_id if node is None else resolve_node_id(status, node)
+        breakers = _fetch_circuits(client, status, node_id)
     if as_json:
         print_json(breakers)
         return
@@ -75,7 +80,27 @@ def show(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
         retry = f"in {circuit.retry_in_s:.0f} s" if circuit.retry_in_s else "now"
         print(f"{circuit.name}: {circuit.state}, failed {circuit.failures} times, retry {retry}")
         print(f"  {circuit.reason}")
-    print(f"{len(failing)} open, {len(breakers) - len(failing)} closed")
+    name = build_display_names(status).get(node_id, node_id)
+    print(f"{len(failing)} open, {len(breakers) - len(failing)} closed on {name}")
+
+
+def _fetch_circuits(client: "Client", status: StatusView, node_id: str) -> tuple[CircuitView, ...]:
+    """Return all circuit breakers of a node, or exit with code 1 if they are unknown."""
+    from ringrift.client import RefusedError
+
+    if node_id == status.node_id:
+        if status.circuits is None:
+            fail(UNSUPPORTED_MESSAGE, 1)
+        return status.circuits
+    try:
+        detail = client.node(node_id)
+    except RefusedError as error:
+        if error.status == HTTPStatus.NOT_FOUND:
+            fail(UNSUPPORTED_MESSAGE, 1)
+        raise
+    if detail.circuits is None:
+        fail(f"Cannot list the circuit breakers of {detail.node.name}: {detail.error}", 1)
+    return detail.circuits
 
 
 @circuits.command
@@ -88,6 +113,7 @@ def reset(
     ] = None,
     everywhere: Annotated[bool, flag("Reset circuit breakers on every node.", "--all")] = False,
     target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Reset a node's circuit breakers so that it retries immediately."""
 
@@ -95,10 +121,15 @@ def reset(
         fail("Specify either a node or --all, not both.", 2)
     with open_client(target) as client:
         status = client.status()
-    known = {*WORK_KINDS, *(circuit.name for circuit in status.circuits or ())}
-    # Another node may have peer links that this node does not know about.
-    if only is not None and only not in known and not is_link_circuit(only):
-        fail(f"Unknown circuit breaker {only!r}. Available: {', '.join(sorted(known))}", 2)
-    nodes = [each.id for each in status.nodes] if everywhere else [node or status.node_id]
-    for each in nodes:
-        submit_action(target, ResetCircuits(node=each, circuit=only))
+        known = {*WORK_KINDS, *(circuit.name for circuit in status.circuits or ())}
+        known.update(circuit.name for each in status.nodes for circuit in each.circuits or ())
+        # Another node may have peer links that this node does not know about.
+        if only is not None and only not in known and not is_link_circuit(only):
+            fail(f"Unknown circuit breaker {only!r}. Available: {', '.join(sorted(known))}", 2)
+        nodes = (
+            [each.id for each in status.nodes]
+            if everywhere
+            else [select_node(client, status, target, node)]
+        )
+        requests = (ResetCircuits(node=each, circuit=only) for each in nodes)
+        submit_all(client, requests, as_json=as_json)

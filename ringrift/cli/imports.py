@@ -10,13 +10,16 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
+from ringrift.cli.json_result import json_result
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
+    AsJson,
     DataDirectory,
     Profile,
     Target,
     fail,
     format_target_options,
+    is_user_directory,
     open_client,
     resolve_directory,
 )
@@ -46,6 +49,7 @@ def import_files(
     ] = None,
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
+    as_json: AsJson = False,
 ) -> None:
     """Import games and models through a node on this machine."""
     from ringrift.train.runner.importer import order_for_import
@@ -55,7 +59,9 @@ def import_files(
     if source is not None and not _normalize_label(source):
         fail("--from is empty. Provide a label or omit the option", 2)
     directory = resolve_directory(profile, data)
-    with open_client(Target(profile, directory)) as client:
+    if is_user_directory(directory):
+        fail(f"{directory} holds no node. Run the import on a machine with a running node", 2)
+    with json_result(as_json) as result, open_client(Target(profile, directory)) as client:
         importer = _create_importer(
             client, directory, profile, format_target_options(profile, data)
         )
@@ -69,7 +75,9 @@ def import_files(
             )
         for found in ordered:
             batch.submit(importer, found, source)
-    batch.finish()
+        result.update(batch.finish())
+    if batch.exit_code:
+        raise SystemExit(batch.exit_code)
 
 
 def _create_importer(client: "Client", directory: Path, profile: str, options: str) -> "Importer":
@@ -111,7 +119,8 @@ class _Batch:
 
     def __init__(self, arguments: Sequence[Path], node_directory: Path) -> None:
         self._origins: dict[Path, _Origin] = {}
-        self._imported = self._skipped = self._exit_code = 0
+        self._imported = self._skipped = self.exit_code = 0
+        self._errors: list[str] = []
         for path in arguments:
             if os.access(path, os.F_OK) and path.is_dir():
                 self._scan(path, node_directory.resolve())
@@ -181,12 +190,16 @@ class _Batch:
             print(printable(f"Skipped: {reason}"))
             self._skipped += files
 
-    def finish(self) -> None:
-        """Print the totals, and exit with an error code if any file failed."""
+    def finish(self) -> dict[str, object]:
+        """Print the totals, and return them with the error messages."""
         skipped = f" Skipped {self._skipped}." if self._skipped else ""
         print(f"{self._imported} of {len(self._origins)} files imported.{skipped}")
-        if self._exit_code:
-            raise SystemExit(self._exit_code)
+        return {
+            "files": len(self._origins),
+            "imported": self._imported,
+            "skipped": self._skipped,
+            "errors": self._errors,
+        }
 
     def _scan(self, directory: Path, node_directory: Path) -> None:
         from ringrift.node.runtime.directory import NodePaths
@@ -216,4 +229,5 @@ class _Batch:
     def _report_error(self, message: str, code: int = 2) -> None:
         ending = "" if message.endswith((".", "`")) else "."
         print(printable(message + ending), file=sys.stderr)
-        self._exit_code = max(self._exit_code, code)
+        self._errors.append(message + ending)
+        self.exit_code = max(self.exit_code, code)

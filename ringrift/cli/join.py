@@ -11,8 +11,10 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from ringrift.cli.join_token import JoinFile, TokenSource
+from ringrift.cli.json_result import json_result
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
+    AsJson,
     DataDirectory,
     Profile,
     exit_on_setup_error,
@@ -23,10 +25,10 @@ from ringrift.cli.target import (
     resolve_profile_directory,
     warn,
 )
-from ringrift.wire.join import Timing
+from ringrift.wire.join import JoinReply, Timing
 
 if TYPE_CHECKING:
-    from ringrift.node.runtime.directory import NodePaths
+    from ringrift.node.runtime.directory import Identity, NodePaths
 
 ROOT_FILE = "ringrift-root.pem"
 
@@ -44,28 +46,34 @@ def init(
     ] = Path(ROOT_FILE),
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
+    as_json: AsJson = False,
 ) -> None:
     """Create a cluster that other machines can join, with this machine as its first voter."""
     from ringrift.node.lifecycle import intent
-    from ringrift.node.runtime.directory import NodePaths, lock_data_directory
+    from ringrift.node.runtime.directory import NodePaths, lock_data_directory, read_identity
 
     paths = NodePaths(resolve_profile_directory(profile, data))
     require_settings(profile)
-    with exit_on_setup_error(), lock_data_directory(paths):
+    with json_result(as_json) as result:
+        with exit_on_setup_error(), lock_data_directory(paths):
+            node_name = resolve_node_name(profile, name)
+            print(_initialize_cluster(paths, node_name, timing, root, renames=name is not None))
+            intent.clear(paths)
+            _finish_setup(paths, profile, data)
+            identity = read_identity(paths)
+        assert identity is not None
+        result.update(_describe_member(identity, paths), root=str(root))
+        here = format_target_options(profile, data)
         print(
-            _initialize_cluster(
-                paths, resolve_node_name(profile, name), timing, root, renames=name is not None
-            )
+            f"Next: ringrift node{here}, then ringrift token create --role voter{here}\n"
+            "Only this voter can sign certificates: while it is down, no machine can join or "
+            "renew. Once a second voter has joined, copy the root key to it and run there: "
+            f"ringrift operator authority --root {shlex.quote(root.name)}"
         )
-        intent.clear(paths)
-        _finish_setup(paths, profile, data)
-    here = format_target_options(profile, data)
-    print(
-        f"Next: ringrift node{here}, then ringrift token create --role voter{here}\n"
-        "Only this voter can sign certificates: while it is down, no machine can join or renew. "
-        "Once a second voter has joined, copy the root key to it and run there: "
-        f"ringrift operator authority --root {shlex.quote(root.name)}"
-    )
+
+
+def _describe_member(identity: "Identity", paths: "NodePaths") -> dict[str, object]:
+    return {"member": identity.node_id, "cluster": identity.incarnation, "data": str(paths.data)}
 
 
 def _initialize_cluster(
@@ -135,17 +143,17 @@ def join(
     name: Name = None,
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
+    as_json: AsJson = False,
 ) -> None:
     """Join a cluster as a node, operator or viewer. Does nothing if already a member."""
     from ringrift.cli.enroll import begin_join, enroll, find_existing_member
-    from ringrift.client import peer_url
     from ringrift.node.lifecycle import intent
     from ringrift.node.lifecycle.create import has_joined_with_token
     from ringrift.node.lifecycle.locate import list_sibling_directories
     from ringrift.node.runtime.directory import NodePaths
 
     paths = NodePaths(resolve_profile_directory(profile, data))
-    with exit_on_setup_error():
+    with json_result(as_json) as result, exit_on_setup_error():
         parsed = begin_join(paths, TokenSource.take(join_file, " ".join(token) if token else None))
         siblings = list_sibling_directories(paths.data) if data is None else []
         for candidate in [
@@ -158,17 +166,22 @@ def join(
                     f"{member.node_id} in {candidate.data} is already a member of this cluster; "
                     "nothing changed. To add another member, choose another directory with --data."
                 )
+                result.update(_describe_member(member, candidate), role=None, changed=False)
                 return
         reply = enroll(paths, parsed, profile, name, retry=False)
         _finish_setup(paths, profile, data)
+        print(_format_join_reply(reply, paths, format_target_options(profile, data)))
+        result.update(member=reply.node, cluster=reply.incarnation, data=str(paths.data))
+        result.update(role=reply.role, changed=True)
+
+
+def _format_join_reply(reply: JoinReply, paths: "NodePaths", options: str) -> str:
     joined = f"{reply.node} joined cluster {reply.incarnation[:8]} as {reply.role}."
     if reply.role in ("node", "voter"):
-        print(f"{joined} Next: ringrift node{format_target_options(profile, data)}")
-        return
-    places = [place for voter in reply.voters.values() for place in voter] or parsed.places
-    url = shlex.quote(peer_url(places[0]))
-    print(
-        f"{joined} Next: ringrift tui --url {url}{format_target_options(profile, data)}\n"
-        f"Other commands take the same options. Keep the credentials in {paths.tls} private. They "
-        "are valid for 30 days, and any command run after 20 days renews them."
+        return f"{joined} Next: ringrift node{options}"
+    return (
+        f"{joined} Next: ringrift tui{options}\n"
+        f"Commands connect to the cluster's nodes automatically; see `ringrift remote{options}`. "
+        f"Keep the credentials in {paths.tls} private. They are valid for 30 days, and any command "
+        "run after 20 days renews them."
     )

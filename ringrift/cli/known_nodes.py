@@ -11,6 +11,7 @@ import msgspec
 from ringrift.bounded import MIB, read_bounded
 from ringrift.node.runtime.directory import NodePaths, PathError
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.join import JoinReply, Token
 from ringrift.wire.views import StatusView
 
 FILE_NAME: Final = "remote.json"
@@ -25,7 +26,7 @@ class _KnownNodes(msgspec.Struct, frozen=True):
 
 
 def load_urls(data: Path) -> list[str]:
-    """Return the URLs to try in order: the remembered ones or, at first, those from the join.
+    """Return the URLs to try in order: the remembered URLs or, without any, the seed voters.
 
     Raises:
         PathError: A file is unreadable or damaged.
@@ -53,8 +54,6 @@ def save_urls(data: Path, preferred: str, status: StatusView | None = None) -> N
     Raises:
         OSError: The file cannot be written.
     """
-    from ringrift.node.net.credentials import write_private_file
-
     previous: list[str] = []
     with suppress(PathError):  # A damaged file is replaced.
         previous = load_urls(data)
@@ -62,7 +61,13 @@ def save_urls(data: Path, preferred: str, status: StatusView | None = None) -> N
     current = [] if status is None else list_candidate_urls(status)
     urls = list(dict.fromkeys([preferred, *current, *previous]))[:MAX_URLS]
     if urls != previous:
-        write_private_file(data / FILE_NAME, msgspec.json.encode(_KnownNodes(tuple(urls))))
+        _write_urls(data, urls)
+
+
+def save_join_urls(data: Path, token: Token, reply: JoinReply) -> None:
+    """Remember the voter addresses from a join. Raises `OSError`."""
+    voters = [*reply.voters.values(), token.places]
+    _write_urls(data, dict.fromkeys(_interleave(map(str, places) for places in voters)))
 
 
 def list_candidate_urls(status: StatusView) -> list[str]:
@@ -75,6 +80,12 @@ def list_candidate_urls(status: StatusView) -> list[str]:
     ]
     members.sort(key=lambda member: (not member.votes, not member.alive, member.id))
     return _interleave(member.addresses for member in members[: MAX_URLS // 2])
+
+
+def _write_urls(data: Path, urls: Iterable[str]) -> None:
+    from ringrift.node.net.credentials import write_private_file
+
+    write_private_file(data / FILE_NAME, msgspec.json.encode(_KnownNodes(tuple(urls))))
 
 
 def _load_seed_urls(data: Path) -> list[str]:

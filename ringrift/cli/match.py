@@ -2,21 +2,39 @@
 
 import subprocess
 import tempfile
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
+from ringrift.cli.json_result import json_result
 from ringrift.cli.model_file import validate_model_file
-from ringrift.cli.target import fail
+from ringrift.cli.target import AsJson, fail, print_json
 from ringrift.wire.job import EvaluationDone, Weights
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
     from ringrift.learn.match import MatchPlan, MatchRunner
+    from ringrift.train.stats.results import MetricComparison
 
 _MAX_SEED_CHARS = 64
+
+
+@dataclass(frozen=True, slots=True)
+class _Score:
+    """The model's score with its 95% bounds or, in a `reverse` match, the opponent's score."""
+
+    model: str
+    opponent: str
+    reverse: bool
+    score: float
+    low: float
+    high: float
+    games: int
+    distinct_openings: int
+    distinct_games: int
+    core_seconds: float
 
 
 def match(
@@ -42,6 +60,7 @@ def match(
     cores: Annotated[
         int | None, Parameter(help="Number of CPU cores to use. Default: all available.")
     ] = None,
+    as_json: AsJson = False,
 ) -> None:
     """Play matches and print each score with a 95% confidence interval over openings."""
     from ringrift.engine.config import Config, EngineError
@@ -71,6 +90,7 @@ def match(
         plans += seatings
         names += [f"{name} alone" if each.reverse else name for each in seatings]
     counts = dict.fromkeys(range(len(plans)), 0)
+    scores: dict[int, _Score] = {}
 
     def on_progress(number: int, games: int) -> None:
         if games // 20 > counts[number] // 20:
@@ -78,14 +98,15 @@ def match(
             print(f"{names[number]}: {games} games", flush=True)
 
     def on_result(number: int, result: EvaluationDone) -> None:
-        _print_result(plans[number], names[number], result)
+        scores[number] = _build_score(plans[number], result)
+        _print_score(scores[number], names[number])
         if out is not None:
             try:
                 save_result(out, plans[number], result)
             except (ResultsError, OSError) as error:
                 raise MatchError(f"--out: cannot save the result ({error}).") from error
 
-    with tempfile.TemporaryDirectory() as directory:
+    with json_result(as_json) as summary, tempfile.TemporaryDirectory() as directory:
         _run_matches(
             MatchRunner(
                 Path(directory),
@@ -96,6 +117,7 @@ def match(
             ),
             plans,
         )
+        summary.update(config=board.name, matches=[scores[number] for number in sorted(scores)])
 
 
 def _resolve_opponent(name: str, candidate: Weights, config: str) -> Weights | str:
@@ -171,17 +193,31 @@ def _require_writable(out: Path) -> None:
         fail(f"--out: cannot write to {out} ({error.strerror}).", 2)
 
 
-def _print_result(plan: "MatchPlan", name: str, result: EvaluationDone) -> None:
+def _build_score(plan: "MatchPlan", result: EvaluationDone) -> _Score:
     from ringrift.train.stats.rating import build_histogram, confidence_interval
 
     score, low, high = confidence_interval(build_histogram(result.blocks, result.rotations))
-    games = len(result.blocks) * result.rotations
-    candidate = plan.candidate.sha256[:12]
-    pairing = f"{name} against {candidate}" if plan.reverse else f"{candidate} against {name}"
+    return _Score(
+        model=plan.candidate.sha256,
+        opponent=plan.opponent if isinstance(plan.opponent, str) else plan.opponent.sha256,
+        reverse=plan.reverse,
+        score=float(score),
+        low=float(low),
+        high=float(high),
+        games=len(result.blocks) * result.rotations,
+        distinct_openings=result.distinct_openings,
+        distinct_games=result.distinct_games,
+        core_seconds=result.seconds,
+    )
+
+
+def _print_score(result: _Score, name: str) -> None:
+    model = result.model[:12]
+    pairing = f"{name} against {model}" if result.reverse else f"{model} against {name}"
     print(
-        f"{pairing}: {score:.1%} [{low:.1%}, {high:.1%}] of {games} games, "
-        f"{result.distinct_openings} distinct openings, {result.distinct_games} distinct games, "
-        f"{result.seconds:.0f} core seconds"
+        f"{pairing}: {result.score:.1%} [{result.low:.1%}, {result.high:.1%}] of {result.games} "
+        f"games, {result.distinct_openings} distinct openings, {result.distinct_games} distinct "
+        f"games, {result.core_seconds:.0f} core seconds"
     )
 
 
@@ -233,12 +269,26 @@ def verify(
         bool,
         Parameter(name=["--quiet", "-q"], negative=(), help="List only the values that differ."),
     ] = False,
+    as_json: AsJson = False,
 ) -> None:
     """Recompute each summary.json from its raw matches and report differences.
 
     Each match file needs a summary.json in its own or a parent directory. Exits 0 if all values
     match, 1 if any differ and 2 if a file is missing or unusable.
     """
+    from ringrift.train.stats.results import ResultsError
+
+    with json_result(as_json) as result:
+        try:
+            differences = _verify_summaries(folder, quiet=quiet)
+        except (ResultsError, OSError, ValueError) as error:
+            fail(str(error), 2)
+        result.update(ok=not any(differences.values()), differences=differences)
+    raise SystemExit(0 if result["ok"] else 1)
+
+
+def _verify_summaries(folder: Path, *, quiet: bool) -> "dict[str, list[MetricComparison]]":
+    """Print the comparison of each summary, and return the differing values by file."""
     from ringrift.train.stats.results import (
         SUMMARY,
         ResultsError,
@@ -248,31 +298,24 @@ def verify(
         summarise,
     )
 
-    differing = 0
-    try:
-        raw = {folder / name for name in read_folder(folder)}
-        for path in sorted(folder.rglob(SUMMARY)):
-            stated, files = read_summary(path), read_folder(path.parent)
-            raw -= {path.parent / name for name in files}
-            metrics = compare(stated, summarise(files, stated.anchor, stated.anchor_elo))
-            mismatches = [metric for metric in metrics if not metric.equal]
-            differing += len(mismatches)
-            for metric in mismatches if quiet else metrics:
-                if metric.equal:
-                    line = f"equal    {metric.path} = {metric.stated}"
-                else:
-                    line = (
-                        f"differs  {metric.path}: stated {metric.stated}, "
-                        f"computed {metric.computed}"
-                    )
-                print(printable(line))
-            equal = len(metrics) - len(mismatches)
-            print(printable(f"{path}: {equal} values equal, {len(mismatches)} differ"))
-        for path in sorted(raw):
-            raise ResultsError(f"{path} has no {SUMMARY} in its own or a parent directory.")
-    except (ResultsError, OSError, ValueError) as error:
-        fail(str(error), 2)
-    raise SystemExit(1 if differing else 0)
+    differences: dict[str, list[MetricComparison]] = {}
+    raw = {folder / name for name in read_folder(folder)}
+    for path in sorted(folder.rglob(SUMMARY)):
+        stated, files = read_summary(path), read_folder(path.parent)
+        raw -= {path.parent / name for name in files}
+        metrics = compare(stated, summarise(files, stated.anchor, stated.anchor_elo))
+        mismatches = differences[str(path)] = [metric for metric in metrics if not metric.equal]
+        for metric in mismatches if quiet else metrics:
+            if metric.equal:
+                line = f"equal    {metric.path} = {metric.stated}"
+            else:
+                line = f"differs  {metric.path}: stated {metric.stated}, computed {metric.computed}"
+            print(printable(line))
+        equal = len(metrics) - len(mismatches)
+        print(printable(f"{path}: {equal} values equal, {len(mismatches)} differ"))
+    for path in sorted(raw):
+        raise ResultsError(f"{path} has no {SUMMARY} in its own or a parent directory.")
+    return differences
 
 
 @app.command
@@ -285,13 +328,18 @@ def summarise(
         str, Parameter(help="Baseline whose rating is fixed in every game configuration.")
     ] = "heuristic-2",
     anchor_elo: Annotated[float, Parameter(help="Elo rating of the anchor.")] = 1200.0,
+    as_json: AsJson = False,
 ) -> None:
     """Compute statistics from a directory's raw matches and write its summary.json."""
     from ringrift.train.stats.results import SUMMARY, read_folder, write_summary
     from ringrift.train.stats.results import summarise as build_summary
 
     try:
-        write_summary(folder / SUMMARY, build_summary(read_folder(folder), anchor, anchor_elo))
+        summary = build_summary(read_folder(folder), anchor, anchor_elo)
+        write_summary(folder / SUMMARY, summary)
     except (OSError, ValueError) as error:
         fail(str(error), 2)
-    print(folder / SUMMARY)
+    if as_json:
+        print_json({"file": str(folder / SUMMARY), "summary": summary})
+    else:
+        print(folder / SUMMARY)

@@ -4,11 +4,14 @@ import sys
 import time
 from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 from cyclopts import Parameter
 
-from ringrift.cli.submit import NodeName, Yes, submit, submit_with_warnings
+from ringrift.cli.json_result import json_result
+from ringrift.cli.submit import NodeName, Yes, select_node, submit, submit_with_warnings
 from ringrift.cli.target import (
     LOCAL_NODE,
+    AsJson,
     Target,
     fail,
     flag,
@@ -42,6 +45,7 @@ def drain(
     ] = None,
     detach: Annotated[bool, flag("Do not wait until the node is drained.")] = False,
     target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Stop a node from claiming work and wait for its jobs to submit their results."""
     deadline_s = (
@@ -54,12 +58,13 @@ def drain(
         if timeout is None
         else parse_duration(timeout, "--timeout", minimum="1s", maximum="30d")
     )
-    with open_client(target) as client:
-        node_id = _resolve_node_id(client, node)
+    with open_client(target) as client, json_result(as_json) as result:
+        node_id = select_node(client, client.status(), target, node)
         request = actions.SetNodeMode(node=node_id, mode="draining", deadline_s=deadline_s)
-        log_index = submit_with_warnings(client, request)
+        reply = submit_with_warnings(client, request)
         if not detach:
-            _await_drained(client, node_id, log_index, timeout_s)
+            _await_drained(client, node_id, reply.index, timeout_s)
+        result.update(msgspec.structs.asdict(reply))
 
 
 def _await_drained(client: "Client", node: str, log_index: int, timeout_s: int | None) -> None:
@@ -86,28 +91,24 @@ def _await_drained(client: "Client", node: str, log_index: int, timeout_s: int |
         time.sleep(POLL_INTERVAL_S)
 
 
-def undrain(node: NodeName = None, /, *, target: Target = LOCAL_NODE) -> None:
+def undrain(
+    node: NodeName = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
+) -> None:
     """Allow a drained node to claim work again."""
     with open_client(target) as client:
-        submit(client, actions.SetNodeMode(node=_resolve_node_id(client, node), mode="active"))
+        node_id = select_node(client, client.status(), target, node)
+        submit(client, actions.SetNodeMode(node=node_id, mode="active"), as_json=as_json)
 
 
-def restart(node: NodeName = None, /, *, yes: Yes = False, target: Target = LOCAL_NODE) -> None:
+def restart(
+    node: NodeName = None,
+    /,
+    *,
+    yes: Yes = False,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
     """Shut down a node gracefully so that its sentinel restarts it."""
     with open_client(target) as client:
-        submit_with_warnings(
-            client, actions.RestartNode(node=_resolve_node_id(client, node)), yes=yes
-        )
-
-
-def _resolve_node_id(client: "Client", name: str | None) -> str:
-    status = client.status()
-    if name is None:
-        return status.node_id
-    matches = [node.id for node in status.nodes if name in (node.id, node.name)]
-    if not matches:
-        known = ", ".join(node.name for node in status.nodes) or "none"
-        fail(f"Unknown node {name!r}. Available nodes: {known}", 2)
-    if len(matches) > 1:
-        fail(f"Several nodes are named {name!r}. Specify an ID: {', '.join(matches)}", 2)
-    return matches[0]
+        node_id = select_node(client, client.status(), target, node)
+        submit_with_warnings(client, actions.RestartNode(node=node_id), yes=yes, as_json=as_json)

@@ -5,6 +5,7 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
+from ringrift.cli.identifiers import expand_display_name
 from ringrift.cli.submit import Yes, submit, submit_action, submit_with_warnings
 from ringrift.cli.target import (
     LOCAL_NODE,
@@ -58,21 +59,27 @@ def list_voters(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None
 
 
 @raft.command
-def transfer(to: MemberName | None = None, /, *, target: Target = LOCAL_NODE) -> None:
+def transfer(
+    to: MemberName | None = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
+) -> None:
     """Transfer leadership to the given voter, or to any eligible voter."""
-    submit_action(target, actions.TransferLeadership(to=to))
+    submit_action(target, actions.TransferLeadership(to=to), as_json=as_json)
 
 
 @raft.command
-def add_voter(member: MemberName, /, *, target: Target = LOCAL_NODE) -> None:
+def add_voter(
+    member: MemberName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
+) -> None:
     """Promote a node to voter. It starts voting once it is connected to the leader."""
-    role(member, "voter", target=target)
+    role(member, "voter", target=target, as_json=as_json)
 
 
 @raft.command
-def remove_peer(member: MemberName, /, *, yes: Yes = False, target: Target = LOCAL_NODE) -> None:
+def remove_peer(
+    member: MemberName, /, *, yes: Yes = False, target: Target = LOCAL_NODE, as_json: AsJson = False
+) -> None:
     """Demote a voter to a non-voter. It remains a member of the cluster."""
-    role(member, "node", yes=yes, target=target)
+    role(member, "node", yes=yes, target=target, as_json=as_json)
 
 
 @operator.command
@@ -83,10 +90,12 @@ def role(
     *,
     yes: Yes = False,
     target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Change a member's role."""
     with open_client(target) as client:
-        submit_with_warnings(client, actions.ChangeRole(member=member, role=role), yes=yes)
+        request = actions.ChangeRole(member=expand_display_name(client.status(), member), role=role)
+        submit_with_warnings(client, request, yes=yes, as_json=as_json)
 
 
 @operator.command
@@ -102,10 +111,12 @@ def revoke(
         ),
     ] = None,
     target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Permanently revoke a member. Its key will be rejected."""
     with open_client(target) as client:
         status = client.status()
+        given, member = member, expand_display_name(status, member)
         members = [each for each in status.members if member in (each.id, each.name)]
         if len(members) == 1 and members[0].id in status.voters:
             demote = f"ringrift operator role {members[0].id} node"
@@ -117,8 +128,8 @@ def revoke(
         refusal = f"type {name}, or pass --confirm {name}"
         # Do not prompt without a terminal: existing scripts do not pass --confirm.
         if confirm is not None or sys.stdin.isatty():
-            require_confirmation(confirm, [name, member], question, refusal)
-        submit(client, actions.RevokeMember(member=member))
+            require_confirmation(confirm, [name, member, given], question, refusal)
+        submit(client, actions.RevokeMember(member=member), as_json=as_json)
 
 
 @operator.command
@@ -130,7 +141,8 @@ def timing(
     *,
     yes: Yes = False,
     target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Change the cluster's timing profile. Every node restarts to apply it."""
     with open_client(target) as client:
-        submit_with_warnings(client, actions.SetTiming(timing=profile), yes=yes)
+        submit_with_warnings(client, actions.SetTiming(timing=profile), yes=yes, as_json=as_json)

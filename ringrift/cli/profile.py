@@ -74,7 +74,7 @@ def show(
 
 
 @app.command
-def check(profile: Profile, /) -> None:
+def check(profile: Profile, /, *, as_json: AsJson = False) -> None:
     """Validate a profile. Exits 2 if a setting is invalid or conflicts with another."""
     from ringrift.node.runtime.conflicts import find_conflicts
     from ringrift.node.runtime.profile import load_settings
@@ -87,7 +87,10 @@ def check(profile: Profile, /) -> None:
     for conflict in find_conflicts(settings):
         fail(f"{profile}: {conflict}", 2)
     _warn_about_variables()
-    print(f"{profile} is valid")
+    if as_json:
+        print_json({"profile": profile, "valid": True})
+    else:
+        print(f"{profile} is valid")
 
 
 def _warn_about_variables() -> None:
@@ -103,6 +106,7 @@ def new(
     /,
     *,
     extends: Annotated[str, Parameter(help="Profile to inherit settings from.")] = "cpu",
+    as_json: AsJson = False,
 ) -> None:
     """Create a profile file from a template."""
     from ringrift.node.runtime.profile import is_path, resolve_profile_path
@@ -127,4 +131,7 @@ def new(
         fail(f"{path} already exists; choose another name", 2)
     except OSError as error:
         fail(f"Cannot write {path}: {error.strerror}", 1)
-    print(f"Start a node with it: ringrift node --profile {path}")
+    if as_json:
+        print_json({"path": str(path), "extends": extends})
+    else:
+        print(f"Start a node with it: ringrift node --profile {path}")

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from cyclopts import App, Parameter
 
+from ringrift.cli.json_result import json_result
 from ringrift.cli.recovery_options import (
     At,
     Confirm,
@@ -53,13 +54,16 @@ snapshot.command(
 
 
 @snapshot.command
-def save(file: File, /, *, target: Target = LOCAL_NODE) -> None:
+def save(file: File, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Save a running node's state to a new file that only you can read."""
     from ringrift.node.lifecycle import backup
 
     with exit_on_recovery_error(), open_client(target) as client:
         saved = backup.save(client.snapshot(), file)
-    print(f"{file}: cluster {saved.incarnation}, log index {saved.state.index}")
+    if as_json:
+        print_json({"file": str(file), "cluster": saved.incarnation, "index": saved.state.index})
+    else:
+        print(f"{file}: cluster {saved.incarnation}, log index {saved.state.index}")
 
 
 @snapshot.command
@@ -96,6 +100,7 @@ def recover(
     confirm: Confirm = None,
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
+    as_json: AsJson = False,
 ) -> None:
     """Recover a cluster that permanently lost its quorum from this stopped voter's Raft log."""
     from ringrift.node.lifecycle.recovery import (
@@ -109,7 +114,11 @@ def recover(
     from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 
     addresses = parse_addresses(at)
-    with exit_on_recovery_error(), _lock_stopped_node(profile, data) as paths:
+    with (
+        json_result(as_json) as result,
+        exit_on_recovery_error(),
+        _lock_stopped_node(profile, data) as paths,
+    ):
         local, others = inspect_log(paths), list["LogInspection"]()
         for other in compare:
             if not NodePaths(other).identity.exists():
@@ -125,9 +134,9 @@ def recover(
         )
         cluster_id = secrets.token_hex(16)
         token = recover_cluster(source, target, addresses, cluster_id, int(time.time() * 1000))
-    print_next_steps(
-        cluster_id, profile, paths.data, None if token is None else write_rejoin(token)
-    )
+        rejoin_token = None if token is None else write_rejoin(token)
+        print_next_steps(cluster_id, profile, paths.data, rejoin_token)
+        result.update(data=str(paths.data), cluster=cluster_id, rejoin=rejoin_token)
 
 
 def rejoin(
@@ -140,13 +149,19 @@ def rejoin(
     confirm: Confirm = None,
     profile: Profile = DEFAULT_PROFILE,
     data: DataDirectory = None,
+    as_json: AsJson = False,
 ) -> None:
     """Move a stopped node to a recovered or restored cluster."""
     from ringrift.node.lifecycle.recovery import check_rejoin, rejoin_cluster
 
-    with exit_on_recovery_error(), _lock_stopped_node(profile, data) as paths:
+    with (
+        json_result(as_json) as result,
+        exit_on_recovery_error(),
+        _lock_stopped_node(profile, data) as paths,
+    ):
         token = read_rejoin(rejoin_token)
         identity = check_rejoin(paths, token, lose_newer=lose_newer)
+        result.update(data=str(paths.data), cluster=token.new, changed=identity is not None)
         if identity is None:
             print(f"The node in {paths.data} already belongs to cluster {token.new}.")
             return
@@ -157,11 +172,15 @@ def rejoin(
         )
         confirm_cluster(confirm, identity.incarnation)
         rejoin_cluster(paths, identity, token)
-    print(f"Done. Next: ringrift node{format_target_options(profile, data)}")
+        print(f"Done. Next: ringrift node{format_target_options(profile, data)}")
 
 
 def authority(
-    *, root: Root, profile: Profile = DEFAULT_PROFILE, data: DataDirectory = None
+    *,
+    root: Root,
+    profile: Profile = DEFAULT_PROFILE,
+    data: DataDirectory = None,
+    as_json: AsJson = False,
 ) -> None:
     """Authorize this voter to sign certificates, and renew the node's certificate if expired."""
     from ringrift.node.lifecycle.recovery import (
@@ -172,23 +191,28 @@ def authority(
     from ringrift.node.runtime.directory import NodePaths
 
     paths, now = NodePaths(resolve_directory(profile, data)), dt.datetime.now(dt.UTC)
-    with exit_on_recovery_error():
+    with json_result(as_json) as result, exit_on_recovery_error():
         key = load_root(root)
-        if renew_expired_certificate(paths, key, now):
+        renewed = renew_expired_certificate(paths, key, now)
+        result.update(data=str(paths.data), renewed=renewed, authorized=False, signs_until=None)
+        if renewed:
             print(f"Renewed the certificate in {paths.data}. Restart the node to use it.")
             if not require_identity(paths).votes:
                 return
         changed, until = authorize_signer(paths, key, now)
-    if changed:
-        print(
-            f"The voter in {paths.data} can sign until {until:%Y-%m-%d} after its next start. "
-            f"If it is running, run `ringrift restart{format_target_options(profile, data)}`.\n"
-            f"Move {root} to a safe place off this machine."
-        )
-    else:
-        print(
-            f"The voter in {paths.data} can already sign until {until:%Y-%m-%d}; nothing changed."
-        )
+        result.update(authorized=changed, signs_until=until.timestamp())
+        if changed:
+            options = format_target_options(profile, data)
+            print(
+                f"The voter in {paths.data} can sign until {until:%Y-%m-%d} after its next start. "
+                f"If it is running, run `ringrift restart{options}`.\n"
+                f"Move {root} to a safe place off this machine."
+            )
+        else:
+            print(
+                f"The voter in {paths.data} can already sign until {until:%Y-%m-%d}; "
+                "nothing changed."
+            )
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from cyclopts import Parameter
 from ringrift.bounded import MIB, read_bounded
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
+    AsJson,
     DataDirectory,
     Profile,
     fail,
@@ -57,6 +58,7 @@ class RestoreFlags:
     confirm: Confirm = None
     profile: Profile = DEFAULT_PROFILE
     data: DataDirectory = None
+    as_json: AsJson = False
 
 
 @contextmanager

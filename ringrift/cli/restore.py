@@ -10,6 +10,7 @@ from ringrift.cli.backup import (
     SnapshotName,
     list_snapshots,
 )
+from ringrift.cli.json_result import json_result
 from ringrift.cli.recovery_options import (
     File,
     RestoreFlags,
@@ -33,15 +34,25 @@ def restore_backup(
 ) -> None:
     """Restore cluster state, games and models from a backup."""
     if list_only:
-        list_snapshots(location, cluster=cluster, machine_role=machine_role, profile=flags.profile)
+        list_snapshots(
+            location,
+            cluster=cluster,
+            machine_role=machine_role,
+            as_json=flags.as_json,
+            profile=flags.profile,
+        )
         return
     from ringrift.cli.restorer import run_backup_restore
 
-    run_backup_restore(location, cluster, snapshot, flags, machine_role=machine_role)
+    with json_result(flags.as_json) as result:
+        result.update(
+            run_backup_restore(location, cluster, snapshot, flags, machine_role=machine_role)
+        )
 
 
 def restore_snapshot(file: File, /, *, flags: RestoreFlags = DEFAULT_FLAGS) -> None:
     """Create a new cluster from a saved snapshot, with this node as its only voter."""
     from ringrift.cli.restorer import run_snapshot_restore
 
-    run_snapshot_restore(file, flags)
+    with json_result(flags.as_json) as result:
+        result.update(run_snapshot_restore(file, flags))

@@ -65,8 +65,8 @@ def run_backup_restore(
     flags: RestoreFlags,
     *,
     machine_role: bool,
-) -> None:
-    """Restore a snapshot and its files from the backup at `place`. Exit on failure."""
+) -> dict[str, object]:
+    """Restore a snapshot and its files from the backup at `place`, and return a summary."""
     paths = NodePaths(resolve_profile_directory(flags.profile, flags.data))
     with _lock_for_restore(paths, flags):
         repository, named = find_backup(
@@ -78,10 +78,11 @@ def run_backup_restore(
         catalog = Catalog(repository)
         job = _Restore(paths, flags, Path(repository.location), catalog, machine_role)
         job.from_backup(cluster, snapshot)
+    return job.summary
 
 
-def run_snapshot_restore(file: Path, flags: RestoreFlags) -> None:
-    """Restore cluster state from a local snapshot file. Exit on failure."""
+def run_snapshot_restore(file: Path, flags: RestoreFlags) -> dict[str, object]:
+    """Restore cluster state from a local snapshot file, and return a summary."""
     paths = NodePaths(resolve_directory(flags.profile, flags.data))
     with _lock_for_restore(paths, flags):
         file = expand_home(file)
@@ -92,6 +93,7 @@ def run_snapshot_restore(file: Path, flags: RestoreFlags) -> None:
         catalog = None if key is None else Catalog(find_backup(str(real), os.environ)[0])
         job = _Restore(paths, flags, file, catalog)
         job.from_snapshot(backup.load(file) if key is None else job.read(key))
+    return job.summary
 
 
 @contextmanager
@@ -129,6 +131,8 @@ class _Restore:
     ) -> None:
         self._paths, self._flags, self._catalog = paths, flags, catalog
         self._machine_role = machine_role
+        # The cluster and its rejoin token stay None if only files are restored.
+        self.summary: dict[str, object] = {"data": str(paths.data), "cluster": None, "rejoin": None}
         self._options = RestoreOptions(
             addresses=parse_addresses(flags.at),
             node=f"{resolve_node_name(flags.profile, flags.name)}-{secrets.token_hex(3)}",
@@ -244,6 +248,7 @@ class _Restore:
         )
         failures = {sha256: reason for sha256, reason in failures.items() if sha256 in required}
         print(f"{present} of {present + len(failures)} files are present and verified.")
+        self.summary.update(files=present, missing_files=len(failures))
         if not failures:
             return
         if repository is None:
@@ -295,3 +300,4 @@ class _Restore:
             "set in its profile."
         )
         print_next_steps(journal.cluster, self._flags.profile, self._paths.data, journal.rejoin)
+        self.summary.update(cluster=journal.cluster, rejoin=journal.rejoin)

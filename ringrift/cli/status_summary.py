@@ -1,5 +1,6 @@
 """Build the summary at the top of `ringrift status`, with one line for each topic."""
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
@@ -8,6 +9,7 @@ from ringrift.tui.summary import summarize_health
 from ringrift.wire.views import NodeView, StatusView, WaitCountView
 
 CALM_MEMORY_TIERS = (None, "NORMAL", "CAUTION")
+MAX_NODES_WITHOUT_TOTALS = 2
 
 
 class Topic(NamedTuple):
@@ -80,9 +82,21 @@ def _describe_leadership(status: StatusView, names: Mapping[str, str]) -> Iterat
 
 def _describe_nodes(status: StatusView, names: Mapping[str, str]) -> Iterator[str]:
     yield f"{sum(map(_is_up, status.nodes))}/{len(status.nodes)} up"
-    for node in sort_nodes(status):
-        if conditions := list_node_conditions(node):
-            yield f"{names[node.id]}: {', '.join(conditions)}"
+    unusual = [node for node in sort_nodes(status) if list_node_conditions(node)]
+    if len(unusual) > MAX_NODES_WITHOUT_TOTALS:
+        totals = Counter(map(_classify_node, unusual))
+        yield ", ".join(f"{count} {category}" for category, count in totals.items())
+    for node in unusual:
+        yield f"{names[node.id]}: {', '.join(list_node_conditions(node))}"
+
+
+def _classify_node(node: NodeView) -> str:
+    """Describe a node that has conditions in one word."""
+    if node.restarting:
+        return "restarting"
+    if not _is_up(node):
+        return "unknown" if node.alive is None and not node.silent else "unreachable"
+    return node.mode if list_node_conditions(node) == [node.mode] else "unhealthy"
 
 
 def _describe_throughput(status: StatusView) -> Iterator[str]:

@@ -1,28 +1,36 @@
 """Submit operator actions, and parse the arguments that several actions share."""
 
 import sys
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
+from ringrift.cli.identifiers import resolve_node_id
 from ringrift.cli.target import (
     Target,
     fail,
     flag,
     open_client,
+    print_json,
+    read_answer,
     warn,
 )
 from ringrift.wire import actions
-from ringrift.wire.impact import action_warnings
+from ringrift.wire.impact import ActionWarning, action_warnings
 
 if TYPE_CHECKING:
     from ringrift.client import Client
+    from ringrift.wire.views import StatusView
 
 
 # Host names such as "ünit" used to produce node IDs with a leading hyphen, which may still exist.
 NodeName = Annotated[
     str | None,
-    Parameter(help="Node name or ID. Default: the node you connect to.", allow_leading_hyphen=True),
+    Parameter(
+        help="Node name or ID. Default: the local node, or the node at --url.",
+        allow_leading_hyphen=True,
+    ),
 ]
 Yes = Annotated[bool, flag("Do not ask for confirmation if this would lose the quorum.")]
 ConfigName = Annotated[str, Parameter(help="Game configuration, such as hex8_2p.")]
@@ -32,10 +40,10 @@ INVALID_REQUEST_STATUSES = (400, 404)
 """HTTP statuses for requests that would also fail if retried."""
 
 
-def submit_action(target: Target, request: actions.ActionRequest) -> None:
+def submit_action(target: Target, request: actions.ActionRequest, *, as_json: bool = False) -> None:
     """Connect to a node, submit an action and print the result."""
     with open_client(target) as client:
-        submit(client, request)
+        submit(client, request, as_json=as_json)
 
 
 def require_upgraded_node(target: Target) -> None:
@@ -48,34 +56,78 @@ def require_upgraded_node(target: Target) -> None:
         )
 
 
-def submit_with_warnings(
-    client: "Client", request: actions.ActionRequest, *, yes: bool = False
-) -> int:
-    """Print an action's warnings, submit the action and return its log index.
+def select_node(client: "Client", status: "StatusView", target: Target, name: str | None) -> str:
+    """Return the ID of the node that an action applies to, or exit with code 2.
 
-    On a terminal, an action that risks losing quorum requires confirmation unless `yes` is set.
+    The default is the connected node, unless failover may have chosen it.
     """
-    warnings = action_warnings(client.status(), request)
+    from ringrift.client import Remote
+
+    if name is not None:
+        return resolve_node_id(status, name)
+    if target.url is None and isinstance(client.address, Remote):
+        fail("Specify a node by name or ID. `ringrift members` lists the nodes", 2)
+    return status.node_id
+
+
+def confirm_warnings(warnings: Sequence[ActionWarning], *, yes: bool) -> None:
+    """Print warnings. On a terminal, a loss of quorum requires confirmation unless `yes` is set."""
     for warning in warnings:
         warn(warning.message)
-    if any(warning.code == "quorum" for warning in warnings) and not yes and sys.stdin.isatty():
-        # The prompt goes to stderr so that it is visible when stdout is redirected.
-        print("Continue? [y/N] ", end="", file=sys.stderr, flush=True)
-        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+    needs_confirmation = any(warning.code == "quorum" for warning in warnings) and not yes
+    if needs_confirmation and sys.stdin.isatty():
+        answer = read_answer("Continue? [y/N] ")
+        if answer.lower() not in ("y", "yes"):
             fail("Cancelled; nothing was changed", 2)
-    return submit(client, request)
 
 
-def submit(client: "Client", request: actions.ActionRequest) -> int:
-    """Submit an action, print the result and return its log index. Exit if it is rejected."""
+def submit_with_warnings(
+    client: "Client", request: actions.ActionRequest, *, yes: bool = False, as_json: bool = False
+) -> actions.ActionReply:
+    """Submit an action after `confirm_warnings`, then print and return the reply."""
+    confirm_warnings(action_warnings(client.status(), request), yes=yes)
+    return submit(client, request, as_json=as_json)
+
+
+def submit(
+    client: "Client", request: actions.ActionRequest, *, as_json: bool = False
+) -> actions.ActionReply:
+    """Submit an action, then print and return the reply. Exit if the action is rejected."""
+    reply = _send(client, request)
+    if as_json:
+        print_json(reply)
+    else:
+        print(f"{reply.text} (log #{reply.index})")
+    return reply
+
+
+def submit_all(
+    client: "Client", requests: Iterable[actions.ActionRequest], *, as_json: bool
+) -> None:
+    """Submit actions in order, and exit at the first failure.
+
+    With `as_json`, print a list of the replies. After a failure, it holds the applied actions.
+    """
+    if not as_json:
+        for request in requests:
+            submit(client, request)
+        return
+    replies: list[actions.ActionReply] = []
+    try:
+        for request in requests:
+            reply = _send(client, request)
+            replies.append(reply)
+    finally:
+        print_json(replies)
+
+
+def _send(client: "Client", request: actions.ActionRequest) -> actions.ActionReply:
     from ringrift.client import RefusedError
 
     try:
-        reply = client.act(request)
+        return client.act(request)
     except RefusedError as error:
         fail(str(error), 2 if error.status in INVALID_REQUEST_STATUSES else 1)
-    print(f"{reply.text} (log #{reply.index})")
-    return reply.index
 
 
 def parse_config_name(name: str) -> str:

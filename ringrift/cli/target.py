@@ -138,15 +138,18 @@ def fail(message: str, code: int) -> NoReturn:
     raise SystemExit(code)
 
 
+def read_answer(prompt: str) -> str:
+    """Read a line of input. The prompt goes to stderr, so it is visible if stdout is redirected."""
+    print(prompt, end="", file=sys.stderr, flush=True)
+    return sys.stdin.readline().strip()
+
+
 def require_confirmation(
     answer: str | None, accepted: Sequence[str], prompt: str, hint: str
 ) -> None:
     """Exit with code 2 unless `answer` is in `accepted`. Prompt if `answer` is None."""
     if answer is None:
-        try:
-            answer = input(prompt)
-        except EOFError:
-            answer = ""
+        answer = read_answer(prompt)
     if answer.strip() not in accepted:
         fail(f"Nothing was changed: {hint}", 2)
 

@@ -42,6 +42,7 @@ def create(
         ),
     ] = None,
     target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Create a join token and print it. By default it can be used once."""
     seconds = parse_duration(lifetime, "--lifetime", minimum="1s", maximum="30d")
@@ -57,7 +58,11 @@ def create(
     if request.reusable or request.ephemeral:
         require_upgraded_node(target)
     with open_client(target) as client:
-        print(client.act(request).token)
+        reply = client.act(request)
+    if as_json:
+        print_json(reply)
+    else:
+        print(reply.token)
 
 
 @app.command(name="list")
@@ -87,6 +92,7 @@ def revoke(
     /,
     *,
     target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Revoke a join token. Members that already joined are not affected."""
     if "." in token:
@@ -96,4 +102,4 @@ def revoke(
             fail(str(error), 2)
     request = RevokeToken(token=parse_hash_prefix(token, "token ID"))
     require_upgraded_node(target)
-    submit_action(target, request)
+    submit_action(target, request, as_json=as_json)

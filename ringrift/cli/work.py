@@ -1,29 +1,40 @@
 """`ringrift work`, `pause` and `resume`."""
 
-import re
+import shlex
 import sys
-from typing import Annotated, Literal
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import App, Parameter
 
+from ringrift.cli.identifiers import parse_work_ids
 from ringrift.cli.submit import (
     ConfigName,
     parse_config_name,
     parse_hash_prefix,
     submit_action,
+    submit_all,
 )
 from ringrift.cli.target import (
     LOCAL_NODE,
     AsJson,
     Target,
     fail,
+    format_target_options,
     number,
     open_client,
     print_json,
+    warn,
 )
+from ringrift.cli.work_report import fetch_work, format_work_detail, format_work_list
+from ringrift.tui.summary import build_display_names
 from ringrift.wire import actions
-from ringrift.wire.views import WorkView
+from ringrift.wire.details import WorkDetailView
+from ringrift.wire.views import StatusView
 from ringrift.wire.work_kinds import Kind
+
+if TYPE_CHECKING:
+    from ringrift.client import Client
 
 work = App(name="work")
 
@@ -43,14 +54,53 @@ def list_work(
     """List running, pending and recently finished work items."""
     with open_client(target) as client:
         status = client.status()
-    items = [item for item in status.work if state in (None, item.state)]
+        items = [item for item in fetch_work(client, status) if state in (None, item.state)]
     if as_json:
         print_json(items)
         return
-    for item in items:
-        print(_format_item(item))
+    if items:
+        print("\n".join(format_work_list(items, build_display_names(status))), flush=True)
     counts = ", ".join(f"{count} {name}" for name, count in status.work_counts.items() if count)
     print(f"{counts or 'nothing'} in the queue", file=sys.stderr)
+
+
+@work.command
+def show(
+    item: Annotated[str | None, Parameter(help="Work item ID, such as 9 or '#9'.")] = None,
+    /,
+    *,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
+    """Show a work item's progress, why it is waiting, where it can run, and its attempts."""
+    [item_id] = parse_work_ids(() if item is None else (item,))
+    with open_client(target) as client:
+        status = client.status()
+        detail = _fetch_detail(client, status, item_id)
+    if as_json:
+        print_json(detail)
+        return
+    options = format_target_options(target.profile, target.data)
+    if target.url is not None:
+        options += f" --url {shlex.quote(target.url)}"
+    print("\n".join(format_work_detail(detail, build_display_names(status), options)))
+
+
+def _fetch_detail(client: "Client", status: StatusView, item_id: int) -> WorkDetailView:
+    """Return an item's details. From an older node, return what its status reports."""
+    from ringrift.client import RefusedError
+
+    try:
+        return client.work_item(item_id)
+    except RefusedError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+    is_older_node = status.wait_reasons is None
+    item = next((each for each in status.work if each.id == item_id), None)
+    if item is None or not is_older_node:
+        fail(f"Work item {item_id} was not found. List the items with `ringrift work list`", 2)
+    warn("this node's version does not report placement or attempts.")
+    return WorkDetailView(at=status.at, item=item, placement=(), attempts=(), parameters={})
 
 
 @work.command
@@ -86,6 +136,7 @@ def add(
         str | None, Parameter(help="Run the work only on this node.", allow_leading_hyphen=True)
     ] = None,
     target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Queue self-play, a training job or an evaluation, even if it is not due yet."""
     name = parse_config_name(config)
@@ -113,7 +164,7 @@ def add(
                 priority=priority,
                 node=node,
             )
-    submit_action(target, request)
+    submit_action(target, request, as_json=as_json)
 
 
 def _parse_opponent(value: str) -> str:
@@ -128,47 +179,28 @@ def _parse_opponent(value: str) -> str:
 
 
 @work.command
-def cancel(*items: ItemId, target: Target = LOCAL_NODE) -> None:
+def cancel(*items: ItemId, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Cancel pending or running work items."""
-    for item in _parse_item_ids(items):
-        submit_action(target, actions.CancelWork(item=item))
+    requests = [actions.CancelWork(item=item) for item in parse_work_ids(items)]
+    with open_client(target) as client:
+        submit_all(client, requests, as_json=as_json)
 
 
 @work.command
-def retry(*items: ItemId, target: Target = LOCAL_NODE) -> None:
+def retry(*items: ItemId, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Requeue failed or cancelled work items."""
-    for item in _parse_item_ids(items):
-        submit_action(target, actions.RetryWork(item=item))
+    requests = [actions.RetryWork(item=item) for item in parse_work_ids(items)]
+    with open_client(target) as client:
+        submit_all(client, requests, as_json=as_json)
 
 
-def _parse_item_ids(values: tuple[str, ...]) -> list[int]:
-    if not values:
-        fail("Expected a work item ID, such as 9. An unquoted #9 starts a shell comment", 2)
-    for text in values:
-        if not re.fullmatch(r"#?0*[1-9][0-9]{0,15}", text.strip()):
-            fail(f"Invalid work item ID {text!r}: expected a positive number, such as 9", 2)
-    return [int(text.strip().removeprefix("#")) for text in values]
-
-
-def _format_item(item: WorkView) -> str:
-    progress = item.progress
-    detail = (
-        f"{progress.done}/{progress.total} {progress.unit}"
-        if progress is not None
-        else item.error or ""
-    )
-    where = item.node or (f"for {item.target}" if item.target else "")
-    return (
-        f"#{item.id:<6} {item.state:<10} {item.kind:<10} {item.config:<13} {where:<20} "
-        f"{item.summary}  {detail}"
-    ).rstrip()
-
-
-def pause(config: ConfigName, /, *, target: Target = LOCAL_NODE) -> None:
+def pause(config: ConfigName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Stop queueing work for a game configuration. Running jobs finish."""
-    submit_action(target, actions.SetConfigMode(config=parse_config_name(config), mode="paused"))
+    request = actions.SetConfigMode(config=parse_config_name(config), mode="paused")
+    submit_action(target, request, as_json=as_json)
 
 
-def resume(config: ConfigName, /, *, target: Target = LOCAL_NODE) -> None:
+def resume(config: ConfigName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     """Resume queueing work for a paused game configuration."""
-    submit_action(target, actions.SetConfigMode(config=parse_config_name(config), mode="active"))
+    request = actions.SetConfigMode(config=parse_config_name(config), mode="active")
+    submit_action(target, request, as_json=as_json)

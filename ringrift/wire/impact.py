@@ -32,13 +32,26 @@ def action_warnings(status: StatusView, action: ActionRequest) -> tuple[ActionWa
     return (*_check_quorum_loss(status, action), *_check_last_worker(status, action))
 
 
+def stop_warnings(status: StatusView) -> tuple[ActionWarning, ...]:
+    """Return the warnings for stopping the node that reported `status`."""
+    if len(status.nodes) <= 1:
+        return ()
+    node = status.node_id
+    return (
+        *_check_quorum_loss(status, RestartNode(node=node), verb="Stopping"),
+        *_check_last_worker(status, SetNodeMode(node=node, mode="draining")),
+    )
+
+
 def _find_node(status: StatusView, given: str) -> NodeView | None:
     matches = [node for node in status.nodes if node.id == given]
     matches = matches or [node for node in status.nodes if node.name == given]
     return matches[0] if len(matches) == 1 else None
 
 
-def _check_quorum_loss(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
+def _check_quorum_loss(
+    status: StatusView, action: ActionRequest, verb: str = "Restarting"
+) -> Iterator[ActionWarning]:
     if len(status.nodes) <= 1:
         return
     voters = [node for node in status.nodes if node.id in status.voters]
@@ -49,7 +62,7 @@ def _check_quorum_loss(status: StatusView, action: ActionRequest) -> Iterator[Ac
             node = _find_node(status, given)
             if node is None or node not in available:
                 return
-            effect = f"Restarting {node.name} loses the quorum until it is back"
+            effect = f"{verb} {node.name} loses the quorum until it is back"
         case ChangeRole(member=given, role="node") | RevokeMember(member=given):
             node = _find_node(status, given)
             if node is None or node not in available or total == 1:

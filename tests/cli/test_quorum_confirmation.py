@@ -4,6 +4,7 @@ import io
 from contextlib import nullcontext
 from unittest.mock import Mock
 
+import dashboard
 import pytest
 
 from ringrift.cli import nodes, operator, submit
@@ -34,6 +35,7 @@ def test_quorum_loss_warns_and_requires_confirmation_on_a_terminal(
     monkeypatch, capsys, command, arguments, stdin, typed, yes, submitted
 ):
     client = Mock(act=Mock(return_value=ActionReply(1, "done")))
+    client.status.return_value = dashboard.STATUS
     monkeypatch.setattr(f"{command.__module__}.open_client", lambda _: nullcontext(client))
     monkeypatch.setattr(submit, "action_warnings", lambda *_: (ActionWarning("quorum", "at risk"),))
     monkeypatch.setattr("sys.stdin", stdin(typed))

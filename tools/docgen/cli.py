@@ -80,7 +80,9 @@ def _list_arguments(app: App) -> list[Argument]:
 
 
 def _describe_argument(argument: Argument) -> Row:
-    names, default = list(argument.names), argument.field_info.default
+    # The parser adds an `--empty-` form to every list option.
+    names = [name for name in argument.names if not name.startswith("--empty-")]
+    default = argument.field_info.default
     if argument.is_var_positional():
         names[0] += "..."
     elif argument.index is not None and names[0].startswith("--"):

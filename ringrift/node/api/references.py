@@ -37,7 +37,7 @@ def resolve_prefix(prefix: str, known: Iterable[str], noun: str) -> str:
 
 
 def resolve_member(state: ClusterState, given: str) -> str:
-    """Return a member's ID, given its ID or a unique name.
+    """Return a member's ID, given its ID, a unique name, or a name with the ID's suffix.
 
     A replacement machine often reuses a name, so current members take precedence.
     """
@@ -47,6 +47,9 @@ def resolve_member(state: ClusterState, given: str) -> str:
     current = [row for row in rows.values() if row.revoked is None and row.left is None]
     named = [row.id for row in current if row.name == given]
     named = named or [row.id for row in rows.values() if row.name == given]
+    named = named or [
+        row.id for row in rows.values() if given == f"{row.name}-{row.id.rpartition('-')[2]}"
+    ]
     if not named:
         known = ", ".join(row.id for row in current)
         raise RequestError(404, f"Node {given!r} does not exist; expected one of {known}")

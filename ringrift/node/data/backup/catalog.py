@@ -77,7 +77,7 @@ class Catalog:
             raise SelectionError(f"The backup has no snapshot of cluster {cluster!r}.")
         if snapshot is None:
             return keys
-        if match := _SELECTOR.fullmatch(snapshot.strip().lower()):
+        if match := _SELECTOR.fullmatch(snapshot.strip().lower().removeprefix("#")):
             entry, prefix = int(match[1]), match[2] or ""
             if keys := [it for it in keys if it.entry == entry and it.cluster.startswith(prefix)]:
                 return keys

@@ -1,0 +1,56 @@
+"""Run the generated completion scripts in real shells."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from in_process import ringrift
+
+COMPLETE_IN_BASH = """
+source "$1"; shift
+COMP_WORDS=("$@") COMP_CWORD=$(($# - 1)) COMP_LINE="$*"; COMP_POINT=${#COMP_LINE}
+$(complete -p ringrift | sed 's/.*-F \\([^ ]*\\).*/\\1/')
+echo "${COMPREPLY[@]}"
+"""
+CASES = {
+    "ringrift sta": {"status"},
+    "ringrift work s": {"show"},
+    "ringrift status --a": {"--all"},
+    "ringrift operator raft re": {"remove-peer"},
+    "ringrift work list --state c": {"claimed", "completed", "cancelled"},
+}
+
+
+def save_script(shell: str, directory: Path) -> Path:
+    if shutil.which(shell) is None:
+        pytest.skip(f"{shell} is not installed")
+    done = ringrift("completion", shell)
+    assert (done.returncode, done.stderr) == (0, "")
+    path = directory / f"ringrift.{shell}"
+    path.write_text(done.stdout)
+    return path
+
+
+def run(*arguments: str | Path) -> str:
+    return subprocess.run(arguments, capture_output=True, text=True, check=True).stdout
+
+
+def test_bash_completes_commands_options_and_choices(tmp_path: Path) -> None:
+    script = save_script("bash", tmp_path)
+    for line, expected in CASES.items():
+        output = run("bash", "-c", COMPLETE_IN_BASH, "bash", script, *line.split())
+        assert set(output.split()) == expected, line
+
+
+def test_fish_completes_commands_options_and_choices(tmp_path: Path) -> None:
+    script = save_script("fish", tmp_path)
+    (tmp_path / "empty").mkdir()  # Fish also offers file names.
+    for line, expected in CASES.items():
+        commands = f"source {script}; cd {tmp_path}/empty; complete -C '{line}'"
+        output = run("fish", "--no-config", "-c", commands)
+        assert {row.split("\t")[0] for row in output.splitlines()} == expected, line
+
+
+def test_zsh_script_is_valid(tmp_path: Path) -> None:
+    run("zsh", "-n", save_script("zsh", tmp_path))

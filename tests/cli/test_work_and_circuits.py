@@ -1,0 +1,108 @@
+"""`work list`, `work show`, `circuits` and `audit`, and the IDs that commands accept."""
+
+import json
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import dashboard
+import msgspec
+import pytest
+from dashboard import change
+from fake_node import FakeNode, fake_node
+from in_process import ringrift
+
+from ringrift.client import node_socket_path
+from ringrift.wire.details import (
+    AttemptView,
+    NodeDetailView,
+    PlacementView,
+    WorkDetailView,
+    WorkListView,
+)
+from ringrift.wire.views import AuditLineView, AuditView, WaitReasonView
+
+REASON = WaitReasonView(code="no_slot", text="no free slot", detail="all 4 slots are in use")
+PENDING = change(dashboard.WORK[2], id=900, waiting=REASON)
+
+
+@pytest.fixture
+def data() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="rr-") as folder:
+        yield Path(folder)
+
+
+@pytest.fixture
+def node(data: Path) -> Iterator[FakeNode]:
+    with fake_node(node_socket_path(data)) as server:
+        server.status = dashboard.CLUSTER
+        yield server
+
+
+def serve(node: FakeNode, path: str, view: object) -> None:
+    node.raw[path] = 200, msgspec.json.encode(view)
+
+
+def test_work_list_shows_progress_and_waiting_reasons(node: FakeNode, data: Path) -> None:
+    serve(node, "/work", WorkListView(at=0, items=(dashboard.WORK[0], PENDING)))
+    _, running, pending = ringrift("work", "list", "--data", data).stdout.splitlines()
+    assert "40 of 64 games" in running
+    assert pending.startswith("#900") and "no free slot" in pending
+
+
+def test_work_show_explains_a_pending_item(node: FakeNode, data: Path) -> None:
+    busy = [PlacementView(f"n{n}", {}, "slots are in use", "later") for n in range(199)]
+    detail = WorkDetailView(
+        at=0,
+        item=PENDING,
+        placement=(*busy, PlacementView("n-22c4", {}, "drained", "never")),
+        attempts=(AttemptView("n-22c4", 1e9, 5.0, "failed", "out of memory"),),
+        parameters={"games": "64"},
+    )
+    serve(node, "/work/900", detail)
+    page = ringrift("work", "show", "#900", "--data", data).stdout
+    for fact in (REASON.detail, "and 196 more", "bellows", "drained", "out of memory"):
+        assert fact in page
+    assert f"ringrift logs --job 900 --data {data}" in page
+    as_json = ringrift("work", "show", "900", "--json", "--data", data).stdout
+    assert msgspec.json.decode(as_json, type=WorkDetailView) == detail
+
+
+def test_work_commands_use_the_status_of_an_older_node(node: FakeNode, data: Path) -> None:
+    node.raw["/work"] = node.raw["/work/61"] = node.raw["/work/7"] = 404, b'{"error": "No route."}'
+    node.status = change(node.status, wait_reasons=None)
+    listed = json.loads(ringrift("work", "list", "--json", "--data", data).stdout)
+    assert len(listed) == len(node.status.work)
+    shown = ringrift("work", "show", "61", "--data", data)
+    assert "40 of 64 games" in shown.stdout and "Warning" in shown.stderr
+    assert ringrift("work", "show", "7", "--data", data).returncode == 2
+
+
+def test_circuits_lists_another_node_or_reports_why_it_cannot(node: FakeNode, data: Path) -> None:
+    detail = NodeDetailView(at=0, node=dashboard.NODE, work=(), circuits=dashboard.CIRCUITS[:1])
+    serve(node, "/nodes/n-22c4", detail)
+    assert len(json.loads(ringrift("circuits", "bellows", "--json", "--data", data).stdout)) == 1
+    serve(node, "/nodes/n-22c4", change(detail, circuits=None, error="it is unreachable"))
+    done = ringrift("circuits", "bellows", "--data", data)
+    assert (done.returncode, done.stdout) == (1, "") and "unreachable" in done.stderr
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["drain --detach", "restart", "circuits reset", "operator revoke", "operator raft add-voter"],
+)
+def test_display_name_selects_one_of_two_namesakes(
+    node: FakeNode, data: Path, command: str
+) -> None:
+    done = ringrift(*command.split(), "anvil-b7d2", "--data", data)
+    assert done.returncode == 0, done.stderr
+    assert "n-b7d2" in msgspec.structs.astuple(node.actions[0])
+
+
+def test_audit_shows_current_setting_names_except_in_json(node: FakeNode, data: Path) -> None:
+    result = "changed cluster settings: pipeline.fit_first_rows is now 600"
+    line = AuditLineView(index=7, at=1e9, by="n-b7d2", action="", result=result, refused=False)
+    serve(node, "/audit?limit=50", AuditView(lines=(line,)))
+    page = ringrift("audit", "--data", data).stdout
+    assert "anvil-b7d2: " in page and "pipeline.min_new_samples is now 600" in page
+    assert result in ringrift("audit", "--json", "--data", data).stdout
