@@ -10,7 +10,6 @@ import msgspec
 from cyclopts import App, Parameter
 
 from ringrift.cli.target import AsJson, Profile, fail, flag, print_json
-from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import printable
 
@@ -43,19 +42,14 @@ def show(
 ) -> None:
     """Show a profile's effective settings, including environment overrides."""
     from ringrift.node.runtime.profile import load_settings, read_setting_origins
-    from ringrift.node.runtime.settings import SECTIONS, SettingsError
+    from ringrift.node.runtime.settings import SettingsError, redact_settings
     from ringrift.node.runtime.variables import find_setting_variables
 
     try:
         settings, given = load_settings(profile, os.environ), read_setting_origins(profile)
     except SettingsError as error:
         fail(str(error), 2)
-    values = {
-        f"{section}.{field}": value
-        for section in SECTIONS
-        for field, value in msgspec.to_builtins(getattr(settings, section)).items()
-    }
-    values["peers.proxy"] = str(parse_proxy(settings.peers.proxy) or "")  # Hides credentials.
+    values = redact_settings(settings)
     overrides = find_setting_variables(os.environ)
     origins = given | {".".join(field): f"variable {name}" for name, field in overrides.items()}
     _warn_about_variables()
