@@ -1,6 +1,9 @@
 """The `doctor` command."""
 
+import os
 import sys
+from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
@@ -10,16 +13,34 @@ from ringrift.cli.target import (
     AsJson,
     DataDirectory,
     PortOffset,
+    Target,
     fail,
+    flag,
+    is_user_directory,
     print_json,
+    resolve_addresses,
+    warn,
 )
+from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
-    pass
+    from ringrift.client import Address
+    from ringrift.doctor.check import Installation
 
 
 def doctor(
-    *,
+    *checks: Annotated[str, Parameter(help="Checks to run, as named by --list. Default: all.")],
+    list_checks: Annotated[bool, flag("List the checks without running them.", "--list")] = False,
+    fix: Annotated[
+        bool, flag("Perform safe repairs on this machine, then run the checks again.")
+    ] = False,
+    url: Annotated[
+        str | None,
+        Parameter(
+            help="URL of a node to check remotely, with the credentials in --data. Default: the "
+            "local node or, for an operator or viewer, the address shown by `ringrift remote`."
+        ),
+    ] = None,
     profile: Annotated[
         str | None,
         Parameter(help="Profile name or .toml path. Default: the one that the node last used."),
@@ -28,29 +49,103 @@ def doctor(
     port_offset: PortOffset = 0,
     as_json: AsJson = False,
 ) -> None:
-    """Run all diagnostic checks and print the results."""
-    from ringrift.doctor.runner import (
-        all_passed,
-        build_checks,
-        format_report,
-        resolve_installation,
-        run_checks,
-    )
+    """Run diagnostic checks and print the results."""
+    from ringrift.doctor.report import format_report
+    from ringrift.doctor.runner import all_passed, build_checks, run_and_repair, run_checks
+
+    _require_known_checks(checks)
+    if list_checks:
+        if fix:
+            fail("--list runs no checks, so it cannot be combined with --fix", 2)
+        _print_catalog(checks, as_json)
+        return
+    installation = _resolve_installation(profile, data, url, port_offset)
+    if installation.url is not None and port_offset:
+        fail("--port-offset applies only to a local node; put the port in --url instead", 2)
+    _print_progress(f"Checking {installation.url or 'this machine'} …")
+    if fix:
+        results = run_and_repair(
+            installation, checks, lambda check: _print_progress(f"Repairing {check} …")
+        )
+    else:
+        results = run_checks(build_checks(installation, checks))
+    if as_json:
+        print_json(results)
+    else:
+        sys.stdout.write(format_report(results))
+        if fix and not any(result.repaired or result.repair_error for result in results):
+            print("Nothing was changed: no finding has an automatic repair.")
+    raise SystemExit(0 if all_passed(results) else 1)
+
+
+def _print_progress(message: str) -> None:
+    if sys.stderr.isatty():
+        print(printable(message), file=sys.stderr)
+
+
+def _require_known_checks(ids: Sequence[str]) -> None:
+    import difflib
+
+    from ringrift.doctor.catalog import CHECKS
+
+    known = [spec.id for spec in CHECKS]
+    for given in ids:
+        if given not in known:
+            close = difflib.get_close_matches(given, known, n=1)
+            hint = f"did you mean {close[0]!r}?" if close else "see `ringrift doctor --list`"
+            fail(f"Unknown check {given!r}; {hint}", 2)
+
+
+def _print_catalog(ids: Sequence[str], as_json: bool) -> None:
+    from ringrift.doctor.catalog import CHECKS
+    from ringrift.doctor.report import format_catalog
+
+    specs = [spec for spec in CHECKS if not ids or spec.id in ids]
+    if as_json:
+        fields = ("id", "family", "name", "description", "remote")
+        print_json([{field: getattr(spec, field) for field in fields} for spec in specs])
+    else:
+        sys.stdout.write(format_catalog(specs))
+
+
+def _resolve_installation(
+    profile: str | None, data: Path | None, url: str | None, port_offset: int
+) -> "Installation":
+    """Select a node as other commands do, but accept an unusable directory so it can be checked."""
+    from ringrift.client import Remote
+    from ringrift.doctor.runner import resolve_installation
     from ringrift.node.lifecycle.locate import locate
     from ringrift.node.runtime.directory import PathError
 
-    # `resolve_directory` would exit on an unusable directory, which the checks should report.
+    target = Target(profile or DEFAULT_PROFILE, data, url)
     try:
-        installation = resolve_installation(
-            locate(profile or DEFAULT_PROFILE, data).data, profile, port_offset
-        )
+        directory = locate(target.profile, data, remote=url is not None).data
+        if data is None and not os.access(directory / "identity.json", os.F_OK):
+            directory = locate(target.profile, None, remote=True).data
     except PathError as error:
         fail(str(error), 2)
-    if sys.stderr.isatty():
-        print("Checking this machine …", file=sys.stderr)
-    found = run_checks(build_checks(installation))
-    if as_json:
-        print_json(found)
-    else:
-        sys.stdout.write(format_report(found))
-    raise SystemExit(0 if all_passed(found) else 1)
+    if url is None and not is_user_directory(directory):
+        return resolve_installation(directory, profile, port_offset)
+    address = _choose_address(resolve_addresses(target))
+    if isinstance(address, Remote):
+        return resolve_installation(address.data, profile, port_offset, address)
+    return resolve_installation(directory, profile, port_offset, str(address))
+
+
+def _choose_address(addresses: "Sequence[Address]") -> "Address":
+    """Return the first address that responds, or else the preferred address. Save nothing."""
+    from ringrift.client import AddressError, Client, ClientError
+
+    for address in addresses:
+        try:
+            with Client(address) as client:
+                if len(addresses) > 1:
+                    client.status()
+        except AddressError as error:
+            fail(str(error), 2)
+        except ClientError:
+            continue  # The checks report the cause.
+        if address != addresses[0]:
+            warn(f"{addresses[0]} is unavailable; checking {address}.")
+        return address
+    return addresses[0]

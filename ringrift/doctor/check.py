@@ -1,31 +1,64 @@
 """Check and result types, and a helper that runs expensive probes in a subprocess."""
 
 import subprocess
-from collections.abc import Callable, Mapping
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, cast
+from typing import Any, Literal, TypeVar, cast
 
 import msgspec
 
+from ringrift.client import Remote
 from ringrift.processes import PYTHON, existing_cwd
 
-State = Literal["ok", "warning", "failed", "crashed", "not applicable"]
+T = TypeVar("T")
+MAX_LISTED = 5
+
+State = Literal["ok", "warning", "failed", "crashed", "not applicable", "skipped", "unknown"]
+
+Repair = Callable[[], Iterator[str]]
+"""Performs a safe repair and yields a description of each change.
+
+Raises `OSError` or `ScriptError` on failure.
+"""
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """The value that a check observed, with a cause and a fix if there is a problem."""
+    """The value that a check observed, with a cause and a fix if there is a problem.
+
+    Attributes:
+        repair: The repair that `--fix` performs.
+        explains: The symptoms that other checks must not report again: names of background loops,
+            problem kinds, `KIND:SUBJECT` for a single problem, or `CONNECTION`.
+    """
 
     state: State
     value: str
     cause: str = ""
     fix: str = ""
+    repair: Repair | None = None
+    explains: tuple[str, ...] = ()
+
+
+CONNECTION = "connection"
+"""The symptom that this machine cannot connect to any other node."""
+
+
+class PrerequisiteError(Exception):
+    """A check lacks something that it needs. It is reported with `finding`."""
+
+    def __init__(self, finding: Finding) -> None:
+        super().__init__(finding.value)
+        self.finding = finding
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
     """A named diagnostic. `run` may block; if it raises, the check is reported as crashed."""
 
+    id: str
     family: str
     name: str
     run: Callable[[], Finding]
@@ -33,11 +66,19 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class Installation:
-    """The profile, data directory and port offset to check."""
+    """The node to check.
+
+    Attributes:
+        profile: The node's profile or, with `url`, the profile of this command.
+        data: The node's data directory or, with `url`, the directory of the local credentials.
+        port_offset: The node's port offset. If it is 0, a running node's own offset is used.
+        url: The address of a remote node, or None for the node in `data`.
+    """
 
     profile: str
     data: Path
     port_offset: int
+    url: Remote | str | None = None
 
 
 def ok(value: str) -> Finding:
@@ -48,16 +89,64 @@ def not_applicable(value: str) -> Finding:
     return Finding("not applicable", value)
 
 
-def warning(value: str, *, cause: str, fix: str) -> Finding:
-    return Finding("warning", value, cause, fix)
+def skipped(reason: str) -> Finding:
+    return Finding("skipped", f"skipped: {reason}")
 
 
-def failed(value: str, *, cause: str, fix: str) -> Finding:
-    return Finding("failed", value, cause, fix)
+def unknown(reason: str) -> Finding:
+    return Finding("unknown", f"unknown: {reason}")
+
+
+def warning(
+    value: str, *, cause: str, fix: str, repair: Repair | None = None, explains: Sequence[str] = ()
+) -> Finding:
+    return Finding("warning", value, cause, fix, repair, tuple(explains))
+
+
+def failed(value: str, *, cause: str, fix: str, explains: Sequence[str] = ()) -> Finding:
+    return Finding("failed", value, cause, fix, None, tuple(explains))
+
+
+def format_list(items: Sequence[str], separator: str = ", ") -> str:
+    """Join the first few items, and count the rest."""
+    rest = len(items) - MAX_LISTED
+    return separator.join([*items[:MAX_LISTED], *([f"and {rest} more"] if rest > 0 else [])])
+
+
+def format_count(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
+def format_duration(seconds: float) -> str:
+    for unit, length in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds / length:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+def once(function: Callable[[], T]) -> Callable[[], T]:
+    """Wrap a function so that all threads share the result or exception of its first call."""
+    lock, outcome = threading.Lock(), Future[T]()
+
+    def call() -> T:
+        with lock:
+            if not outcome.done():
+                try:
+                    outcome.set_result(function())
+                except Exception as error:  # noqa: BLE001 (raised again below)
+                    outcome.set_exception(error)
+        return outcome.result()
+
+    return call
 
 
 class ScriptError(Exception):
     """A probe script failed. The message is its last line of error output, if any."""
+
+
+# Garbage collection and interpreter shutdown take a third of the time of a PyTorch probe.
+_PROLOGUE = "import gc; gc.disable()"
+_EPILOGUE = "import os, sys; sys.stdout.flush(); os._exit(0)"
 
 
 def run_script(
@@ -71,7 +160,7 @@ def run_script(
     Raises:
         ScriptError: The script failed, timed out or printed no JSON.
     """
-    command = [*PYTHON, "-c", script, *arguments]
+    command = [*PYTHON, "-c", f"{_PROLOGUE}\n{script}\n{_EPILOGUE}", *arguments]
     try:
         process = subprocess.run(
             command,

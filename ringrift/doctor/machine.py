@@ -1,4 +1,4 @@
-"""Check memory, disk, CPU, Python, installed packages, PyTorch and the game engine."""
+"""Check memory, disk, CPU, Python, the cache directory, installed packages and PyTorch."""
 
 import os
 import re
@@ -11,7 +11,6 @@ from typing import Any
 from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, warning
 from ringrift.engine.caches import (
     CacheError,
-    build_cache_environment,
     cache_directory,
     temporary_cache_path,
 )
@@ -191,47 +190,3 @@ def check_torch(
             fix = f"{DRIVER_FIX}; `nvidia-smi` must show CUDA {result['cuda']} or newer"
         return failed(value, cause=cause, fix=fix)
     return ok(value)
-
-
-GAMES_TIMEOUT_S = 420.0  # compiling every kernel takes about two minutes, more on a busy machine
-
-# Nine short games from the public corpus, covering all boards, 2-4 players, rare moves and endings.
-GOLDEN = Path(__file__).with_name("golden.jsonl")
-
-GAMES_SCRIPT = """
-import json, pathlib, sys, time
-from ringrift.engine.verify import verify_file
-started = time.monotonic()
-report = verify_file(pathlib.Path(sys.argv[1]), lambda report: None)
-print(json.dumps({"games": report.games, "steps": report.steps,
-                  "differences": report.differences, "examples": report.examples[:1],
-                  "seconds": time.monotonic() - started}))
-"""
-
-
-def _replay_golden_games(data: Path) -> dict[str, Any]:
-    environment = build_cache_environment(os.environ, NodePaths(data).cache)
-    return run_script(GAMES_SCRIPT, str(GOLDEN), timeout_s=GAMES_TIMEOUT_S, environment=environment)
-
-
-def check_golden_games(
-    data: Path, replay: Callable[[Path], dict[str, Any]] = _replay_golden_games
-) -> Finding:
-    """Replay the golden games and check their legal moves, states and results."""
-    try:
-        result = replay(data)
-    except (ScriptError, CacheError) as error:
-        return failed(
-            "the engine kernels failed to run",
-            cause=str(error),
-            fix="remove ringrift/numba from the cache directory and run `ringrift doctor` again",
-        )
-    value = f"{result['games']} games, {result['steps']} steps in {result['seconds']:.1f} s"
-    if result["differences"] or not result["steps"]:
-        first = result["examples"][0] if result["examples"] else "nothing was compared"
-        return failed(
-            f"{value}, {result['differences']} differences",
-            cause=first,
-            fix="do not train with this installation: reinstall ringrift and report the bug",
-        )
-    return ok(f"{value}, no differences")

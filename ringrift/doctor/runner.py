@@ -1,51 +1,44 @@
-"""Run all checks concurrently and format the results."""
+"""Select checks, run them concurrently, and perform their repairs."""
 
-import os
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 import msgspec
-from msgspec.structs import asdict
 
-from ringrift.client import ClientError
-from ringrift.doctor import machine, network, node
-from ringrift.doctor.check import Check, Finding, Installation, State
+from ringrift.client import Remote
+from ringrift.doctor.catalog import CHECKS, CheckSpec
+from ringrift.doctor.check import (
+    Check,
+    Finding,
+    Installation,
+    PrerequisiteError,
+    Repair,
+    ScriptError,
+    State,
+    once,
+    skipped,
+)
+from ringrift.doctor.context import Context
 from ringrift.node.runtime.directory import (
     LEGACY_DEFAULT_PROFILE,
     NodePaths,
     PathError,
     read_profile_name,
 )
-from ringrift.node.runtime.profile import load_settings
-from ringrift.node.runtime.settings import HttpSettings, SettingsError
-from ringrift.wire.text import printable_lines
-
-SYMBOLS: Final[dict[State, str]] = {
-    "ok": "✓",
-    "warning": "!",
-    "failed": "✗",
-    "crashed": "☠",
-    "not applicable": "–",
-}
-LABELS: Final = {
-    "computes": "computation",
-    "processor": "CPU",
-    "log": "Raft log",
-    "port of the status page": "status port",
-    "port of the sentinel": "sentinel port",
-    "network for its cards": "model size",
-    "problems of the cluster": "cluster problems",
-}
-"""Display names for checks. The keys appear in `--json` output and must not change."""
 
 
 class CheckResult(msgspec.Struct, frozen=True):
-    """A finding, with the name and duration of its check."""
+    """A finding, with the names and duration of its check.
+
+    Attributes:
+        repairable: Whether `--fix` has a repair for the finding.
+        repaired: The changes that `--fix` made before this result was obtained.
+        repair_error: Why the repair failed, or an empty string.
+    """
 
     family: str
     name: str
@@ -54,53 +47,48 @@ class CheckResult(msgspec.Struct, frozen=True):
     cause: str
     fix: str
     seconds: float
+    id: str
+    repairable: bool = False
+    repaired: tuple[str, ...] = ()
+    repair_error: str = ""
 
 
-def _load_http_settings(profile: str) -> HttpSettings:
-    try:
-        return load_settings(profile, os.environ).http
-    except SettingsError:
-        return HttpSettings()  # The profile check reports the error.
-
-
-def resolve_installation(data: Path, profile: str | None, port_offset: int) -> Installation:
-    """Return the installation to check, defaulting to the node's own profile and port offset."""
-    # Ignore errors here: the checks report an unusable directory or an unresponsive node.
-    with suppress(OSError, PathError):
+def resolve_installation(
+    data: Path, profile: str | None, port_offset: int, url: Remote | str | None = None
+) -> Installation:
+    """Return the installation to check, defaulting to the node's own profile."""
+    with suppress(OSError, PathError):  # The checks report an unusable directory.
         profile = profile or read_profile_name(NodePaths(data))
-    with suppress(ClientError):
-        port_offset = port_offset or node.fetch_status(data).port_offset or 0
-    return Installation(profile or LEGACY_DEFAULT_PROFILE, data, port_offset)
+    return Installation(profile or LEGACY_DEFAULT_PROFILE, data, port_offset, url)
 
 
-def build_checks(installation: Installation) -> tuple[Check, ...]:
-    """Return all checks in report order, starting with the most costly failures."""
-    data, ports = installation.data, _load_http_settings(installation.profile)
-    status_port, sentinel_port = (
-        port + installation.port_offset for port in (ports.port, ports.sentinel_port)
-    )
-    return (
-        Check("torch", "computes", machine.check_torch),
-        Check("python", "version", machine.check_python),
-        Check("python", "packages", machine.check_packages),
-        Check("machine", "processor", machine.check_cpu),
-        Check("machine", "free memory", machine.check_memory),
-        Check("machine", "free disk", partial(machine.check_disk, data)),
-        Check("machine", "caches", partial(machine.check_cache, data)),
-        Check("engine", "golden games", partial(machine.check_golden_games, data)),
-        Check("data", "directory", partial(node.check_directory, data)),
-        Check("data", "socket path", partial(node.check_socket_path, data)),
-        Check("data", "log", partial(node.check_raft_log, data)),
-        Check("network", "proxy", partial(network.check_proxy, installation.profile)),
-        Check("network", "tailscale", partial(network.check_tailscale, installation.profile)),
-        Check("node", "profile", partial(node.check_profile, installation.profile)),
-        Check("node", "port of the status page", partial(node.check_port, status_port, data)),
-        Check("node", "port of the sentinel", partial(node.check_port, sentinel_port, data)),
-        Check("node", "health", partial(node.check_health, data)),
-        Check("node", "network for its cards", partial(node.check_architecture, data)),
-        Check("node", "problems of the cluster", partial(node.check_problems, data)),
-        Check("node", "sentinel", partial(node.check_sentinel, sentinel_port, data)),
-    )
+def build_checks(installation: Installation, ids: Collection[str] = ()) -> tuple[Check, ...]:
+    """Return the checks in `ids`, or all checks, in report order. Each observes only once."""
+    context = Context(installation)
+    specs = [spec for spec in CHECKS if not ids or spec.id in ids]
+    for spec in specs:
+        context.checks[spec.id] = once(partial(_evaluate, partial(_run_spec, spec, context)))
+    return tuple(Check(spec.id, spec.family, spec.name, context.checks[spec.id]) for spec in specs)
+
+
+def _run_spec(spec: CheckSpec, context: Context) -> Finding:
+    if context.url is not None and not spec.remote:
+        return skipped("run `ringrift doctor` on the node's machine")
+    return spec.run(context)
+
+
+def _evaluate(run: Callable[[], Finding]) -> Finding:
+    try:
+        return run()
+    except PrerequisiteError as error:
+        return error.finding
+    except Exception as error:  # noqa: BLE001 (one crash must not stop the other checks)
+        return Finding(
+            "crashed",
+            type(error).__name__,
+            cause=str(error) or "no error message",
+            fix="report this as a bug in `ringrift doctor`",
+        )
 
 
 def run_checks(checks: Sequence[Check]) -> list[CheckResult]:
@@ -111,36 +99,57 @@ def run_checks(checks: Sequence[Check]) -> list[CheckResult]:
 
 def _run_check(check: Check) -> CheckResult:
     started = time.monotonic()
+    finding = _evaluate(check.run)
+    return CheckResult(
+        family=check.family,
+        name=check.name,
+        state=finding.state,
+        value=finding.value,
+        cause=finding.cause,
+        fix=finding.fix,
+        seconds=round(time.monotonic() - started, 3),
+        id=check.id,
+        repairable=finding.repair is not None,
+    )
+
+
+def run_and_repair(
+    installation: Installation, ids: Collection[str], on_repair: Callable[[str], object]
+) -> list[CheckResult]:
+    """Run checks and perform their repairs. If there were any, run the checks again.
+
+    Args:
+        installation: The node to check.
+        ids: The checks to run. Empty means all.
+        on_repair: Called with a check's ID before its repair starts.
+    """
+    checks = build_checks(installation, ids)
+    results = run_checks(checks)
+    outcomes: dict[str, tuple[tuple[str, ...], str]] = {}
+    for check in checks:
+        if (repair := check.run().repair) is not None:
+            on_repair(check.id)
+            outcomes[check.id] = _perform(repair)
+    if not outcomes:
+        return results
+    return [
+        msgspec.structs.replace(result, repaired=changes, repair_error=error)
+        for result in run_checks(build_checks(installation, ids))
+        for changes, error in [outcomes.get(result.id, ((), ""))]
+    ]
+
+
+def _perform(repair: Repair) -> tuple[tuple[str, ...], str]:
+    """Return a repair's changes and its error message. A failed repair may have made changes."""
+    changes: list[str] = []
     try:
-        finding = check.run()
-    except Exception as error:  # noqa: BLE001 (one crash must not stop the other checks)
-        finding = Finding(
-            "crashed",
-            type(error).__name__,
-            cause=str(error) or "no error message",
-            fix="report this as a bug in `ringrift doctor`",
-        )
-    seconds = round(time.monotonic() - started, 3)
-    return CheckResult(family=check.family, name=check.name, seconds=seconds, **asdict(finding))
+        for change in repair():
+            changes.append(change)
+    except (OSError, ScriptError) as error:
+        return tuple(changes), str(error)
+    return tuple(changes), ""
 
 
 def all_passed(results: Sequence[CheckResult]) -> bool:
-    """Return whether no check failed or crashed. Warnings count as passing."""
-    return not any(result.state in ("failed", "crashed") for result in results)
-
-
-def format_report(results: Sequence[CheckResult]) -> str:
-    """Format one line for each check, followed by the cause and fix of any problem."""
-    lines: list[str] = []
-    labels = [f"{result.family} {LABELS.get(result.name, result.name)}" for result in results]
-    width = max(map(len, labels), default=0)
-    for result, label in zip(results, labels, strict=True):
-        lines.append(f"{SYMBOLS[result.state]} {label:<{width}}  {result.value}")
-        if result.cause:
-            lines.append(f"  {'':<{width}}  cause: {result.cause}")
-        if result.fix:
-            lines.append(f"  {'':<{width}}  fix:   {result.fix}")
-    counts = {state: sum(result.state == state for result in results) for state in SYMBOLS}
-    totals = ", ".join(f"{number} {state}" for state, number in counts.items() if number)
-    lines.append(f"\n{len(results)} checks: {totals}.")
-    return printable_lines("\n".join(lines)) + "\n"
+    """Return whether no check or repair failed or crashed. Warnings count as passing."""
+    return not any(each.state in ("failed", "crashed") or each.repair_error for each in results)

@@ -81,8 +81,8 @@ class KernelFiles:
             content = read_bounded(path, MAX_FILE_BYTES)
         except OSError:
             return None
-        payload, checksum = content[:-_CHECKSUM_BYTES], content[-_CHECKSUM_BYTES:]
-        if checksum != _compute_checksum(path, payload):
+        payload = _extract_payload(path, content)
+        if payload is None:
             _warn_once(f"Found damaged kernels in {self._folder.parents[1]}; recompiling them.")
             return None
         self._trace("[cache] %s loaded from %r", kind, str(path))
@@ -105,6 +105,31 @@ def warn_unwritable(root: Path, error: OSError) -> None:
         f"Cannot write to the kernel cache {root} ({error.strerror}), so every process will "
         "recompile its kernels. Fix the directory or set NUMBA_CACHE_DIR to a writable one."
     )
+
+
+def is_damaged(path: Path) -> bool:
+    """Return whether a cache file is unreadable or corrupt, or is an index without a data file."""
+    try:
+        if _extract_payload(path, read_bounded(path, MAX_FILE_BYTES)) is None:
+            return True
+    except FileNotFoundError:
+        return False
+    except OSError:
+        return True
+    return path.suffix == ".nbi" and not path.with_suffix(".1.nbc").exists()
+
+
+def discard_file(path: Path) -> None:
+    """Delete a cache file and the index that refers to it. Concurrent readers see a cache miss."""
+    index = path if path.suffix == ".nbi" else path.with_suffix("").with_suffix(".nbi")
+    index.unlink(missing_ok=True)
+    path.unlink(missing_ok=True)
+
+
+def _extract_payload(path: Path, content: bytes) -> bytes | None:
+    """Return a file's contents without the checksum, or None if the checksum is wrong."""
+    payload, checksum = content[:-_CHECKSUM_BYTES], content[-_CHECKSUM_BYTES:]
+    return payload if checksum == _compute_checksum(path, payload) else None
 
 
 def _compute_checksum(path: Path, payload: bytes) -> bytes:

@@ -85,7 +85,12 @@ class ReachabilityMonitor:
             await self._clock.sleep(RETRY_INTERVAL_S)
             await self._refresh_addresses()
             conclusive = self._settings.inbound != "auto" or await self._test_reachability()
-            pulse.report({"status": self._peers.reachability}, self._describe())
+            figures = {
+                "status": self._peers.reachability,
+                "dial_back": self._detector.status,
+                "dial_back_failures": self._detector.failures,
+            }
+            pulse.report(figures, self._describe())
             if conclusive:
                 members = sum(1 for _ in self._state().members.nodes())
                 await self._clock.sleep(max(MIN_INTERVAL_S, members * INTERVAL_PER_MEMBER_S))

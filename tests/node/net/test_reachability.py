@@ -9,7 +9,6 @@ import trio
 from cluster_support import ledger_with_replica_tracking
 from trio.testing import MockClock
 
-from ringrift.doctor.network import check_tailscale
 from ringrift.node.membership.addresses import parse_tailscale_status
 from ringrift.node.net.peers import NodeAddress
 from ringrift.node.net.reachability import ReachabilityDetector, choose_probers
@@ -91,9 +90,7 @@ def test_only_voters_with_the_new_protocol_dial_back() -> None:
     assert choose_probers(state, "me", {"n": new}) == [new]
 
 
-def test_tailscale_userspace_mode_advertises_its_ip_and_needs_a_proxy(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_tailscale_userspace_mode_advertises_its_ip() -> None:
     status = json.dumps(
         {"BackendState": "Running", "TUN": False, "Self": {"TailscaleIPs": ["100.64.0.7"]}}
     )
@@ -102,14 +99,6 @@ def test_tailscale_userspace_mode_advertises_its_ip_and_needs_a_proxy(
         str(NodeAddress.from_settings(PeersSettings(), 8775, own_ips).reach.addresses[0])
         == "100.64.0.7:8775"
     )
-
-    (tmp_path / "tailscale").write_text(f"#!/bin/sh\necho '{status}'")
-    (tmp_path / "tailscale").chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setenv("RINGRIFT_DISCOVERY_TAILSCALE", "true")
-    assert check_tailscale("cpu").state == "warning"
-    monkeypatch.setenv("RINGRIFT_PEERS_PROXY", "socks5://localhost:1055")
-    assert check_tailscale("cpu").state == "ok"
 
 
 @pytest.mark.parametrize("peer_dials", [False, True])

@@ -1,0 +1,208 @@
+"""Observations that several checks share. Each is made at most once, when it is first needed."""
+
+import errno
+import os
+import shlex
+import socket
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import httpx
+import msgspec
+
+from ringrift.bounded import MIB, read_bounded
+from ringrift.client import Client, ClientError, NotRunningError, Remote
+from ringrift.doctor.check import (
+    Finding,
+    Installation,
+    PrerequisiteError,
+    State,
+    not_applicable,
+    once,
+    skipped,
+)
+from ringrift.doctor.engine import probe_engine
+from ringrift.node.lifecycle.locate import holds_user_credentials, is_member
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.profile import load_settings
+from ringrift.node.runtime.settings import Settings, SettingsError
+from ringrift.wire.decoding import json_decoder
+from ringrift.wire.fixes import COMMANDS_WITH_PORTS
+from ringrift.wire.join import Place
+from ringrift.wire.views import LoopView, NodeView, SettingView, StatusView
+
+NOT_RUNNING = "no node is running"
+NO_CLUSTER = "this machine is not a cluster member"
+STANDALONE = "the node is standalone"
+OLDER_NODE = "not reported by this node's version"
+
+
+@dataclass(frozen=True, slots=True)
+class NodeReport:
+    """A node's responses.
+
+    Attributes:
+        status: The node's status.
+        received_at: The local Unix time at which the status arrived.
+        settings: The cluster settings, or None if the node did not return them.
+    """
+
+    status: StatusView
+    received_at: float
+    settings: tuple[SettingView, ...] | None
+
+
+class Context:
+    """The installation to check, and what is known about it. Safe to share between threads.
+
+    Methods named `require_*` raise `PrerequisiteError`, which ends the calling check.
+
+    Attributes:
+        fetch_report: Returns the node's responses. Raises `ClientError`.
+        load_settings: Returns the profile with this process's variables. Raises `SettingsError`.
+        probe_engine: Returns the state of the kernels. Raises `ScriptError` or `CacheError`.
+        checks: The function that returns each selected check's finding, by check ID.
+    """
+
+    def __init__(self, installation: Installation) -> None:
+        self.profile, self.data, self.url = (
+            installation.profile,
+            installation.data,
+            installation.url,
+        )
+        self.paths = NodePaths(self.data)
+        self.fetch_report = once(self._fetch_report)
+        self.load_settings = once(partial(load_settings, self.profile, os.environ))
+        self.probe_engine = once(partial(probe_engine, self.data))
+        self.checks: dict[str, Callable[[], Finding]] = {}
+        self._port_offset = installation.port_offset
+
+    def _fetch_report(self) -> NodeReport:
+        if self.url is None and is_unserved(self.paths.socket):
+            raise NotRunningError(NOT_RUNNING)
+        with Client(self.url or self.paths.socket) as client:
+            status, received_at, settings = client.status(), time.time(), None
+            with suppress(ClientError):
+                settings = client.settings().settings
+        return NodeReport(status, received_at, settings)
+
+    @property
+    def status(self) -> StatusView | None:
+        """The node's status, or None if it did not return one."""
+        try:
+            return self.fetch_report().status
+        except ClientError:
+            return None
+
+    @property
+    def port_offset(self) -> int:
+        """The `--port-offset` option or, by default, the running node's offset."""
+        return self._port_offset or (self.status and self.status.port_offset) or 0
+
+    @property
+    def holds_user_credentials(self) -> bool:
+        """Whether the data directory belongs to an operator or viewer."""
+        return holds_user_credentials(self.paths)
+
+    @property
+    def in_cluster(self) -> bool:
+        """Whether the node or the local credentials belong to a cluster that others can join."""
+        if isinstance(self.url, str):
+            return find_loop(self.require_status(), "peers") is not None
+        return self.url is not None or is_member(self.paths) or self.holds_user_credentials
+
+    @property
+    def is_standalone(self) -> bool:
+        """Whether a node exists that has no peer port."""
+        return not self.in_cluster and (bool(self.url) or os.access(self.paths.identity, os.F_OK))
+
+    def require_cluster(self) -> None:
+        if not self.in_cluster:
+            reason = STANDALONE if self.is_standalone else NO_CLUSTER
+            raise PrerequisiteError(not_applicable(reason))
+
+    def require_status(self) -> StatusView:
+        """Return the node's status. The health check reports why a request failed."""
+        try:
+            return self.fetch_report().status
+        except ClientError as error:
+            if self.is_stopped(error):
+                raise PrerequisiteError(not_applicable(NOT_RUNNING)) from error
+            raise PrerequisiteError(skipped("the node returned no status")) from error
+
+    def is_stopped(self, error: ClientError) -> bool:
+        """Return whether a request failed because no local node is listening."""
+        is_hung = isinstance(error.__cause__, httpx.TimeoutException)
+        return self.url is None and isinstance(error, NotRunningError) and not is_hung
+
+    def require_settings(self) -> Settings:
+        """Return the local settings. The profile check reports why they are invalid."""
+        try:
+            return self.load_settings()
+        except SettingsError as error:
+            raise PrerequisiteError(not_applicable("the profile is invalid")) from error
+
+    def list_voter_addresses(self) -> dict[str, tuple[str, ...]]:
+        """Return the HOST:PORT addresses of the voters to connect to, by node ID.
+
+        Without a status, return the addresses that were saved when this machine joined.
+        """
+        if (status := self.status) is not None:
+            return {
+                member.id: member.addresses
+                for member in status.members
+                if member.votes and member.addresses and (self.url or member.id != status.node_id)
+            }
+        try:
+            content = read_bounded(self.paths.seeds, MIB)
+            seeds = json_decoder(dict[str, tuple[Place, ...]]).decode(content)
+        except FileNotFoundError:
+            return {}
+        except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
+            fix = 'restore the file from a backup, or write {"VOTER": [["HOST", PORT]]} into it'
+            finding = Finding("failed", f"cannot read {self.paths.seeds}", str(error), fix)
+            raise PrerequisiteError(finding) from error
+        return {voter: tuple(map(str, places)) for voter, places in seeds.items() if places}
+
+    def collect_explained(self, *check_ids: str) -> dict[str, State]:
+        """Wait for other checks, and return the state of the finding that explains each symptom."""
+        findings = [self.checks[each]() for each in check_ids if each in self.checks]
+        findings.sort(key=lambda finding: finding.state == "failed")
+        return {symptom: finding.state for finding in findings for symptom in finding.explains}
+
+    def format_command(self, *arguments: str) -> str:
+        """Format a ringrift command that addresses the same node."""
+        target = [] if self.url is None else ["--url", str(self.url)]
+        if self.url is None or isinstance(self.url, Remote):
+            target += ["--data", str(self.data)]
+        if self._port_offset and arguments[0] in COMMANDS_WITH_PORTS:
+            target += ["--port-offset", str(self._port_offset)]
+        return shlex.join(["ringrift", *arguments, *target])
+
+
+def is_unserved(path: Path) -> bool:
+    """Return whether it is certain that no process listens on a Unix socket path."""
+    if not os.access(path, os.F_OK):
+        return True
+    with socket.socket(socket.AF_UNIX) as probe, suppress(OSError):  # The path may be too long.
+        probe.setblocking(False)  # The backlog of a hung node may be full.
+        return probe.connect_ex(str(path)) == errno.ECONNREFUSED
+    return False
+
+
+def find_loop(status: StatusView, name: str) -> LoopView | None:
+    """Return one of the background loops of the node that sent `status`."""
+    return next((loop for loop in status.loops if loop.name == name), None)
+
+
+def list_live_nodes(status: StatusView) -> list[NodeView]:
+    """Return the node that sent `status` and the nodes that it knows to be alive."""
+    return [
+        node
+        for node in status.nodes
+        if node.id == status.node_id or (node.alive and not node.silent)
+    ]

@@ -1,0 +1,647 @@
+"""Break one thing at a time, and assert that exactly one check reports it."""
+
+import os
+import socket
+import time
+from collections.abc import Callable, Iterator
+from importlib import metadata
+from types import SimpleNamespace
+from typing import NamedTuple
+
+import httpx
+import pytest
+from msgspec.structs import replace
+
+from ringrift import client
+from ringrift.doctor import context, discovery, engine, machine, network
+from ringrift.doctor.catalog import CHECKS
+from ringrift.node.net import certificates
+from ringrift.node.runtime import hardware
+from ringrift.wire import views
+from tests.doctor.doctor_site import (
+    DAY_S,
+    ENGINE_REPORT,
+    NAMES,
+    PROFILE,
+    TORCH_RESULT,
+    Site,
+    days_ago,
+    list_flagged,
+    open_site,
+)
+
+Breakage = Callable[[Site], object]
+
+
+class Fault(NamedTuple):
+    check: str
+    state: str
+    text: str
+    apply: Breakage
+
+
+FAULTS: list[Fault] = []
+
+
+def fault(check: str, state: str, text: str) -> Callable[[Breakage], Breakage]:
+    """Register a breakage that only `check` must report, in `state` and mentioning `text`."""
+
+    def register(apply: Breakage) -> Breakage:
+        FAULTS.append(Fault(check, state, text, apply))
+        return apply
+
+    return register
+
+
+@pytest.fixture
+def site(monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+    with open_site(monkeypatch) as opened:
+        yield opened
+
+
+@fault("torch", "failed", "libtorch is missing")
+def torch_cannot_be_imported(site: Site) -> None:
+    (site.directory / "torch.py").write_text("raise ImportError('libtorch is missing')")
+    site.patch.setenv("PYTHONPATH", str(site.directory))
+    site.enable_torch_probe()
+
+
+@fault("torch", "failed", "error of 0.5")
+def torch_computes_incorrectly(site: Site) -> None:
+    site.patch.setattr(machine, "run_script", lambda *_, **__: TORCH_RESULT | {"error": 0.5})
+
+
+@fault("python", "failed", "3.11 or newer")
+def python_is_too_old(site: Site) -> None:
+    site.patch.setattr(machine, "sys", SimpleNamespace(version_info=(3, 10, 2)))
+
+
+@fault("packages", "failed", "absent-package is missing")
+def package_is_missing(site: Site) -> None:
+    site.patch.setattr(metadata, "requires", lambda _: ["absent-package"])
+
+
+@fault("cpu", "warning", "more than twice")
+def cpu_is_overloaded(site: Site) -> None:
+    site.patch.setattr(os, "getloadavg", lambda: (1e4, 1e4, 1e4))
+
+
+@fault("memory", "failed", "killed")
+def memory_is_low(site: Site) -> None:
+    site.set_free_memory(1)
+
+
+@fault("disk", "failed", "claims no work")
+def disk_is_full(site: Site) -> None:
+    site.patch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=machine.GB))
+
+
+@fault("cache-directory", "warning", "XDG_CACHE_HOME")
+def no_persistent_cache_is_writable(site: Site) -> None:
+    site.paths.cache.touch()
+    site.patch.delenv("NUMBA_CACHE_DIR", raising=False)
+    site.patch.setattr("tempfile.tempdir", str(site.directory))
+    for variable in ("HOME", "XDG_CACHE_HOME"):
+        site.patch.setenv(variable, str(site.profile))
+
+
+@fault("kernel-cache", "warning", "--fix")
+def kernel_file_is_damaged(site: Site) -> None:
+    report = replace(ENGINE_REPORT, damaged=("/cache/a.nbc",), replay=None)
+    site.patch.setattr(context, "probe_engine", lambda _: report)
+
+
+@fault("kernel-cache", "warning", "11 of 12")
+def kernels_are_missing(site: Site) -> None:
+    site.stop_node()
+    site.patch.setattr(context, "probe_engine", lambda _: replace(ENGINE_REPORT, missing=("rows",)))
+
+
+@fault("golden-games", "failed", "step 3: hash")
+def engine_replays_differently(site: Site) -> None:
+    report = replace(ENGINE_REPORT, replay=engine.Replay(9, 106, 2, ("step 3: hash",), 0.3))
+    site.patch.setattr(context, "probe_engine", lambda _: report)
+
+
+@fault("data-directory", "warning", "chmod go-w")
+def directory_is_world_writable(site: Site) -> None:
+    site.data.chmod(0o777)
+
+
+@fault("data-directory", "failed", "chown -R")
+def file_was_created_with_sudo(site: Site) -> None:
+    # Permissions cannot be used here, because the tests may run as root.
+    access, path = os.access, site.data / "lock"
+    path.touch()
+    site.patch.setattr(os, "access", lambda each, mode: each != path and access(each, mode))
+
+
+@fault("socket-path", "failed", "too long")
+def directory_path_is_too_long(site: Site) -> None:
+    site.stop_node()
+    site.data = site.data.rename(site.directory / ("x" * 100))
+
+
+@fault("socket", "failed", "not a socket")
+def socket_path_is_a_directory(site: Site) -> None:
+    site.stop_node()
+    site.paths.socket.mkdir()
+
+
+@fault("raft-log", "failed", "vote file")
+def vote_file_is_corrupt(site: Site) -> None:
+    site.paths.log.mkdir()
+    (site.paths.log / "vote").write_bytes(b"\0" * 20)
+
+
+@fault("credentials", "failed", "operator authority")
+def certificate_expired(site: Site) -> None:
+    site.reissue(age_days=31)
+    site.fail_loop("credentials", "the certificate is valid for -1.0 days")
+
+
+@fault("credentials", "failed", "ringrift join")
+def operator_certificate_expired(site: Site) -> None:
+    site.become_operator(age_days=31)
+
+
+@fault("credentials", "failed", "clock")
+def certificate_is_not_valid_yet(site: Site) -> None:
+    site.reissue(age_days=-3)
+
+
+@fault("credentials", "warning", "renewal is overdue")
+def certificate_was_not_renewed(site: Site) -> None:
+    site.reissue(age_days=25)
+
+
+@fault("credentials", "failed", "node.key does not match node.pem")
+def key_belongs_to_another_certificate(site: Site) -> None:
+    (site.paths.tls / "node.key").write_bytes(certificates.encode_key(certificates.generate_key()))
+
+
+@fault("credentials", "failed", "does not lead to root.pem")
+def root_belongs_to_another_cluster(site: Site) -> None:
+    root = certificates.create_root(days_ago(0)).certificate
+    (site.paths.tls / "root.pem").write_bytes(certificates.encode_certificates(root))
+
+
+@fault("credentials", "failed", "belongs to bellows-1")
+def certificate_was_copied_from_another_node(site: Site) -> None:
+    site.reissue("bellows-1")
+
+
+@fault("credentials", "failed", "not a PEM certificate")
+def certificate_is_truncated(site: Site) -> None:
+    os.truncate(site.paths.tls / "node.pem", 100)
+
+
+@fault("credentials", "failed", "cannot read")
+def certificate_was_deleted(site: Site) -> None:
+    (site.paths.tls / "node.pem").unlink()
+
+
+@fault("credentials", "failed", "signer.key does not match")
+def signing_key_belongs_to_another_certificate(site: Site) -> None:
+    (site.paths.tls / "signer.key").write_bytes((site.paths.tls / "node.key").read_bytes())
+
+
+@fault("credentials", "warning", "expires in 30 days")
+def signing_certificate_expires_soon(site: Site) -> None:
+    site.reissue(signer_age_days=700)
+
+
+@fault("credentials", "failed", "signing certificate expired")
+def signing_certificate_expired(site: Site) -> None:
+    site.reissue(signer_age_days=740)
+
+
+@fault("key-permissions", "warning", "signer.key has mode 0644")
+def key_is_world_readable(site: Site) -> None:
+    (site.paths.tls / "signer.key").chmod(0o644)
+
+
+@fault("proxy", "failed", "***@127.0.0.1")
+def proxy_is_stopped(site: Site) -> None:
+    closed = site.stack.enter_context(socket.socket())
+    closed.bind(("127.0.0.1", 0))
+    url = f"http://user:secret@127.0.0.1:{closed.getsockname()[1]}"
+    site.patch.setenv("RINGRIFT_PEERS_PROXY", url)
+
+
+@fault("tailscale", "warning", "not installed")
+def tailscale_is_needed_but_not_installed(site: Site) -> None:
+    site.patch.setenv("RINGRIFT_PEERS_ADVERTISE", "anvil.example.ts.net")
+
+
+@fault("tailscale", "warning", "start tailscaled")
+def tailscale_daemon_is_stopped(site: Site) -> None:
+    site.install_tailscale("exit 1")
+
+
+@fault("tailscale", "warning", "tailscale up")
+def tailscale_is_down(site: Site) -> None:
+    site.install_tailscale(BackendState="Stopped")
+
+
+@fault("tailscale", "failed", "tailscale login")
+def tailscale_is_needed_but_logged_out(site: Site) -> None:
+    site.patch.setenv("RINGRIFT_PEERS_ADVERTISE", "100.64.0.7")
+    site.install_tailscale(BackendState="NeedsLogin")
+
+
+@fault("tailscale", "warning", "expires in 3 days")
+def tailscale_key_expires_soon(site: Site) -> None:
+    site.install_tailscale(Self={"KeyExpiry": days_ago(-3).isoformat()})
+
+
+@fault("tailscale", "warning", "key expired")
+def tailscale_key_expired(site: Site) -> None:
+    site.install_tailscale(BackendState="NeedsLogin", Self={"KeyExpiry": days_ago(1).isoformat()})
+
+
+@fault("tailscale", "warning", "RINGRIFT_PEERS_PROXY")
+def tailscale_userspace_mode_has_no_proxy(site: Site) -> None:
+    site.install_tailscale(TUN=False)
+
+
+@fault("tailscale", "warning", "cannot parse")
+def tailscale_prints_invalid_output(site: Site) -> None:
+    site.install_tailscale("echo nonsense")
+    site.fail_loop("tailscale", "cannot parse tailscale status")
+
+
+@fault("mdns", "failed", "cannot multicast")
+def running_node_cannot_multicast(site: Site) -> None:
+    site.fail_loop("mdns", "cannot multicast on eth9")
+
+
+@fault("mdns", "failed", "'absent0' does not exist")
+def mdns_interface_is_missing(site: Site) -> None:
+    site.stop_node()
+    site.patch.setenv("RINGRIFT_DISCOVERY_INTERFACES", "absent0")
+
+
+@fault("mdns", "failed", "exclusively")
+def mdns_port_is_held(site: Site) -> None:
+    site.stop_node()
+    holder = site.stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+    holder.bind((discovery.MDNS_GROUP, 0))
+    site.patch.setattr(discovery, "MDNS_PORT", holder.getsockname()[1])
+
+
+@fault("voters", "warning", "connection refused")
+def voter_port_is_closed(site: Site) -> None:
+    site.peers["crucible"].stop()
+    site.add_problem("node_away", about="crucible-1")
+
+
+@fault("voters", "warning", "no response within")
+def voter_does_not_respond(site: Site) -> None:
+    silent = site.stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+    site.update_member("crucible", addresses=(f"127.0.0.1:{silent.getsockname()[1]}",))
+    site.patch.setattr(network, "CONNECT_TIMEOUT_S", 0.5)
+
+
+@fault("voters", "warning", "a different member responded")
+def voter_address_belongs_to_another_node(site: Site) -> None:
+    site.peers["crucible"].tls = site.create_tls("bellows")
+
+
+@fault("voters", "warning", "certificate has expired")
+def voter_presents_an_expired_certificate(site: Site) -> None:
+    site.peers["crucible"].tls = site.create_tls("crucible", age_days=31)
+
+
+@fault("voters", "failed", "0 of 2 voters")
+def stopped_node_reaches_no_voter(site: Site) -> None:
+    site.stop_node()
+    for server in site.peers.values():
+        server.stop()
+
+
+@fault("voters", "failed", "seeds.json")
+def saved_addresses_are_damaged(site: Site) -> None:
+    site.stop_node()
+    site.paths.seeds.write_text("{")
+
+
+@fault("inbound", "failed", "peers cannot connect to anvil")
+def voter_fails_dial_back_tests(site: Site) -> None:
+    figures = {"status": "unknown", "dial_back": "unknown", "dial_back_failures": 2}
+    site.set_loop("reachability", figures=figures)
+
+
+@fault("inbound", "failed", "operator role crucible node")
+def another_voter_is_behind_nat(site: Site) -> None:
+    site.update_node("crucible", inbound=False)
+
+
+@fault("inbound", "failed", "no working relay")
+def worker_behind_nat_has_no_relay(site: Site) -> None:
+    site.update_node("anvil", inbound=False, votes=False)
+    site.update(alive_peers=0)
+
+
+@fault("profile", "failed", "RINGRIFT_HTTP_PORT")
+def variable_is_misspelled(site: Site) -> None:
+    site.patch.setenv("RINGRIFT_HTTP_PROT", "1")
+
+
+@fault("settings", "failed", "RINGRIFT_PROMOTION_MINIMUM_OPENINGS")
+def variable_conflicts_with_profile(site: Site) -> None:
+    site.profile.write_text(f"{PROFILE}[pipeline]\nevaluation_openings = 30\n")
+    site.patch.setenv("RINGRIFT_PROMOTION_MINIMUM_OPENINGS", "31")
+
+
+@fault("settings", "failed", "config set promotion.minimum_games")
+def cluster_setting_conflicts_with_profile(site: Site) -> None:
+    site.share_setting("promotion.minimum_games", 100_000)
+    site.fail_loop("settings-check", "no model can be promoted")
+
+
+@fault("settings", "warning", "RINGRIFT_PIPELINE_BATCH_SIZE sets 32, but the cluster uses 128")
+def cluster_setting_overrides_variable(site: Site) -> None:
+    site.patch.setenv("RINGRIFT_PIPELINE_BATCH_SIZE", "32")
+    site.share_setting("pipeline.batch_size", 128)
+
+
+@fault("settings", "warning", "test.toml:6 sets hex8_2p,hex8_3p")
+def cluster_setting_overrides_profile_file(site: Site) -> None:
+    site.profile.write_text(f'{PROFILE}[pipeline]\nconfigs = ["hex8_2p", "hex8_3p"]\n')
+    site.share_setting("pipeline.configs", ["hex8_2p"])
+
+
+@fault("status-port", "failed", f"process {os.getpid()}")
+def status_port_is_taken(site: Site) -> None:
+    site.serve(8770 + site.offset, {})
+
+
+@fault("sentinel-port", "failed", "--port-offset")
+def sentinel_port_is_taken(site: Site) -> None:
+    site.serve(8790 + site.offset, {})
+
+
+@fault("peer-port", "failed", "is in use")
+def peer_port_is_taken(site: Site) -> None:
+    site.serve(8775 + site.offset, {})
+
+
+@fault("peer-port", "failed", "peers.listen")
+def listen_address_is_not_local(site: Site) -> None:
+    site.patch.setenv("RINGRIFT_PEERS_LISTEN", "192.0.2.1")
+
+
+@fault("health", "failed", "loop history: slow disk")
+def background_loop_fails(site: Site) -> None:
+    site.fail_loop("history", "slow disk")
+
+
+@fault("health", "failed", "no quorum")
+def quorum_is_lost(site: Site) -> None:
+    site.update(voter_quorum_ok=False, healthy=False, reason="no leader")
+    site.add_problem("quorum_lost", severity="problem")
+
+
+@fault("health", "failed", "still starting")
+def node_refuses_the_request(site: Site) -> None:
+    site.responses["/status"] = views.ErrorView(error="still starting")
+
+
+@fault("health", "failed", "did not respond")
+def node_is_hung(site: Site) -> None:
+    site.stop_node()
+    site.stack.enter_context(socket.create_server(str(site.paths.socket), family=socket.AF_UNIX))
+    site.patch.setattr(client, "_TIMEOUT", httpx.Timeout(0.2))
+
+
+@fault("health", "warning", "blocked for 900 ms")
+def event_loop_lags(site: Site) -> None:
+    site.update_node("anvil", loop_lag_ms=900.0)
+    site.add_problem("loop_lags", about="anvil-1")
+
+
+@fault("health", "failed", "Cannot connect")
+def remote_node_is_stopped(site: Site) -> None:
+    site.become_operator()
+    site.peers["anvil"].stop()
+
+
+@fault("model-size", "warning", "pipeline.network=v3")
+def gpu_trains_small_models(site: Site) -> None:
+    site.patch.setattr(hardware, "detect_gpus", lambda: ("GPU",))
+    site.share_setting("pipeline.network", "tiny")
+
+
+@fault("sentinel", "failed", "last exit: killed")
+def sentinel_has_no_responsive_node(site: Site) -> None:
+    site.serve_sentinel(node_answers=False)
+
+
+@fault("sentinel", "warning", "20 s ago (killed)")
+def node_crashed_recently(site: Site) -> None:
+    site.serve_sentinel(last_restart_age_s=20.0)
+
+
+@fault("certificates", "warning", "crucible expires in 4 days")
+def peer_does_not_renew(site: Site) -> None:
+    site.update_node("crucible", certificate_expires_s=4 * DAY_S)
+    site.add_problem("loop_fails", about="crucible-1", loops=("credentials",))
+
+
+@fault("certificates", "failed", "expired on crucible")
+def peer_certificate_expired(site: Site) -> None:
+    site.update_node("crucible", certificate_expires_s=-1.0)
+
+
+@fault("signers", "warning", "on bellows, run `ringrift operator authority")
+def only_one_voter_can_sign(site: Site) -> None:
+    site.update_node("bellows", signer=False)
+    site.add_problem("single_signer")
+
+
+@fault("signers", "failed", "start bellows")
+def only_signer_is_down(site: Site) -> None:
+    site.update_node("anvil", signer=False)
+    site.update_node("bellows", alive=False)
+
+
+@fault("clocks", "warning", "crucible is 5 minutes behind")
+def peer_clock_is_behind(site: Site) -> None:
+    site.update_node("crucible", clock_offset_s=-300.0)
+
+
+@fault("clocks", "failed", "anvil is 2 hours ahead")
+def own_clock_is_ahead(site: Site) -> None:
+    site.update_node("bellows", "crucible", clock_offset_s=-7200.0)
+    site.fail_loop("credentials", "this machine's clock is 2 hours ahead of other nodes")
+
+
+@fault("clocks", "warning", "this machine is 10 minutes ahead")
+def operator_clock_is_ahead(site: Site) -> None:
+    site.become_operator()
+    site.update(at=time.time() - 600)
+
+
+@fault("versions", "warning", "0.1.0 on crucible")
+def builds_differ(site: Site) -> None:
+    site.update_node("crucible", version="0.1.0")
+
+
+@fault("versions", "warning", "format 11 is not supported by crucible")
+def node_blocks_the_format_upgrade(site: Site) -> None:
+    site.update(active_format=9)
+    site.update_member("crucible", supported_format=9)
+
+
+@fault("versions", "failed", "exits until it is upgraded")
+def node_lacks_the_active_format(site: Site) -> None:
+    site.update_member("crucible", supported_format=9)
+
+
+@fault("versions", "warning", "anvil runs 9.0.0")
+def command_and_node_differ(site: Site) -> None:
+    site.update(build="9.0.0+abcdef0")
+    site.update_node(*NAMES, version="9.0.0+abcdef0")
+
+
+@fault("workers", "warning", "worker.kinds")
+def no_node_trains(site: Site) -> None:
+    site.update_node(*NAMES, kinds=("selfplay", "evaluation"))
+    site.add_problem("nobody_can")
+
+
+@fault("workers", "warning", "undrain crucible")
+def only_worker_is_drained(site: Site) -> None:
+    site.update_node("anvil", "bellows", kinds=())
+    site.update_node("crucible", mode="drained")
+
+
+@fault("replicas", "warning", "fewer than 3 replicas")
+def files_are_under_replicated(site: Site) -> None:
+    site.update(replicas=replace(site.status.replicas, under_replicated=1, fewest=1))
+
+
+@fault("replicas", "failed", "no replica of 2")
+def files_are_lost(site: Site) -> None:
+    site.update(replicas=replace(site.status.replicas, under_replicated=2, unavailable=2, fewest=0))
+    site.fail_loop("copies", "2 files are unavailable")
+
+
+@fault("backups", "warning", "backup.to")
+def cluster_has_no_backups(site: Site) -> None:
+    site.update(backups=())
+
+
+@fault("backups", "warning", "3 hours old on anvil")
+def backup_is_overdue(site: Site) -> None:
+    site.update(backups=(replace(site.status.backups[0], age_s=3 * 3600.0),))
+
+
+@fault("backups", "failed", "3 days old")
+def backup_is_days_old(site: Site) -> None:
+    site.update(backups=(replace(site.status.backups[0], age_s=3 * DAY_S),))
+
+
+@fault("backups", "warning", "none yet on anvil")
+def backup_never_completed(site: Site) -> None:
+    site.update(backups=(replace(site.status.backups[0], age_s=None),))
+
+
+@fault("backups", "failed", "access denied")
+def backup_destination_refuses(site: Site) -> None:
+    site.fail_loop("backup", "access denied")
+
+
+@fault("problems", "failed", "ringrift work retry 57")
+def work_item_failed(site: Site) -> None:
+    site.add_problem("work_failed", severity="problem", cure="ringrift work retry 57")
+
+
+@pytest.mark.parametrize("broken", FAULTS, ids=lambda each: each.apply.__name__)
+def test_only_the_responsible_check_reports_a_fault(site: Site, broken: Fault) -> None:
+    broken.apply(site)
+    results = site.diagnose()
+    assert list_flagged(results) == {broken.check: broken.state}, results
+    result = results[broken.check]
+    assert result.cause and result.fix
+    assert broken.text in f"{result.value} {result.cause} {result.fix}"
+    assert "secret" not in repr(results)
+
+
+def test_every_listed_check_has_a_fault() -> None:
+    assert {each.check for each in FAULTS} == {spec.id for spec in CHECKS}
+
+
+def test_healthy_cluster_passes(site: Site) -> None:
+    site.install_tailscale(Self={"KeyExpiry": days_ago(-90).isoformat()})
+    site.serve_sentinel()
+    states = {name: result.state for name, result in site.diagnose().items()}
+    not_passed = {name: state for name, state in states.items() if state != "ok"}
+    assert not_passed == dict.fromkeys(("raft-log", "proxy", "model-size"), "not applicable")
+
+
+def test_stopped_member_passes(site: Site) -> None:
+    site.stop_node()
+    results = site.diagnose()
+    assert list_flagged(results) == {}
+    assert results["voters"].state == results["mdns"].state == "ok"
+
+
+def test_standalone_node_gets_no_cluster_warnings(site: Site) -> None:
+    site.become_standalone()
+    site.install_tailscale(TUN=False)
+    site.patch.setattr(context, "probe_engine", lambda _: replace(ENGINE_REPORT, missing=("rows",)))
+    assert {result.state for result in site.diagnose().values()} == {"ok", "not applicable"}
+
+
+def test_worker_behind_nat_passes_with_relays(site: Site) -> None:
+    site.update_node("anvil", inbound=False, votes=False)
+    result = site.diagnose("inbound")["inbound"]
+    assert result.state == "ok" and "relays" in result.value
+
+
+def test_one_working_address_is_enough_for_a_voter(site: Site) -> None:
+    silent = site.stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+    ports = (silent.getsockname()[1], site.ports["bellows"], site.ports["crucible"])
+    site.update_member("crucible", addresses=tuple(f"127.0.0.1:{port}" for port in ports))
+    assert site.diagnose("voters")["voters"].state == "ok"
+
+
+def test_userspace_tailscale_passes_with_a_proxy(site: Site) -> None:
+    site.install_tailscale(TUN=False)
+    site.patch.setenv("RINGRIFT_PEERS_PROXY", "socks5://localhost:1055")
+    assert site.diagnose("tailscale")["tailscale"].state == "ok"
+
+
+def test_files_of_running_jobs_may_still_be_replicating(site: Site) -> None:
+    site.update_node("anvil", items=2)
+    site.update(replicas=replace(site.status.replicas, under_replicated=2, fewest=1))
+    assert site.diagnose("replicas")["replicas"].state == "ok"
+
+
+def test_values_missing_from_an_older_node_are_unknown(site: Site) -> None:
+    fields = ("inbound", "clock_offset_s", "certificate_expires_s", "signer", "kinds")
+    site.update_node(*NAMES, **dict.fromkeys(fields))
+    site.update(replicas=None, backups=None, active_format=None, loops=())
+    results = site.diagnose()
+    assert list_flagged(results) == {}
+    expected = {spec.id for spec in CHECKS if spec.family == "cluster"} | {"inbound"}
+    assert {name for name, result in results.items() if result.state == "unknown"} == expected
+
+
+def test_failing_loop_is_reported_if_no_selected_check_explains_it(site: Site) -> None:
+    site.fail_loop("mdns", "cannot multicast")
+    assert list_flagged(site.diagnose("health")) == {"health": "failed"}
+
+
+def test_warning_does_not_hide_a_severe_problem(site: Site) -> None:
+    site.update_node(*NAMES, kinds=())
+    site.add_problem("nobody_can", severity="problem")
+    assert list_flagged(site.diagnose()) == {"workers": "warning", "problems": "failed"}
+
+
+def test_doctor_does_not_suggest_running_itself(site: Site) -> None:
+    step = views.FixStep(text="Find the cause", command=("doctor",), node="anvil-1")
+    site.add_problem("work_failed", fix=(step,), cure="ringrift doctor")
+    assert "ringrift doctor" not in site.diagnose("problems")["problems"].fix
