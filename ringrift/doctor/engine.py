@@ -47,16 +47,17 @@ if not result["damaged"]:
 print(json.dumps(result))
 """
 
-# `load_kernels` compiles without taking the group locks, so jobs never wait for this low-priority
-# process. `compile_kernels` then only has to write the markers.
+# Unlike `compile_kernels`, `load_kernels` takes no group locks, so jobs never wait for this
+# low-priority process. It also recompiles deleted kernels of groups that are marked as compiled.
 COMPILE_SCRIPT = """
-import gc, os, time
+import gc, os
 gc.enable()
 os.nice(19)
-from ringrift.train.base.context import JobContext
-from ringrift.train.runner.precompile import compile_kernels, load_kernels
+from ringrift.train.runner.kernel_status import list_missing_groups, marker_path
+from ringrift.train.runner.precompile import load_kernels
 load_kernels()
-compile_kernels(JobContext(time.monotonic, lambda line: None, lambda: False), time.sleep)
+for group in list_missing_groups():
+    marker_path(group).touch()
 print("{}")
 """
 
