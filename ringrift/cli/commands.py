@@ -126,6 +126,14 @@ COMMAND_GROUPS: Final = {
             "Requires the node's Unix socket or the operator role. If the local node is stopped, "
             "reads its log files. With --job, --follow ends when the work item has finished.",
         ),
+        Command(
+            "debug",
+            "debug:debug",
+            "Write a support archive without secrets.",
+            "Collects versions, status, settings, diagnostics and logs. Works with --url, and when "
+            "the node is stopped. The archive's manifest lists anything that could not be "
+            "collected.",
+        ),
         Command("audit", "status:audit", "Show the audit log of cluster changes."),
     ),
     "Control training": (

@@ -6,6 +6,13 @@ from cyclopts import Parameter
 
 from ringrift.cli.main import build_parser
 
+ZSH_REGISTRATION = """\
+compdef _cyclopts_ringrift ringrift
+if [[ $funcstack[1] == _ringrift ]]; then
+  _cyclopts_ringrift "$@"
+fi"""
+"""The generated zsh script only defines a function. This lets zsh autoload or source it."""
+
 
 def completion(
     shell: Annotated[Literal["bash", "zsh", "fish"], Parameter(help="The shell to complete in.")],
@@ -13,3 +20,5 @@ def completion(
 ) -> None:
     """Print a script that completes commands, options and choices without running ringrift."""
     print(build_parser().generate_completion(shell=shell))
+    if shell == "zsh":
+        print(ZSH_REGISTRATION)

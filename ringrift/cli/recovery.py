@@ -30,6 +30,7 @@ from ringrift.cli.target import (
     DataDirectory,
     Profile,
     Target,
+    fail,
     flag,
     format_target_options,
     open_client,
@@ -59,6 +60,8 @@ def save(file: File, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False)
     from ringrift.node.lifecycle import backup
 
     with exit_on_recovery_error(), open_client(target) as client:
+        if not isinstance(client.address, Path):
+            fail("Snapshots require the node's Unix socket. Run this on the node's machine", 2)
         saved = backup.save(client.snapshot(), file)
     if as_json:
         print_json({"file": str(file), "cluster": saved.incarnation, "index": saved.state.index})

@@ -2,9 +2,10 @@
 
 import math
 import textwrap
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from msgspec.structs import replace
 from rich.cells import cell_len
 
 from ringrift.cli.status_summary import (
@@ -22,8 +23,9 @@ from ringrift.wire.fixes import format_fix
 from ringrift.wire.views import ConfigView, ProblemView, StatusView, WorkView
 
 LABEL_WIDTH = 11
-MAX_FIX_LINES = 4
-"""The most screen lines that one problem's fix may use on the one-screen report."""
+LINES_WITHOUT_FIX = 17
+"""The height of a report with one problem, configuration and job, apart from the problem's fix."""
+FIX_INDENT = " " * len("  cause   ")
 
 Block = list[str]
 
@@ -48,10 +50,10 @@ def format_screen(status: StatusView, columns: int, lines: int) -> list[str]:
     names = build_display_names(status)
     summary = [clip(format_verdict(status), columns)]
     summary += (_fit_topic(topic, columns) for topic in list_topics(status, names))
-    problems = _sort_problems(status)
     running = [item for item in status.work if item.state == "claimed"]
+    problems = _Section("problem", [], [], len(status.problems or ()))
     sections = [
-        _Section("problem", [], [_fit_problem(each, columns) for each in problems], len(problems)),
+        problems,
         _split_table("config", _format_configs(status, columns), len(status.configs)),
         _split_table(
             "job",
@@ -64,11 +66,18 @@ def format_screen(status: StatusView, columns: int, lines: int) -> list[str]:
         body = [line for section in sections for line in section.render()]
         return [*summary, *body, *_format_omissions(sections, columns)]
 
-    # Start with everything, because the note about omissions takes a line itself.
+    def fits() -> bool:
+        return count_screen_lines(render(), columns) <= lines
+
+    problems.entries = [_fit_problem(each, columns, lines) for each in _sort_problems(status)]
     for section in sections:
-        section.shown = min(len(section.entries), lines)
-    while count_screen_lines(render(), columns) > lines and any(each.shown for each in sections):
-        max(reversed(sections), key=_rank_for_trimming).shown -= 1
+        section.shown = len(section.entries)
+    if not fits():
+        fix_lines = lines - LINES_WITHOUT_FIX
+        problems.entries = [
+            _fit_problem(each, columns, fix_lines) for each in _sort_problems(status)
+        ]
+        _fill_sections(sections, fits)
     return render()
 
 
@@ -99,9 +108,18 @@ def count_screen_lines(lines: Iterable[str], columns: int) -> int:
     return sum(max(1, math.ceil(cell_len(line) / columns)) for line in lines)
 
 
-def _rank_for_trimming(section: _Section) -> int:
-    """Rank the section with the most entries first. In a tie, table rows go before problems."""
-    return 0 if section.shown == 0 else 2 * section.shown + (section.noun != "problem")
+def _fill_sections(sections: Sequence[_Section], fits: Callable[[], bool]) -> None:
+    """Add one entry to each section in turn, for as long as the report fits."""
+    for section in sections:
+        section.shown = 0
+    growing = list(sections)
+    while growing:
+        section = growing.pop(0)
+        section.shown += 1
+        if section.shown <= len(section.entries) and fits():
+            growing.append(section)
+        else:
+            section.shown -= 1
 
 
 def _split_table(noun: str, table: Block, total: int) -> _Section:
@@ -134,19 +152,31 @@ def _sort_problems(status: StatusView) -> list[ProblemView]:
     return sorted(status.problems or (), key=lambda problem: problem.severity != "problem")
 
 
-def _fit_problem(problem: ProblemView, columns: int) -> Block:
-    """Format a problem's title, cause and fix. Commands stay whole so that they can be pasted."""
+def _fit_problem(problem: ProblemView, columns: int, fix_lines: int) -> Block:
+    """Format a problem's title and cause, and as many steps of its fix as fit in `fix_lines`."""
     title, cause = format_full_problem(problem)[:2]
-    commands = {step.shell for step in problem.fix} if problem.fix else {problem.cure}
-    indent = " " * len("  cause   ")
     fix: Block = []
+    for steps in range(len(problem.fix), -1, -1):
+        if steps == len(problem.fix):
+            fix = _wrap_fix(problem, columns)
+        else:
+            fix = _wrap_fix(replace(problem, fix=problem.fix[:steps], cure=""), columns)
+            omitted = text.plural(len(problem.fix) - steps, "more step" if steps else "step")
+            fix.append(f"… {omitted} in `ringrift health`")
+        if count_screen_lines((FIX_INDENT + line for line in fix), columns) <= fix_lines:
+            break
+    labelled = [f"  {'' if number else 'fix':<8}{line}" for number, line in enumerate(fix)]
+    return [clip(title, columns), clip(cause, columns), *labelled]
+
+
+def _wrap_fix(problem: ProblemView, columns: int) -> Block:
+    """Wrap a fix's instructions. Commands stay whole so that they can be pasted."""
+    commands = {step.shell for step in problem.fix} if problem.fix else {problem.cure}
+    lines: Block = []
     for line in format_fix(problem):
         is_command = line.strip() in commands
-        fix += [line] if is_command else textwrap.wrap(line, columns - len(indent))
-    if count_screen_lines((indent + line for line in fix), columns) > MAX_FIX_LINES:
-        fix = ["See the steps in `ringrift health`."]
-    steps = [f"  {'' if number else 'fix':<8}{line}" for number, line in enumerate(fix)]
-    return [clip(title, columns), clip(cause, columns), *steps]
+        lines += [line] if is_command else textwrap.wrap(line, columns - len(FIX_INDENT))
+    return lines
 
 
 def _format_configs(status: StatusView, width: int | None) -> Block:

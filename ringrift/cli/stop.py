@@ -33,6 +33,9 @@ POLL_INTERVAL_S = 0.1
 
 
 def stop(
+    # `restart` and `drain` take a node name, so explain why this command does not.
+    node: Annotated[str | None, Parameter(help="Not supported.", show=False)] = None,
+    /,
     *,
     timeout: Annotated[
         str, Parameter(help="Exit with code 1 if the node has not stopped in this time.")
@@ -45,7 +48,7 @@ def stop(
     from ringrift.cli.node_processes import find_node_processes
 
     timeout_s = parse_duration(timeout, "--timeout", minimum="1s", maximum="1d")
-    directory = _resolve_local_directory(target)
+    directory = _resolve_local_directory(target, node)
     sentinels, nodes = find_node_processes(directory)
     was_running = bool(sentinels or nodes)
     if was_running:
@@ -68,12 +71,12 @@ def stop(
         print("Stopped." if was_running else f"No node is running in {directory}.")
 
 
-def _resolve_local_directory(target: Target) -> Path:
+def _resolve_local_directory(target: Target, node: str | None) -> Path:
     directory = resolve_target_directory(target.profile, target.data)
-    if target.url is not None or is_user_directory(directory):
+    if node is not None or target.url is not None or is_user_directory(directory):
         fail(
-            "`ringrift stop` cannot stop a remote node. Run it on the node's machine without "
-            "--url, or stop the node's jobs from here with `ringrift drain NODE`",
+            "`ringrift stop` stops only a local node. Run it on the node's machine without a name "
+            "or --url, or stop a remote node's jobs with `ringrift drain NODE`",
             2,
         )
     return directory

@@ -303,26 +303,36 @@ def remember_address(address: "Address", status: "StatusView | None" = None) -> 
 
 @contextmanager
 def open_client(target: Target) -> Generator["Client"]:
-    """Connect to the target. On a client error, print its message and exit.
+    """Connect to the target. On a client error, print its message and exit."""
+    from ringrift.client import AddressError, ClientError
 
-    Failover happens only here, with a read-only request, so an action is never sent twice.
-    """
-    from ringrift.client import AddressError, Client, ClientError, Remote
-
-    addresses = resolve_addresses(target)
-    preferred = addresses[0]
-    if isinstance(preferred, Remote):
-        renew_if_due(preferred)
-    may_fail_over = isinstance(preferred, Remote) and target.url is None
     try:
-        with _connect_to_any(addresses) if may_fail_over else Client(preferred) as client:
+        with connect(target) as client:
             yield client
-        if not may_fail_over:
-            remember_address(preferred)
+        if target.url is not None:
+            remember_address(client.address)
     except AddressError as error:
         fail(str(error), 2)
     except ClientError as error:
         fail(str(error), 1)
+
+
+def connect(target: Target) -> "Client":
+    """Return a client for the target, which the caller must close.
+
+    Failover happens only here, with a read-only request, so an action is never sent twice.
+
+    Raises:
+        ClientError: The address or credentials are unusable, or no remembered node is available.
+    """
+    from ringrift.client import Client, Remote
+
+    addresses = resolve_addresses(target)
+    if isinstance(addresses[0], Remote):
+        renew_if_due(addresses[0])
+        if target.url is None:
+            return _connect_to_any(addresses)
+    return Client(addresses[0])
 
 
 def _connect_to_any(addresses: "Sequence[Address]") -> "Client":

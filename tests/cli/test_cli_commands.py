@@ -428,6 +428,19 @@ def test_up_attaches_to_a_running_node_and_leaves_it_running(node: FakeNode, dat
     assert errors == "" and "Stopping" not in rest
 
 
+def test_up_prints_plain_text_on_a_dumb_terminal(node: FakeNode, data: Path) -> None:
+    keyboard, terminal = pty.openpty()
+    environment = os.environ | {"TERM": "dumb"}
+    command = build_command("up", "--data", data)
+    with subprocess.Popen(command, stdin=terminal, stdout=terminal, env=environment) as process:
+        os.close(terminal)
+        with os.fdopen(keyboard, "rb") as screen:
+            output = screen.readline() + screen.readline()
+            process.terminate()
+            assert process.wait(TIMEOUT_S) == 0
+    assert b"training hex8_2p" in output and b"\x1b" not in output
+
+
 def test_up_exits_cleanly_on_a_closed_pipe(node: FakeNode, data: Path) -> None:
     with subprocess.Popen(
         build_command("up", "--data", data),

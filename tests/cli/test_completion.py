@@ -13,6 +13,16 @@ COMP_WORDS=("$@") COMP_CWORD=$(($# - 1)) COMP_LINE="$*"; COMP_POINT=${#COMP_LINE
 $(complete -p ringrift | sed 's/.*-F \\([^ ]*\\).*/\\1/')
 echo "${COMPREPLY[@]}"
 """
+# Zsh completes only in its line editor, so type into a second shell on a pseudo-terminal.
+COMPLETE_IN_ZSH = """
+zmodload zsh/zpty
+zpty shell zsh -fi
+zpty -w shell "fpath+=$1; autoload -U compinit; compinit -uD"
+zpty -w shell 'ringrift() { print "<$*>" $((6 * 7)) }'
+zpty -w shell "ringrift $2"
+zpty -r shell output '*> 42*'
+print -r -- $output
+"""
 CASES = {
     "ringrift sta": {"status"},
     "ringrift work s": {"show"},
@@ -33,7 +43,7 @@ def save_script(shell: str, directory: Path) -> Path:
 
 
 def run(*arguments: str | Path) -> str:
-    return subprocess.run(arguments, capture_output=True, text=True, check=True).stdout
+    return subprocess.run(arguments, capture_output=True, text=True, check=True, timeout=120).stdout
 
 
 def test_bash_completes_commands_options_and_choices(tmp_path: Path) -> None:
@@ -52,5 +62,7 @@ def test_fish_completes_commands_options_and_choices(tmp_path: Path) -> None:
         assert {row.split("\t")[0] for row in output.splitlines()} == expected, line
 
 
-def test_zsh_script_is_valid(tmp_path: Path) -> None:
-    run("zsh", "-n", save_script("zsh", tmp_path))
+def test_zsh_completes_on_the_first_tab(tmp_path: Path) -> None:
+    save_script("zsh", tmp_path).rename(tmp_path / "_ringrift")
+    output = run("zsh", "-fc", COMPLETE_IN_ZSH, "zsh", tmp_path, "work list --state cl\t")
+    assert "<work list --state claimed>" in output

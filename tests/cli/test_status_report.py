@@ -77,6 +77,16 @@ def test_crowded_screen_shows_the_worst_facts_first() -> None:
     assert re.search(r"^Nodes +178/200 up · 22 unreachable .* \d+ more$", report, re.MULTILINE)
 
 
+@pytest.mark.parametrize(("jobs", "steps_shown"), [(0, 4), (100, 2)])
+def test_long_fix_is_shortened_only_on_a_crowded_screen(jobs: int, steps_shown: int) -> None:
+    status = build_status(1, 1, 1, jobs)
+    [problem] = status.problems or ()
+    status = change(status, problems=(change(problem, fix=problem.fix * 4),))
+    report = "\n".join(format_screen(status, 80, 23))
+    assert report.count(LONG_COMMAND) == steps_shown
+    assert ("2 more steps" in report) == (steps_shown == 2)
+
+
 def test_full_report_omits_nothing() -> None:
     status = build_status(200, 12, 60, 100)
     report = "\n".join(format_full_report(status, status.work))

@@ -85,6 +85,7 @@ def test_node_without_a_visible_sentinel_is_an_error(data: Path) -> None:
 
 def test_remote_target_is_rejected(data: Path, sentinel: Mock) -> None:
     assert ringrift("stop", "--url", "https://127.0.0.1:1", "--data", data).returncode == 2
+    assert "ringrift drain" in ringrift("stop", "gpu-3", "--data", data).stderr
     assert not sentinel.terminate.called
 
 
