@@ -17,6 +17,7 @@ from ringrift.node.services import ClusterServices, StandaloneServices
 from ringrift.node.worker.worker import Propose
 from ringrift.node.worker.workspace import Fetch
 from ringrift.wire.proxy import parse_proxy
+from ringrift.wire.reports import BackupReport
 
 MAX_THREADS = 4
 
@@ -33,17 +34,26 @@ class Backups:
         propose: Propose,
         full_disks: Callable[[], set[str]],
     ) -> None:
-        self._cluster = cluster
+        self._cluster, self._clock = cluster, base.clock
+        self._interval_s = base.settings.backup.interval_s
         self._threads = trio.CapacityLimiter(MAX_THREADS)
         self._fallback: fallback.BackupFallback | None = None
         self.fetch: Fetch = cluster.fetch
         self.loops: list[Loop] = []
         enabled = base.settings.backup.to and not base.options.embedded
-        service = self._enable(base, propose, full_disks) if enabled else None
+        service = self._service = self._enable(base, propose, full_disks) if enabled else None
         self.status_route, self.request_route = (
             build_status_route(service),
             build_request_route(service),
         )
+
+    def build_report(self) -> BackupReport | None:
+        """Return the age of the last complete backup, or None if backups are not configured."""
+        if self._service is None:
+            return None
+        at = self._service.view().last_success_at
+        age_s = None if at is None else max(0.0, self._clock.wall_ms() / 1000 - at)
+        return BackupReport(age_s, self._interval_s)
 
     def recovery_is_pending(self) -> bool:
         """Return whether any live node may still recover a lost file from its backup."""

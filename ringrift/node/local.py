@@ -23,6 +23,7 @@ from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.member import Membership, node_name
 from ringrift.node.lifecycle.restarts import is_planned_restart
+from ringrift.node.node_reports import NodeReports
 from ringrift.node.pipeline.allocation import ShareAllocator, Shares
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter
@@ -63,6 +64,7 @@ class Components(Protocol):
     worker: Worker
     replication: Replication
     supervisor: Supervisor
+    reports: NodeReports
 
 
 class LocalNode:
@@ -234,9 +236,9 @@ class LocalNode:
             history=self._node.recorder,
             sole_replicas=self._node.replication.sole_copies,
             drained=self._node.replication.drained,
-            blocked=find_blocked_kinds(
-                self._node.base.settings.worker.kinds, self.check_admission()
-            ),
+            reports=self._node.reports.list_reports(),
+            last_nodes=self._node.recorder.last_nodes,
+            replicas=self._node.replication.replicas,
             shares=self.compute_shares(),
             voters=replica.voters,
             heard_s=cluster.last_contact_ages(),

@@ -18,6 +18,7 @@ from starlette.routing import Route
 from ringrift.node.api import routes
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.api.cache import ViewCache
+from ringrift.node.api.details import build_access_route, build_detail_routes
 from ringrift.node.api.probes import build_probe_app, build_probe_routes
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.api.tokens import build_tokens_route
@@ -47,6 +48,7 @@ from ringrift.node.net.certificates import root_fingerprint
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.server import Bind, bind_loopback, bind_unix, build_server_loop
 from ringrift.node.net.server import bind as bind_address
+from ringrift.node.node_reports import NodeReports
 from ringrift.node.pipeline import shared
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
@@ -160,6 +162,7 @@ class Node:
             blocking=base.blocking,
             interval_s=settings.node.view_interval_s,
         )
+        self.reports = NodeReports(self)
         self.views = ViewCache(
             replica=replica,
             process=self.local.describe_process(),
@@ -168,6 +171,7 @@ class Node:
             interval_s=settings.node.view_interval_s,
             ratings=self.ratings,
             publish=self.events.publish,
+            watch_peers=self.reports.collector.watch,
         )
         self.day = TimeSeries(lambda: self.views.status, self.recorder, clock)
         self.logs = LogService(base, self.cluster, self.recorder, self.recorded_events)
@@ -234,6 +238,7 @@ class Node:
                 lambda: build_settings_view(self.replica.state, self.base.settings)
             ),
             routes.build_audit_route(self._state),
+            *build_detail_routes(self.views, self.cluster.queries, self.recorder.list_attempts),
             *self.day.routes,
             *self.games.routes,
             *self.monitoring.routes,
@@ -245,6 +250,7 @@ class Node:
             routes.build_actions_route(self.environment.guard(self.actions.act)),
             self.backups.request_route,
             *self.logs.routes,
+            build_access_route(self._state, privileged=True),
             build_tokens_route(self._state, self.clock),
         ]
         self.requests.track(member_routes)
@@ -295,15 +301,17 @@ class Node:
         bind_socket = partial(bind_unix, self.base.paths.socket)
         snapshot = routes.build_snapshot_route(self.replica.snapshot)
         self.requests.track([snapshot])
+        access = build_access_route(self._state, privileged=False)
         return [
             Loop("ratings", self.ratings.run),
             Loop("views", self.views.run, settings.node.view_interval_s),
+            *([] if self.base.peers is None else [Loop("reports", self.reports.collector.run)]),
             Loop("day", self.day.run, SAMPLE_INTERVAL_S),
             Loop("identity", self._build_duplicate_check().run),
             *self.games.loops,
             *self.monitoring.loops,
             *self._build_probe_loops(),
-            Loop("http", self._build_server(read_routes, bind_http)),
+            Loop("http", self._build_server([*read_routes, access], bind_http)),
             Loop("operators", self._build_server([*member_routes, snapshot], bind_socket)),
         ]
 

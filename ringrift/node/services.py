@@ -100,6 +100,9 @@ class StandaloneServices:
     def can_sign(self) -> bool:
         return False
 
+    def get_certificate_lifetime_s(self) -> float | None:
+        return None
+
     def member_statuses(self) -> Mapping[str, MemberStatus]:
         return {}
 
@@ -247,6 +250,10 @@ class ClusterServices:
     def can_sign(self) -> bool:
         """Whether this node can sign certificates."""
         return self._peers.credentials.signer is not None
+
+    def get_certificate_lifetime_s(self) -> float | None:
+        """Return the seconds until this node's certificate expires."""
+        return 86_400 * self._peers.credentials.days_left(self._utc_now())
 
     def create_token(self) -> tuple[str, str]:
         """Generate a secret, and return its SHA-256 and the join token that contains it."""

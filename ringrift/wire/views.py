@@ -436,7 +436,7 @@ class ConfigView(View, frozen=True):
         games: Total games.
         shards: Total shards.
         full_rows: Total full-search samples.
-        games_per_s: The recent self-play rate.
+        games_per_s: The speed of its running self-play jobs, or else its recent average.
         generation: The latest model generation.
         generator: The hash of the self-play model.
         champion: The hash of the champion.
@@ -545,6 +545,7 @@ class NodeView(View, frozen=True):
         clock_offset_s: How far its clock is ahead of this node's clock.
         certificate_expires_s: Seconds until its certificate expires.
         signer: Whether it can sign certificates.
+        open_circuit_count: The number of its circuit breakers that are not closed.
     """
 
     id: str
@@ -583,6 +584,7 @@ class NodeView(View, frozen=True):
     clock_offset_s: float | None = None
     certificate_expires_s: float | None = None
     signer: bool | None = None
+    open_circuit_count: int | None = None
 
 
 class MemberView(View, frozen=True):
@@ -750,7 +752,8 @@ class StatusView(View, frozen=True):
         nodes: The current nodes.
         configs: The game configurations.
         work_counts: The number of work items in each state.
-        work: Up to 100 work items: claimed, then pending, then recently finished.
+        work: Up to 100 work items: running training and evaluation, then recent failures, running
+            self-play, pending items and other finished items.
         problems: The current problems.
         circuits: This node's circuit breakers.
         health: The cluster's health score.

@@ -1,9 +1,10 @@
 """Build and cache the status and model views in the background, outside request handlers."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 import trio
+from msgspec.structs import replace
 
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.changes import StatusChangeDetector
@@ -19,6 +20,8 @@ from ringrift.wire.views import ModelsView, StatusView
 
 POLL_INTERVAL_S = 0.1
 """The polling interval for leader changes, which trigger an immediate rebuild."""
+REBUILD_TIMEOUT_S = 0.25
+"""The longest time that a request waits for a rebuild."""
 MAX_AGE_S = 30.0
 """Seconds that an update may be overdue before the cached status is considered stale."""
 
@@ -28,6 +31,10 @@ class ViewCache:
     """The latest status and model views, which are None until they are first built.
 
     Changes between two status views are published as events.
+
+    Attributes:
+        watch_peers: Speeds up the polling of other nodes, and returns whether it had to catch up.
+        observed: The observation from which `status` was built.
     """
 
     replica: Replica
@@ -37,10 +44,14 @@ class ViewCache:
     interval_s: float
     ratings: RatingTracker
     publish: Callable[[AnyEvent], object]
+    watch_peers: Callable[[], Awaitable[bool]] | None = None
     status: StatusView | None = None
+    observed: Observation | None = None
     problems: ProblemTracker = field(default_factory=ProblemTracker)
     changes: StatusChangeDetector = field(default_factory=StatusChangeDetector)
     _built_at: float | None = None
+    _rebuild_requested: trio.Event = field(default_factory=trio.Event)
+    _next_build: trio.Event = field(default_factory=trio.Event)
 
     @property
     def models(self) -> ModelsView | None:
@@ -57,6 +68,13 @@ class ViewCache:
         built_at = self._built_at
         return built_at is not None and self.clock.now() - built_at > self.interval_s + MAX_AGE_S
 
+    async def watch(self) -> None:
+        """Note that a client is reading the views. After an idle period, bring them up to date."""
+        if self.watch_peers is not None and await self.watch_peers() and self.status is not None:
+            self._rebuild_requested.set()
+            with self.clock.move_on_after(REBUILD_TIMEOUT_S):
+                await self._next_build.wait()
+
     async def run(self, pulse: LoopReporter) -> None:
         pulse.ready()
         while self.models is None:
@@ -64,19 +82,26 @@ class ViewCache:
         reachability = Reachability(self.interval_s)
         while True:
             started = self.clock.now()
+            built, self._next_build = self._next_build, trio.Event()
+            self._rebuild_requested = trio.Event()
             state = self.replica.state
             observed = reachability.update(state, self.observe(), started)
             problems = self.problems.update(state, observed, started)
             await trio.lowlevel.checkpoint()  # The steps before and after can each take 20 ms.
-            self.status = build_status_view(state, self.models, self.process, observed, problems)
-            self._built_at = started
-            for event in self.changes.detect(self.status, self.problems.active):
+            status = build_status_view(state, self.models, self.process, observed, problems)
+            events = self.changes.detect(status, self.problems.active)
+            self.status = replace(status, election_s=self.changes.election_s)
+            self.observed, self._built_at = observed, started
+            built.set()
+            for event in events:
                 self.publish(event)
             pulse.report({"build_ms": round(1000 * (self.clock.now() - started), 2)})
             await self._wait_for_rebuild(observed.leader_id)
 
     async def _wait_for_rebuild(self, leader: str | None) -> None:
-        """Wait until the next rebuild is due or the leader changes."""
+        """Wait until the next rebuild is due or requested, or the leader changes."""
         due_at = self.clock.now() + self.interval_s
         while self.replica.leader_id == leader and (remaining := due_at - self.clock.now()) > 0:
-            await self.clock.sleep(min(remaining, POLL_INTERVAL_S))
+            with self.clock.move_on_after(min(remaining, POLL_INTERVAL_S)):
+                await self._rebuild_requested.wait()
+                return

@@ -10,7 +10,6 @@ from typing import TypeVar
 
 import msgspec
 import trio
-from prometheus_client import generate_latest
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
@@ -20,8 +19,9 @@ from starlette.types import ASGIApp
 
 from ringrift.engine.config import CONFIGS
 from ringrift.node.api.cache import ViewCache
-from ringrift.node.api.metrics import StatusCollector
+from ringrift.node.api.metrics import serve_metrics
 from ringrift.node.net.access import (
+    LOGS_PATH,
     RequestError,
     RequestGuard,
     decode_body,
@@ -50,6 +50,7 @@ KEEP_ALIVE_S = 15.0
 """The interval between keepalive comments on an idle event stream."""
 MAX_EVENTS = 1_000
 MAX_MATCH_CHARS = 200
+MAX_EVENT_NAMES = 60
 MAX_STORED_SETTINGS_CHARS = 200
 
 
@@ -74,7 +75,7 @@ _action_decoder: msgspec.json.Decoder[ActionRequest] = json_decoder(ActionReques
 
 
 T = TypeVar("T")
-EventQuery = Callable[[int, int | None, str], Awaitable[tuple[EventView, ...]]]
+EventQuery = Callable[[int, int | None, str, Sequence[str]], Awaitable[tuple[EventView, ...]]]
 ActionCallback = Callable[[ActionRequest, str | None], Awaitable[ActionReply]]
 """Commits an action for a member ID, or for the Unix socket's user if the ID is None."""
 
@@ -195,6 +196,7 @@ class _MonitoringEndpoints:
 
         Responds with 503 while the node is starting.
         """
+        await self._views.watch()
         return json_response(_require_view(self._get_status()))
 
     async def health(self, request: Request) -> Response:
@@ -238,7 +240,8 @@ class _MonitoringEndpoints:
 
         `limit` sets the number of events, from 1 to 1000 (default 100). `after` selects the first
         events after that sequence number instead of the latest events. `match` keeps only events
-        that contain all of its words, ignoring case.
+        that contain all of its words, ignoring case. `names` keeps only events with one of up to 60
+        comma-separated names, such as `MODEL_PROMOTED,PROBLEM_BEGAN`.
         """
         query = request.query_params
         limit = parse_int_parameter(
@@ -248,7 +251,10 @@ class _MonitoringEndpoints:
             query.getlist("after"), "after", default=None, low=0, high=2**53
         )
         search = query.get("match", "")[:MAX_MATCH_CHARS]
-        return json_response(EventsView(events=await self._recent(limit, after, search)))
+        names = [name.strip() for name in ",".join(query.getlist("names")).split(",") if name]
+        if len(names) > MAX_EVENT_NAMES:
+            raise RequestError(400, f"names must list at most {MAX_EVENT_NAMES} event names")
+        return json_response(EventsView(events=await self._recent(limit, after, search, names)))
 
     async def stream(self, request: Request) -> Response:
         """Stream new events as server-sent events, with one `EventView` per `data:` line.
@@ -263,8 +269,7 @@ class _MonitoringEndpoints:
 
     async def metrics(self, request: Request) -> Response:
         """Return metrics in the Prometheus text format. Unknown values are omitted."""
-        samples = generate_latest(StatusCollector(self._get_status()))
-        return Response(samples, media_type="text/plain; version=0.0.4; charset=utf-8")
+        return await serve_metrics(request, self._get_status(), self._views.models)
 
 
 async def _encode_event_stream(events: EventBus[EventView]) -> AsyncIterator[bytes]:
@@ -298,11 +303,17 @@ async def _handle_http_error(request: Request, error: Exception) -> Response:
         "send actions to POST /actions on the peer port or on the Unix socket in the node's data "
         "directory"
     )
+    served: Sequence[BaseRoute] = request.app.routes
+    paths = [it.path for it in served if isinstance(it, Route) and "GET" in (it.methods or ())]
     messages = {
-        404: f"{target} does not exist; available routes: /status /health /models /events /day "
-        "/settings /audit /metrics /live /ready",
+        404: f"{target} does not exist; available routes: {' '.join(dict.fromkeys(paths))}",
         405: f"{target} is not allowed; {hint}",
     }
     if request.method == "POST" and error.status_code == 404:
         messages[404] = f"{target} is not available on this port; {hint}"
+    if request.url.path == LOGS_PATH and error.status_code == 404:
+        messages[404] = (
+            f"{target} is not available on this port; read logs on the Unix socket in the node's "
+            "data directory, or on the peer port as an operator"
+        )
     return error_response(error.status_code, messages.get(error.status_code, str(error.detail)))

@@ -1,6 +1,6 @@
 """Build a node's `StatusView` from the cluster state and local observations, without I/O."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import TypeVar
@@ -8,33 +8,32 @@ from typing import TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from ringrift.node.api.work_views import build_work_view, select_work_items
 from ringrift.node.health.loop_failures import find_ignored_loops
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum
 from ringrift.node.health.reachability import has_direct_link
 from ringrift.node.health.readiness import readiness
+from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.health.score import score_cluster_health, score_node_resilience
 from ringrift.node.health.stages import (
-    FETCH_UNIT,
     compute_stage_ages,
+    find_fetching_items,
     find_last_done_ms,
     is_exporting,
 )
+from ringrift.node.health.throughput import measure_throughput
+from ringrift.node.health.waiting import QueueExplainer, count_reasons
 from ringrift.node.pipeline.training import count_new_samples
 from ringrift.node.state import formats
 from ringrift.node.state.members import NODE_ROLES, Member
 from ringrift.node.state.models import ConfigRow
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import (
-    EvaluationWork,
-    Item,
-    Kind,
-    SelfplayWork,
-    TrainingWork,
-)
+from ringrift.node.state.work import Item, Kind
 from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (
+    BackupAgeView,
     ConfigView,
     GpuView,
     LoopView,
@@ -50,11 +49,10 @@ from ringrift.wire.views import (
     StageState,
     StageView,
     StatusView,
-    WorkView,
+    WaitReasonView,
 )
 
 T = TypeVar("T")
-MAX_WORK_SHOWN = 100
 STATES = ("pending", "claimed", "completed", "failed", "cancelled")
 
 
@@ -79,31 +77,46 @@ Stage = tuple[StageState, str, dict[str, MetricValue]]
 """A pipeline stage's state, reason and metrics."""
 
 
-def build_stage_views(state: ClusterState, observed: Observation) -> tuple[StageView, ...]:
-    """Return the seven pipeline stages in order.
+def build_stage_views(
+    state: ClusterState,
+    observed: Observation,
+    waiting: Mapping[int, WaitReasonView],
+    games_per_s: float | None,
+) -> tuple[StageView, ...]:
+    """Return the seven pipeline stages of the whole cluster, in order.
 
     A training job starts by exporting a single dataset, so the combination stage is always idle.
-    Input files are fetched before a job starts, and the sync stage covers only this node's
-    downloads.
+    The sync stage covers the input files that are fetched before a job starts.
+
+    Args:
+        state: The cluster state.
+        observed: This node's observations.
+        waiting: The reason for each pending item.
+        games_per_s: The cluster's self-play speed.
     """
-    live = [*state.work.claimed(), *state.work.pending()]
-    exporting = [item for item in live if is_exporting(item, observed)]
-    training = [item for item in live if item.kind == "training" and item not in exporting]
+    live = defaultdict[Kind, list[Item]](list)
+    for item in (*state.work.claimed(), *state.work.pending()):
+        live[item.kind].append(item)
+    exporting = [item for item in live["training"] if is_exporting(item, observed)]
+    training = [item for item in live["training"] if item not in exporting]
     export: Stage = ("idle", "runs at the start of each training job", {})
     if exporting:
         export = ("running", f"building the dataset for {exporting[0].config}", {})
     stages: dict[str, Stage] = {
         "SELFPLAY": _describe_work_stage(
-            state, live, "selfplay", observed, _explain_idle_selfplay(state)
+            live["selfplay"], waiting, games_per_s, _explain_idle_selfplay(state)
         ),
         "SYNC": _describe_sync_stage(state, observed),
         "NPZ_EXPORT": export,
         "NPZ_COMBINATION": ("idle", "not needed: each training job exports one dataset", {}),
         "TRAINING": _describe_work_stage(
-            state, training, "training", observed, _explain_idle_training(state)
+            training, waiting, _sum_rates(training, observed), _explain_idle_training(state)
         ),
         "EVALUATION": _describe_work_stage(
-            state, live, "evaluation", observed, "no candidates to evaluate"
+            live["evaluation"],
+            waiting,
+            _sum_rates(live["evaluation"], observed),
+            "no candidates to evaluate",
         ),
         "PROMOTION": _describe_promotion_stage(state),
     }
@@ -119,55 +132,39 @@ def build_stage_views(state: ClusterState, observed: Observation) -> tuple[Stage
     )
 
 
+def _sum_rates(items: list[Item], observed: Observation) -> float | None:
+    reports = filter(None, map(observed.get_progress, items))
+    rates = [progress.rate for progress in reports if progress.rate is not None]
+    return sum(rates) if rates else None
+
+
 def _describe_work_stage(
-    state: ClusterState, items: list[Item], kind: Kind, observed: Observation, idle: str
+    items: list[Item], waiting: Mapping[int, WaitReasonView], rate: float | None, idle: str
 ) -> Stage:
-    running = [item for item in items if item.kind == kind and item.state == "claimed"]
-    waiting = [item for item in items if item.kind == kind and item.state == "pending"]
-    metrics: dict[str, MetricValue] = {"running": len(running), "pending": len(waiting)}
-    blocked = observed.blocked.get(kind) or _describe_paused_configs(state, waiting)
-    rates = [
-        p.rate
-        for item in running
-        if item.claim is not None
-        and (p := observed.progress.get((item.id, item.claim.index))) is not None
-        and p.rate is not None
-    ]
-    if rates:
-        metrics["rate"] = sum(rates)
+    """Describe the unfinished items of one kind. The stage is blocked only if all of them are."""
+    running = [item for item in items if item.state == "claimed"]
+    reasons = [waiting[item.id] for item in items if item.state == "pending"]
+    metrics: dict[str, MetricValue] = {"running": len(running), "pending": len(reasons)}
     if running:
+        metrics |= {} if rate is None else {"rate": rate}
         where = ", ".join(sorted({item.config for item in running}))
         return "running", f"{len(running)} running for {where}", metrics
-    if waiting and blocked is not None:
-        return "blocked", f"{len(waiting)} blocked: {blocked}", metrics
-    if waiting:
-        return "waiting", f"{len(waiting)} waiting for a slot", metrics
-    return "idle", idle, metrics
-
-
-def _describe_paused_configs(state: ClusterState, items: list[Item]) -> str | None:
-    """Describe the items' paused configurations. Return None unless all of them are paused."""
-    configs = {item.config for item in items}
-    if not configs or any(state.configs.is_active(config) for config in configs):
-        return None
-    return f"{', '.join(sorted(configs))} {'is' if len(configs) == 1 else 'are'} paused"
+    if not reasons:
+        return "idle", idle, metrics
+    # Describe the item that is next in line.
+    if reason := next((each for each in reasons if not each.blocked), None):
+        return "waiting", f"{len(reasons)} waiting: {reason.text}", metrics
+    return "blocked", f"{len(reasons)} blocked: {reasons[0].text}", metrics
 
 
 def _describe_sync_stage(state: ClusterState, observed: Observation) -> Stage:
-    fetching = [
-        (key[0], progress)
-        for key, progress in observed.progress.items()
-        if progress.unit == FETCH_UNIT
-    ]
-    if fetching:
-        item, progress = fetching[0]
+    fetching = find_fetching_items(state, observed)
+    if fetching and (progress := observed.get_progress(fetching[0])) is not None:
         more = f" (and for {len(fetching) - 1} more)" if len(fetching) > 1 else ""
-        reason = f"{progress.done} of {progress.total} files fetched for #{item}{more}"
+        reason = f"{progress.done} of {progress.total} files fetched for #{fetching[0].id}{more}"
         return "running", reason, {}
     is_single_node = sum(1 for _ in state.members.nodes()) <= 1
-    reason = (
-        "single node: nothing to copy" if is_single_node else "no local jobs are waiting for files"
-    )
+    reason = "single node: nothing to copy" if is_single_node else "no jobs are waiting for files"
     return "idle", reason, {}
 
 
@@ -213,6 +210,8 @@ def build_status_view(
         Counter(item.state for item in state.work.rows.values()),
         compute_stage_ages(state, observed),
     )
+    waiting = QueueExplainer(state, observed).explain_pending()
+    throughput = measure_throughput(state, observed)
     status = StatusView(
         **asdict(process),
         at=observed.now_ms / 1000,
@@ -231,16 +230,19 @@ def build_status_view(
         state_digest=f"{state.index}:{state.digest()}",
         healthy=healthy,
         reason=reason,
-        stages=build_stage_views(state, observed),
+        stages=build_stage_views(state, observed, waiting, throughput.total),
         loops=observed.loops,
         members=_build_member_views(state, observed),
-        nodes=tuple(_build_node_view(state, row, observed) for row in state.members.nodes()),
+        nodes=tuple(
+            _build_node_view(state, row, observed, throughput.nodes.get(row.id))
+            for row in state.members.nodes()
+        ),
         configs=tuple(
-            _build_config_view(state, row, ratings, observed, stages)
+            _build_config_view(state, row, ratings, observed, stages, throughput.configs[row.name])
             for row in state.configs.rows.values()
         ),
         work_counts={name: counts[name] for name in STATES},
-        work=tuple(build_work_view(item, observed) for item in select_work_items(state)),
+        work=tuple(build_work_view(item, observed, waiting) for item in select_work_items(state)),
         problems=problems,
         circuits=observed.circuits,
         health=score_cluster_health(state, observed, problems),
@@ -251,6 +253,10 @@ def build_status_view(
         readiness=ready,
         supported_format=formats.NEWEST,
         active_format=state.charter.current.format if state.index else None,
+        wait_reasons=count_reasons(waiting.values()),
+        games_per_s=throughput.total,
+        replicas=observed.replicas,
+        backups=_list_backups(state, observed),
     )
     own = state.members.rows.get(process.node_id)
     if own is not None and own.ephemeral:  # Set by its join token, whatever its profile says.
@@ -288,61 +294,33 @@ def assess_node_health(loops: tuple[LoopView, ...]) -> tuple[bool | None, str]:
     return True, f"{len(loops)} background loops running"
 
 
-def select_work_items(state: ClusterState) -> list[Item]:
-    """Return up to `MAX_WORK_SHOWN` items: claimed, then pending, then recently finished."""
-    live = [*state.work.claimed(), *state.work.pending()]
-    ended = [item for item in state.work.rows.values() if not item.live]
-    ended.sort(key=lambda item: (item.ended_at_ms or 0, item.id), reverse=True)
-    return [*live, *ended][:MAX_WORK_SHOWN]
+def _list_backups(state: ClusterState, observed: Observation) -> tuple[BackupAgeView, ...] | None:
+    """Return the backups, or None if there are none but a live node has not reported.
+
+    Stale reports count, because a backup keeps aging while its node is down.
+    """
+    backups: list[BackupAgeView] = []
+    is_complete = True
+    for row in state.members.nodes():
+        received = observed.reports.get(row.id)
+        if received is None:
+            is_complete &= row.life is None or observed.is_down(row.id)
+        elif (backup := received.report.backup) is not None:
+            age_s = None if backup.age_s is None else backup.age_s + received.age_s
+            backups.append(BackupAgeView(row.id, age_s, backup.interval_s))
+    return tuple(backups) if backups or is_complete else None
 
 
-def build_work_view(item: Item, observed: Observation) -> WorkView:
-    """Build a work item's view. Its age is the time since it ended, was claimed or was queued."""
-    claim = item.claim
-    claimed_ms = claim.at_ms if claim is not None else None
-    key = (item.id, claim.index) if claim is not None else None
-    return WorkView(
-        id=item.id,
-        kind=item.kind,
-        config=item.config,
-        state=item.state,
-        priority=item.priority,
-        attempts=item.attempts,
-        max_attempts=item.max_attempts,
-        node=claim.node if claim is not None else None,
-        claim=claim.index if claim is not None else None,
-        summary=summarize_work(item),
-        error=None if item.error is None else str(item.error),
-        target=item.target,
-        age_s=observed.age_s(item.ended_at_ms or claimed_ms or item.queued_at_ms),
-        progress=observed.progress.get(key) if key is not None else None,
-    )
-
-
-def summarize_work(item: Item) -> str:
-    """Return a one-line description of a work item."""
-    match item.payload:
-        case SelfplayWork(games=games) if item.state == "pending":
-            return f"{games} games with the current self-play model"  # Chosen at claim time.
-        case SelfplayWork(games=games, weights=weights):
-            player = "an untrained model" if weights is None else weights[:8]
-            return f"{games} games with {player}"
-        case TrainingWork(shards=shards, parent=parent, new_rows=new_rows, preset=preset):
-            kind = "model" if preset is UNSET else f"{preset} model"
-            origin = f"a new {kind}" if parent is None else parent[:8]
-            return f"train {origin} on {len(shards)} shards ({new_rows} new samples)"
-        case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings, error=error):
-            qualifier = "" if error is None else "up to "
-            return f"{candidate[:8]} against {opponent[:16]} from {qualifier}{openings} openings"
-
-
-def _build_node_view(state: ClusterState, row: Member, observed: Observation) -> NodeView:
-    """Build a node's view from its member record and latest gossiped metrics."""
+def _build_node_view(
+    state: ClusterState, row: Member, observed: Observation, games_per_s: float | None
+) -> NodeView:
+    """Build a node's view from its member record, gossiped metrics and latest report."""
     # The last measurements of a node that is down no longer describe it.
     soft = SoftState() if observed.is_down(row.id) else observed.get_soft_state(row.id)
-    computes = row.life is None or bool(row.life.abilities.kinds)
+    abilities = None if row.life is None else row.life.abilities
+    computes = abilities is None or bool(abilities.kinds)
     is_watched = row.id in state.voters and has_direct_link(state, observed.me, row.id)
-    return NodeView(
+    view = NodeView(
         id=row.id,
         name=row.name,
         votes=row.id in state.voters,
@@ -362,14 +340,53 @@ def _build_node_view(state: ClusterState, row: Member, observed: Observation) ->
         gpus_busy_percent=tuple(gpu.busy_percent for gpu in soft.gpus),
         sick_loops=soft.sick_loops,
         cards=observed.gpus if row.id == observed.me else _build_gpu_views(row, soft),
-        kinds=None if row.life is None else row.life.abilities.kinds,
+        kinds=None if abilities is None else abilities.kinds,
         restarting=row.id in observed.restarting,
         silent=is_watched and (row.id in observed.silent or row.id not in observed.linked),
+        unreachable_s=_get_unreachable_s(row, observed),
+        games_per_s=games_per_s,
+        cores=None if abilities is None else abilities.cores,
+        memory_bytes=None if abilities is None else abilities.memory_bytes,
+        open_circuit_count=None if soft.circuits is None else soft.circuits[0],
+        circuit_count=None if soft.circuits is None else soft.circuits[1],
+        inbound=None if row.life is None or row.key is None else row.reach.inbound,
+        signer=None if row.life is None else _unset_to_none(row.life.signs),
+    )
+    received = observed.get_report(row.id)
+    return view if received is None else _add_report(view, received)
+
+
+def _add_report(view: NodeView, received: ReceivedReport) -> NodeView:
+    """Add a node's report to its view. The report is more recent than gossip."""
+    report = received.report
+    expires_s = report.certificate_expires_s
+    return msgspec.structs.replace(
+        view,
+        slots_busy=report.slots_busy,
+        cards=received.list_gpus(),
+        disk_bytes=report.disk_bytes,
+        circuits=received.list_circuits(),
+        open_circuit_count=report.open_circuit_count,
+        circuit_count=report.circuit_count,
+        failing_loops=received.list_failing_loops(),
+        loop_count=report.loop_count,
+        rtt_ms=received.rtt_ms,
+        clock_offset_s=received.clock_offset_s,
+        certificate_expires_s=None if expires_s is None else round(expires_s - received.age_s),
     )
 
 
+def _get_unreachable_s(row: Member, observed: Observation) -> float | None:
+    if observed.is_alive(row.id) is not False:
+        return None
+    standing = observed.standings.get(row.id)
+    if standing is not None and standing.status in ("dead", "unknown"):
+        return standing.since_s
+    return observed.heard_s.get(row.id)  # A silent voter that gossip has not yet declared dead.
+
+
 def _build_gpu_views(row: Member, soft: SoftState) -> tuple[GpuView, ...]:
-    """Build a peer's GPU views. Peers report only one model name, which is used for every GPU."""
+    """Build a peer's GPU views from gossip, which has one model name for all GPUs and no jobs."""
     name = None if row.life is None else row.life.abilities.gpu
     return tuple(
         GpuView(
@@ -454,6 +471,7 @@ def _build_config_view(
     ratings: dict[str, RatingView],
     observed: Observation,
     stages: Mapping[str, tuple[StageAgeView, ...]],
+    games_per_s: float | None,
 ) -> ConfigView:
     totals = state.shards.totals_for(row.name)
     before = state.models.champion_before(row)
@@ -463,7 +481,7 @@ def _build_config_view(
         games=totals.games,
         shards=totals.shards,
         full_rows=totals.full_rows,
-        games_per_s=observed.history.games_per_s(row.name),
+        games_per_s=games_per_s,
         generation=row.generation,
         generator=row.generator,
         champion=row.champion,

@@ -7,7 +7,7 @@ background loop, are stored without an index.
 
 import sqlite3
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -18,13 +18,16 @@ import msgspec
 import structlog
 import trio
 
+from ringrift.node.data import attempts
 from ringrift.node.raft.replica import FeedBehindError, Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.results import Applied
 from ringrift.node.state.shards import Shard
+from ringrift.node.state.work import MAX_ITEMS
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.details import AttemptView
 from ringrift.wire.events import (
     AnyEvent,
     ModelPromoted,
@@ -143,7 +146,7 @@ def _connect(path: Path) -> sqlite3.Connection:
     # SQLite's lower() handles only ASCII.
     db.create_function("lowered", 1, str.lower, deterministic=True)
     try:
-        db.executescript(SCHEMA)
+        db.executescript(SCHEMA + attempts.SCHEMA)
     except sqlite3.Error:
         db.close()
         raise
@@ -215,7 +218,9 @@ class History:
             for applied in entries:
                 for ordinal, event in enumerate(applied.events):
                     view = self._insert(event, applied.at_ms, applied.index, ordinal)
-                    new += [view] if view is not None else []
+                    if view is not None:
+                        new.append(view)
+                        attempts.record_attempt(self._db, applied, event)
                     if isinstance(event, ShardRegistered):
                         self._insert_games(event.shard, applied.at_ms, event.config, event.games)
                 self._advance_index(applied.index)
@@ -238,20 +243,32 @@ class History:
                 self._insert_games(facts.sha256, shard.at_ms, facts.config, facts.games)
             self._advance_index(applied_index)
 
-    def recent(self, limit: int, after: int | None, search: str = "") -> tuple[EventView, ...]:
+    def recent(
+        self, limit: int, after: int | None, search: str = "", names: Sequence[str] = ()
+    ) -> tuple[EventView, ...]:
         """Return matching events, oldest first.
 
         Args:
             limit: The maximum number of events.
             after: The sequence number to continue after, or None for the most recent events.
             search: Words that must all occur in an event, ignoring case.
+            names: The event names to return. Empty means all.
         """
         words = search.lower().split()
         matching = "".join(f" AND instr(lowered({_SEARCH_TEXT}), ?)" for _ in words)
+        matching += f" AND name IN ({', '.join('?' * len(names))})" if names else ""
         order = "DESC" if after is None else "ASC"
         query = f"SELECT * FROM events WHERE seq > ?{matching} ORDER BY seq {order} LIMIT ?"
-        rows = self._db.execute(query, (after or 0, *words, limit)).fetchall()
+        rows = self._db.execute(query, (after or 0, *words, *names, limit)).fetchall()
         return tuple(_row_to_view(row) for row in (reversed(rows) if after is None else rows))
+
+    def list_attempts(self, item: int, now_ms: int) -> tuple[AttemptView, ...]:
+        """Return a work item's recorded attempts, oldest first."""
+        return attempts.list_attempts(self._db, item, now_ms)
+
+    def list_last_nodes(self) -> dict[int, str]:
+        """Return the node of each recent work item's latest attempt, oldest first."""
+        return attempts.list_last_nodes(self._db)
 
     def list_games_since(self, at_ms: int) -> list[tuple[str, int, int]]:
         """Return (config, at_ms, games) of the shards registered since `at_ms`, oldest first."""
@@ -328,6 +345,7 @@ class History:
                 (last - MAX_EVENTS, oldest_ms),
             )
             self._db.execute("DELETE FROM events WHERE seq <= ?", (last - 10 * MAX_EVENTS,))
+            attempts.trim_attempts(self._db)
 
 
 def event_name(event: AnyEvent) -> str:
@@ -361,6 +379,7 @@ class Recorder:
         recorded: Receives each stored event with its sequence number.
         database_thread: Runs database calls one at a time, outside the event loop.
         promoted: The recorded times at which each model became champion.
+        last_nodes: The node that ran each recent work item's latest attempt.
     """
 
     history: History
@@ -370,6 +389,7 @@ class Recorder:
     database_thread: BlockingRunner
     clock: Clock
     promoted: Mapping[str, tuple[int, ...]] = field(default_factory=dict[str, tuple[int, ...]])
+    last_nodes: dict[int, str] = field(default_factory=dict[int, str])
     _publish_lock: trio.Lock = field(default_factory=trio.Lock)
     _games: dict[str, deque[tuple[int, int]]] = field(
         default_factory=dict[str, deque[tuple[int, int]]]
@@ -401,9 +421,13 @@ class Recorder:
         return self._last_at_ms.get((event, config))
 
     async def recent(
-        self, limit: int, after: int | None, search: str = ""
+        self, limit: int, after: int | None, search: str = "", names: Sequence[str] = ()
     ) -> tuple[EventView, ...]:
-        return await self.execute(lambda: self.history.recent(limit, after, search))
+        return await self.execute(lambda: self.history.recent(limit, after, search, names))
+
+    async def list_attempts(self, item: int) -> tuple[AttemptView, ...]:
+        """Return a work item's recorded attempts, oldest first."""
+        return await self.execute(partial(self.history.list_attempts, item, self.clock.wall_ms()))
 
     async def execute(self, operation: Callable[[], T]) -> T:
         """Run an operation in the database thread, and rebuild the database if it is corrupt."""
@@ -428,6 +452,7 @@ class Recorder:
         for config, at_ms, games in recorded:
             self._count_games(config, at_ms, games)
         self._last_at_ms |= await self.execute(self.history.last_at_ms)
+        self.last_nodes = await self.execute(self.history.list_last_nodes)
         self.promoted = {}
         for model, at_ms in await self.execute(self.history.list_promotions):
             self._count_promotion(model, at_ms)
@@ -469,6 +494,10 @@ class Recorder:
         for event in applied.events:
             if isinstance(event, ShardRegistered):
                 self._count_games(event.config, applied.at_ms, event.games)
+            elif isinstance(event, WorkClaimed):
+                self.last_nodes[event.item] = event.node
+                if len(self.last_nodes) > MAX_ITEMS:
+                    del self.last_nodes[next(iter(self.last_nodes))]
 
     async def run_local(self, reporter: LoopReporter) -> None:
         """Record local events until cancelled."""

@@ -106,6 +106,7 @@ class ReplicaScan:
         under_replicated: The number of files of each kind that have too few replicas.
         unavailable: The number of files of each kind that exist only on unreachable nodes.
         sole_copies: The number of files for which each node has the only available copy.
+        fewest_replicas: The lowest number of reachable holders of any file.
     """
 
     state: ClusterState
@@ -122,6 +123,7 @@ class ReplicaScan:
     under_replicated: Counter[str] = field(default_factory=Counter[str])
     unavailable: Counter[str] = field(default_factory=Counter[str])
     sole_copies: Counter[str] = field(default_factory=Counter[str])
+    fewest_replicas: int | None = None
 
     def add_files(self, files: Iterable[NeededFile]) -> None:
         """Classify a batch of files."""
@@ -130,7 +132,10 @@ class ReplicaScan:
         for sha256, kind, holders in files:
             self.files[kind] += 1
             current = members.intersection(holders)
-            if len(available := current - self.unreachable or current) == 1:
+            online = current - self.unreachable
+            if self.fewest_replicas is None or len(online) < self.fewest_replicas:
+                self.fewest_replicas = len(online)
+            if len(available := online or current) == 1:
                 self.sole_copies.update(available)
             is_local = sha256 in self.local
             if is_local and self.me not in holders and self._should_report(holders):

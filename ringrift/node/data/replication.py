@@ -27,7 +27,7 @@ from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.files import NeededFile
 from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.views import Advice, FixStep, MetricValue
+from ringrift.wire.views import Advice, FixStep, MetricValue, ReplicasView
 
 MIN_SCAN_INTERVAL_S, MAX_SCAN_INTERVAL_S = 5.0, 30.0
 FILES_PER_CHECKPOINT = 250
@@ -64,6 +64,7 @@ class Replication:
         obsolete: Optimizer states that no training job will resume from.
         sole_copies: The number of files for which each node has the only copy.
         drained: Draining nodes with no work or files left to move, or None if unknown.
+        replicas: The replica counts, or None if unknown.
     """
 
     me: str
@@ -83,6 +84,7 @@ class Replication:
     obsolete: frozenset[str] = frozenset()
     sole_copies: dict[str, int] = field(default_factory=dict[str, int])
     drained: frozenset[str] | None = None
+    replicas: ReplicasView | None = None
     _copied: int = 0
     _scans: int = 0
     _error: str = ""
@@ -102,6 +104,7 @@ class Replication:
             if self.state().charter.current.format < REPLICA_TRACKING:
                 reporter.report(reason="replication starts once all nodes are upgraded")
             else:
+                self.replicas = None if unconfirmed else _summarize_replicas(scan)
                 healthy = not scan.unavailable and self._missing_since is None
                 reporter.report(
                     self._collect_metrics(scan),
@@ -249,6 +252,16 @@ class Replication:
             cause = self._error or (f"low disk space on {full}" if full else "")
             return f"{summary}: {cause}" if cause else summary
         return f"{total} files have at least {factor} replicas"
+
+
+def _summarize_replicas(scan: ReplicaScan) -> ReplicasView:
+    return ReplicasView(
+        files=scan.files.total(),
+        wanted=scan.placement.replication_factor,
+        fewest=scan.fewest_replicas,
+        under_replicated=scan.under_replicated.total(),
+        unavailable=scan.unavailable.total(),
+    )
 
 
 @dataclass(slots=True)

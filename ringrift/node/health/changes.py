@@ -19,9 +19,13 @@ MIN_REPORTED_FAILURES = 3
 
 
 class StatusChangeDetector:
-    """A source of events for changes in leader, problems, memory tiers and circuit breakers."""
+    """A source of events for changes in leader, problems, memory tiers and circuit breakers.
+
+    `election_s` is the time without a leader before the latest election, or None before the first.
+    """
 
     def __init__(self) -> None:
+        self.election_s: float | None = None
         self._leader: tuple[str, int] | None = None
         self._leader_seen_at: float | None = None
         self._problems: dict[tuple[str, str], ProblemView] = {}
@@ -35,11 +39,12 @@ class StatusChangeDetector:
             leader = (status.leader_id, status.term)
             if leader != self._leader and self._leader_seen_at is not None:
                 names = {node.id: node.name for node in status.nodes}
+                self.election_s = max(0.0, status.at - self._leader_seen_at)
                 events.append(
                     LeaderElected(
                         node=names.get(status.leader_id, status.leader_id),
                         term=status.term,
-                        without_s=status.at - self._leader_seen_at,
+                        without_s=self.election_s,
                     )
                 )
             self._leader, self._leader_seen_at = leader, status.at

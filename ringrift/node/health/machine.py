@@ -273,6 +273,7 @@ class HostMonitor:
         self._blocking = blocking
         self._cpu_times: Mapping[str, float] | None = None
         self.host = SoftState()
+        self.disk_bytes: int | None = None
 
     @property
     def tier(self) -> Tier | None:
@@ -309,11 +310,12 @@ class HostMonitor:
         # psutil.cpu_percent keeps one baseline per thread, and this runs in a thread pool.
         before, self._cpu_times = self._cpu_times, psutil.cpu_times()._asdict()
         cpu = None if before is None else cpu_percent(before, self._cpu_times)
-        memory, disk = detect_usable_memory().used_percent, shutil.disk_usage(self._data).free
+        memory, disk = detect_usable_memory().used_percent, shutil.disk_usage(self._data)
+        self.disk_bytes = disk.total
         readings, visible = query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE)
         used = [device for device in readings if visible is None or device.is_selected_by(visible)]
         open_files = psutil.Process().num_fds()
         problem = diagnose_host(
             used, open_files, get_open_file_limit(), gpu=self._gpu and not readings
         )
-        return cpu, memory, disk, readings, problem
+        return cpu, memory, disk.free, readings, problem

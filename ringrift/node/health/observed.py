@@ -4,12 +4,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.pipeline.allocation import NO_SHARES, Shares
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import Item
 from ringrift.wire.peer import SoftState
-from ringrift.wire.views import CircuitView, GpuView, LoopView, ProgressView
+from ringrift.wire.views import CircuitView, GpuView, LoopView, ProgressView, ReplicasView
 
 
 class HistorySource(Protocol):
@@ -34,8 +36,10 @@ class Observation:
         me: This node's ID.
         now_ms: This node's wall-clock time, from which ages are measured.
         local: This node's soft state.
-        progress: The latest progress of each running job, by (item ID, claim index).
-        blocked: The encoded `BlockReason` for each work kind that this node cannot claim.
+        progress: The latest progress of each job on this node, by (item ID, claim index).
+        reports: The latest report of each node, including this one.
+        last_nodes: The node that ran each recent item's latest attempt.
+        replicas: The replica counts of required files, or None if unknown.
         linked: The connected peers.
         standings: Each peer's liveness according to gossip.
         soft: The latest soft state received from each peer.
@@ -62,7 +66,9 @@ class Observation:
     progress: dict[tuple[int, int], ProgressView]
     history: HistorySource
     circuits: tuple[CircuitView, ...] = ()
-    blocked: dict[str, str] = field(default_factory=dict[str, str])
+    reports: Mapping[str, ReceivedReport] = field(default_factory=dict[str, ReceivedReport])
+    last_nodes: Mapping[int, str] = field(default_factory=dict[int, str])
+    replicas: ReplicasView | None = None
     linked: frozenset[str] = frozenset()
     standings: Mapping[str, MemberStatus] = field(default_factory=dict[str, MemberStatus])
     soft: Mapping[str, SoftStateRecord] = field(default_factory=dict[str, SoftStateRecord])
@@ -116,3 +122,25 @@ class Observation:
             return self.local
         received = self.soft.get(node)
         return SoftState() if received is None else received.state
+
+    def get_report(self, node: str) -> ReceivedReport | None:
+        """Return a node's report, unless it is stale or the node is down."""
+        received = self.reports.get(node)
+        return None if received is None or received.is_stale or self.is_down(node) else received
+
+    def get_progress(self, item: Item) -> ProgressView | None:
+        """Return a running item's progress, as reported by the holder of its current claim."""
+        claim = item.claim
+        if claim is None or item.state != "claimed":
+            return None
+        if claim.node == self.me:
+            return self.progress.get((item.id, claim.index))
+        received = self.get_report(claim.node)
+        return None if received is None else received.get_progress((item.id, claim.index))
+
+    def list_jobs_in_unit(self, unit: str) -> list[int]:
+        """Return the IDs of the items whose reported progress counts `unit`, without validation."""
+        items = [item for (item, _), job in self.progress.items() if job.unit == unit]
+        for received in self.reports.values():
+            items += [job.item for job in received.report.jobs if job.unit == unit]
+        return items

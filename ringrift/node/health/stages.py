@@ -47,16 +47,25 @@ def is_exporting(item: Item, observed: Observation) -> bool:
 
 
 def _get_progress_unit(item: Item, observed: Observation) -> str | None:
-    """Return the item's current progress unit, if it is running on this node."""
-    progress = None if item.claim is None else observed.progress.get((item.id, item.claim.index))
+    progress = observed.get_progress(item)
     return None if progress is None else progress.unit
+
+
+def find_fetching_items(state: ClusterState, observed: Observation) -> list[Item]:
+    """Return the running items whose nodes are still fetching input files, oldest first."""
+    items = map(state.work.rows.get, sorted(set(observed.list_jobs_in_unit(FETCH_UNIT))))
+    return [item for item in items if item and _get_progress_unit(item, observed) == FETCH_UNIT]
 
 
 def compute_stage_ages(
     state: ClusterState, observed: Observation
 ) -> dict[str, tuple[StageAgeView, ...]]:
     """Return the ages of the seven stages of each configuration, in pipeline order."""
-    busy = {(item.config, _get_stage(item, observed)) for item in state.work.claimed()}
+    fetching = {item.id for item in find_fetching_items(state, observed)}
+    busy = {
+        (item.config, "SYNC" if item.id in fetching else _get_stage(item, observed))
+        for item in state.work.claimed()
+    }
     alive = (row for row in state.members.nodes() if observed.is_alive(row.id))
     others = (observed.age_s(row.joined_at_ms) or 0.0 for row in alive if row.id != observed.me)
     uptime_s = max([observed.uptime_s, *others])
@@ -67,11 +76,8 @@ def compute_stage_ages(
 
 
 def _get_stage(item: Item, observed: Observation) -> str:
-    if _get_progress_unit(item, observed) == FETCH_UNIT:
-        return "SYNC"
-    if is_exporting(item, observed):
-        return "NPZ_EXPORT"
-    return _STAGE_BY_KIND.get(item.kind, "TRAINING")
+    stage = _STAGE_BY_KIND.get(item.kind)
+    return stage or ("NPZ_EXPORT" if is_exporting(item, observed) else "TRAINING")
 
 
 def _build_stage_ages(

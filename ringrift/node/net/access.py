@@ -2,8 +2,8 @@
 
 `RequestGuard` wraps every route. On the peer port, `AccessControl` also checks the caller's role:
 clients without a certificate may only join, members may read and renew their certificates, nodes
-may transfer blobs, and operators may submit actions. Membership is checked before each request and
-every second while it runs, so revocation also ends event streams and downloads.
+may transfer blobs, and operators may submit actions and read logs. Membership is checked before
+each request and every second while it runs, so revocation also ends event streams and downloads.
 
 The leader calls `authorize_proposal` for every command from a peer. A node may only modify its own
 sessions, boots and claims. It forwards actions from its Unix socket under its own ID, and actions
@@ -31,11 +31,13 @@ from ringrift.node.runtime.clock import Clock
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import NODE_ROLES
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.details import AccessView
 from ringrift.wire.views import ErrorView
 
 T = TypeVar("T")
 LOCAL_HOSTS = frozenset({"127.0.0.1", "localhost"})
 JOIN_PATH, RENEW_PATH, BLOBS_PREFIX = "/join", "/renew", "/blobs/"
+LOGS_PATH = "/logs"
 READ_METHODS = ("GET", "HEAD")
 MAX_REQUESTS_PER_MEMBER = 32
 """The limit on concurrent requests from one member, including event streams."""
@@ -77,7 +79,7 @@ class RequestGuard:
 
     With `local=False`, any Host is accepted and every Origin is rejected. This suits the peer port:
     a node may not know all of its external addresses, and DNS rebinding fails the TLS handshake
-    because cluster certificates contain no host names.
+    because browsers do not trust the cluster's root.
     """
 
     def __init__(self, app: ASGIApp, max_body_bytes: int, *, local: bool = True) -> None:
@@ -193,9 +195,34 @@ def authorize_request(
         if role in NODE_ROLES:
             return None
         return RequestError(403, f"Only nodes may transfer files; {subject.node} has role {role}")
+    if role != "operator" and (path == LOGS_PATH or path.startswith(f"{LOGS_PATH}/")):
+        return RequestError(
+            403,
+            f"Reading logs requires the operator role; {subject.node} is a {role}. Use an "
+            "operator's credentials, or run the command on a node without --url",
+        )
     if method in READ_METHODS or path == RENEW_PATH or role == "operator":
         return None
     return RequestError(403, f"This request requires the operator role; {subject.node} is a {role}")
+
+
+def describe_access(
+    state: ClusterState, subject: Subject | None, *, privileged: bool
+) -> AccessView:
+    """Return a caller's permissions.
+
+    Args:
+        state: The cluster state.
+        subject: The caller's certificate on the peer port, or None on a local listener.
+        privileged: Whether the listener serves actions and logs, unlike the loopback port.
+    """
+    if subject is None:
+        return AccessView("local" if privileged else "anonymous", privileged, privileged)
+    return AccessView(
+        role=state.members.rows[subject.node].role,
+        actions=authorize_request(state, subject, "POST", "/actions") is None,
+        logs=authorize_request(state, subject, "GET", LOGS_PATH) is None,
+    )
 
 
 class AccessControl:

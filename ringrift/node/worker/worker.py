@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 import trio
 
+from ringrift.node.health.throughput import SelfplayRates
 from ringrift.node.pipeline.expiry import ClaimKey
 from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
@@ -35,6 +36,8 @@ from ringrift.node.worker.workspace import (
     Workspace,
     fetch_without_peers,
 )
+from ringrift.wire.job import GAMES_UNIT
+from ringrift.wire.reports import ClaimGate, shorten
 from ringrift.wire.views import CircuitState, MetricValue, ProgressView
 
 EMPTY_CLAIM_PAUSE_S = 5.0
@@ -109,13 +112,18 @@ class Worker:
         self._attempts: dict[ClaimKey, Attempt] = {}
         self._counts: Counter[str] = Counter()
         self._rejections: dict[str, int] = {}
+        self._selfplay_rates = SelfplayRates()
         self._next_claim_at = 0.0
         self._waiting_since: float | None = None
         self._close_reason: str | None = None
 
-    def progress(self) -> dict[ClaimKey, ProgressView]:
-        """Return the latest progress of each attempt, keyed by (item, claim)."""
+    def progress(self, *, preemptible: bool = True) -> dict[ClaimKey, ProgressView]:
+        """Return the latest progress of each attempt, keyed by (item, claim).
+
+        Preemptible jobs come last, and are omitted if `preemptible` is false.
+        """
         now = self._clock.now()
+        attempts = sorted(self._attempts.items(), key=lambda entry: entry[1].handler.preemptible)
         return {
             key: ProgressView(
                 done=progress.done,
@@ -125,9 +133,39 @@ class Worker:
                 age_s=now - attempt.progress_at,
                 figures=progress.figures,
             )
-            for key, attempt in self._attempts.items()
+            for key, attempt in attempts
             if (progress := attempt.progress) is not None
+            and (preemptible or not attempt.handler.preemptible)
         }
+
+    def measure_selfplay_rates(self) -> dict[str, float]:
+        """Return the games per second of one self-play job, by game configuration."""
+        running = [
+            (attempt.item.config, progress.rate)
+            for attempt in self._attempts.values()
+            if (progress := attempt.progress) is not None
+            and progress.unit == GAMES_UNIT
+            and attempt.item.kind == "selfplay"
+        ]
+        return self._selfplay_rates.update(running, self._clock.now())
+
+    def describe_gates(self) -> dict[str, ClaimGate]:
+        """Return the local restrictions on claims, for each kind of work that has any."""
+        admission, now = self._admit(), self._clock.now()
+        recently_started = self._list_recently_started_kinds()
+        gates: dict[str, ClaimGate] = {}
+        for kind in self._settings.kinds:
+            state = self._circuits.state(kind, now)
+            allowed, _ = choose_kinds({kind: state}, recently_started)
+            declined = self._close_reason or ("" if kind in admission.kinds else admission.reason)
+            if declined or state != "closed":
+                gates[kind] = ClaimGate(
+                    admission=shorten(declined),
+                    circuit="" if allowed else shorten(self._circuits.describe(kind, now)),
+                    failing=self._circuits.failures(kind) >= UNHEALTHY_THRESHOLD,
+                    trial=bool(allowed) and state != "closed",
+                )
+        return gates
 
     def describe_failing_kind(self, *kinds: Kind) -> str:
         """Describe the first of `kinds` whose jobs keep failing, or return an empty string."""
@@ -244,12 +282,7 @@ class Worker:
         circuits: dict[Kind, CircuitState] = {
             kind: self._circuits.state(kind, now) for kind in claimable
         }
-        recently_started: set[Kind] = {
-            attempt.item.kind
-            for attempt in self._attempts.values()
-            if self._awake_clock.now() - attempt.started_at < TRIAL_TIMEOUT_S
-        }
-        kinds, single_item = choose_kinds(circuits, recently_started)
+        kinds, single_item = choose_kinds(circuits, self._list_recently_started_kinds())
         if claimable and not kinds:
             return self._circuits.describe(claimable[0], now)
         # Do not reuse an exited job's slot until its result, which may be a failure, is recorded.
@@ -275,6 +308,15 @@ class Worker:
             for item_id in result.items:
                 self._start_attempt(nursery, self._replica.state.work.rows[item_id], result.claim)
         return admission.reason or f"{self.slots.busy} of {self.slots.total} slots busy"
+
+    def _list_recently_started_kinds(self) -> set[Kind]:
+        """Return the kinds with a running job that counts as a half-open breaker's trial."""
+        now = self._awake_clock.now()
+        return {
+            attempt.item.kind
+            for attempt in self._attempts.values()
+            if now - attempt.started_at < TRIAL_TIMEOUT_S
+        }
 
     def _preempt_for_pending_work(self, now: float) -> None:
         """Preempt one job to free a slot.

@@ -40,8 +40,11 @@ class ApiServer:
             raise RequestError(404, "node 'nobody' does not exist")
         return ActionReply(5, "done")
 
-    async def recent(self, limit: int, after: int | None, search: str) -> tuple[EventView, ...]:
-        return (EVENT,) if limit > 1 and search in EVENT.text else ()
+    async def recent(
+        self, limit: int, after: int | None, search: str, names: list[str]
+    ) -> tuple[EventView, ...]:
+        is_named = not names or EVENT.name in names
+        return (EVENT,) if limit > 1 and search in EVENT.text and is_named else ()
 
 
 @asynccontextmanager

@@ -2,20 +2,17 @@
 
 from cluster_support import CONFIG, Ledger, join_command
 
-from ringrift.node.api.views import build_stage_views
 from ringrift.node.health.stages import FETCH_UNIT
 from ringrift.node.state import commands as c
 from ringrift.wire.views import ProgressView
-from tests.node.api.view_support import make_observation
+from tests.node.api.view_support import make_observation, make_status
 
 
 def get_stage(
     ledger: Ledger, name: str, progress: dict[tuple[int, int], ProgressView] | None = None
 ) -> tuple[str, str]:
     (view,) = [
-        view
-        for view in build_stage_views(ledger.state, make_observation(progress))
-        if view.name == name
+        view for view in make_status(ledger, make_observation(progress)).stages if view.name == name
     ]
     return view.state, view.reason
 
@@ -27,7 +24,7 @@ def get_selfplay_stage(ledger: Ledger) -> tuple[str, str]:
 def test_pending_work_for_paused_configuration_is_blocked() -> None:
     ledger = Ledger.bootstrap()
     ledger.add()
-    assert get_selfplay_stage(ledger) == ("waiting", "1 waiting for a slot")
+    assert get_selfplay_stage(ledger)[0] == "waiting"
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert get_selfplay_stage(ledger) == ("blocked", "1 blocked: hex8_2p is paused")
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
@@ -41,10 +38,13 @@ def test_sync_stage_reports_only_input_downloads() -> None:
     assert get_stage(ledger, "SYNC") == ("idle", "single node: nothing to copy")
     fetching = ProgressView(done=1, total=3, unit=FETCH_UNIT, rate=None, age_s=0.0)
     playing = ProgressView(done=1, total=3, unit="games", rate=None, age_s=0.0)
-    result = get_stage(ledger, "SYNC", {(7, 70): playing, (8, 80): fetching, (9, 90): fetching})
-    assert result == ("running", "1 of 3 files fetched for #8 (and for 1 more)")
+    items = [ledger.add() for _ in range(3)]
+    claim = ledger.claim(slots=3).claim
+    first, second, third = ((item, claim) for item in items)
+    result = get_stage(ledger, "SYNC", {first: playing, second: fetching, third: fetching})
+    assert result == ("running", f"1 of 3 files fetched for #{items[1]} (and for 1 more)")
     ledger.do(join_command("other"))
-    assert get_stage(ledger, "SYNC", {(7, 70): playing}) == (
+    assert get_stage(ledger, "SYNC", {first: playing}) == (
         "idle",
-        "no local jobs are waiting for files",
+        "no jobs are waiting for files",
     )

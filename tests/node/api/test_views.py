@@ -10,7 +10,7 @@ from prometheus_client import generate_latest
 
 from ringrift.cli.up import format_new_model
 from ringrift.node.api.metrics import StatusCollector
-from ringrift.node.api.views import assess_node_health, build_stage_views
+from ringrift.node.api.views import assess_node_health
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.stages import EXPORT_UNIT
 from ringrift.node.membership.member_state import SoftStateRecord
@@ -95,7 +95,7 @@ def test_node_is_drained_after_its_last_claim_ends() -> None:
 def get_stages(
     ledger: Ledger, observation: Observation | None = None
 ) -> dict[str, tuple[str, str]]:
-    views = build_stage_views(ledger.state, observation or make_observation())
+    views = make_status(ledger, observation).stages
     return {view.name: (view.state, view.reason) for view in views}
 
 
@@ -120,10 +120,10 @@ def test_blocked_stage_reports_the_cause() -> None:
     ledger.add()
     full = "disk: 1.0 GB free, 2.0 GB needed"
     observation = dataclasses.replace(
-        make_observation(), blocked={"selfplay": full, "training": full}
+        make_observation(), local=SoftState(hindered=(("selfplay", full), ("training", full)))
     )
     result = get_stages(ledger, observation)
-    assert result["SELFPLAY"] == ("blocked", f"1 blocked: {full}")
+    assert result["SELFPLAY"] == ("blocked", "1 blocked: low disk space")
     assert result["TRAINING"][0] == "idle"  # No training job is pending.
     ledger.claim()
     assert get_stages(ledger, observation)["SELFPLAY"][0] == "running"
@@ -143,10 +143,7 @@ def test_training_job_moves_from_export_to_training_stage() -> None:
 
 
 def test_stage_reports_time_since_last_completion() -> None:
-    ages = {
-        v.name: v.last_done_age_s
-        for v in build_stage_views(Ledger.bootstrap().state, make_observation())
-    }
+    ages = {v.name: v.last_done_age_s for v in make_status(Ledger.bootstrap()).stages}
     assert ages["SELFPLAY"] == 6.0
     assert ages["PROMOTION"] is None
 

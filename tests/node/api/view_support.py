@@ -52,3 +52,6 @@ class FakeViewCache:
     models: ModelsView | None = ModelsView(
         at=1.0, anchor="heuristic-2", anchor_elo=1200.0, models=(), baselines={"hex8_2p": {}}
     )
+
+    async def watch(self) -> None:
+        pass

@@ -155,7 +155,9 @@ class PeerServer:
         ]
         return build_app(routes, MAX_BODY, local=False)
 
-    async def _recent(self, limit: int, after: int | None, wanted: str) -> tuple[EventView, ...]:
+    async def _recent(
+        self, limit: int, after: int | None, wanted: str, names: object
+    ) -> tuple[EventView, ...]:
         return ()
 
     def _new_token(self) -> tuple[str, str]:

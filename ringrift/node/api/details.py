@@ -1,0 +1,149 @@
+"""HTTP routes for the work queue, one work item, one node and the caller's permissions."""
+
+from collections.abc import Awaitable, Callable, Sequence
+
+import msgspec
+import trio
+from msgspec.structs import asdict, replace
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from ringrift.node.api.cache import ViewCache
+from ringrift.node.api.references import resolve_member
+from ringrift.node.api.work_views import build_work_detail, build_work_view, list_work_items
+from ringrift.node.health.observed import Observation
+from ringrift.node.health.waiting import QueueExplainer
+from ringrift.node.net.access import RequestError, describe_access, json_response, parse_unsigned
+from ringrift.node.net.certificates import Subject
+from ringrift.node.net.queries import NodeQueries
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.details import AttemptView, NodeDetailView
+from ringrift.wire.reports import DETAILS_TOPIC, NodeDetails, ReportError, decode_report
+from ringrift.wire.views import StatusView
+
+ITEMS_PER_CHECKPOINT = 500
+"""The number of work items to encode before yielding to the event loop."""
+DETAILS_TIMEOUT_S = 3.0
+"""Time to wait for another node, after which the response has only this node's view of it."""
+
+AttemptQuery = Callable[[int], Awaitable[Sequence[AttemptView]]]
+
+
+def build_detail_routes(
+    views: ViewCache, queries: NodeQueries, list_attempts: AttemptQuery
+) -> list[Route]:
+    """Build the read-only routes for work items and nodes."""
+    endpoints = _DetailEndpoints(views, queries, list_attempts)
+    return [
+        Route("/work", endpoints.work, methods=["GET"]),
+        Route("/work/{id}", endpoints.work_item, methods=["GET"]),
+        Route("/nodes/{id}", endpoints.node, methods=["GET"]),
+    ]
+
+
+def build_access_route(state: Callable[[], ClusterState], *, privileged: bool) -> Route:
+    """Build the route for `GET /access`.
+
+    Args:
+        state: Returns the cluster state.
+        privileged: Whether the listener also serves actions and logs, unlike the loopback port.
+    """
+
+    async def access(request: Request) -> Response:
+        """Return the caller's role and permissions on this connection as an `AccessView`."""
+        subject: Subject | None = getattr(request.state, "subject", None)
+        return json_response(describe_access(state(), subject, privileged=privileged))
+
+    return Route("/access", access, methods=["GET"])
+
+
+class _DetailEndpoints:
+    def __init__(self, views: ViewCache, queries: NodeQueries, list_attempts: AttemptQuery) -> None:
+        self._views, self._queries, self._list_attempts = views, queries, list_attempts
+        self._work_lock = trio.Lock()
+        self._encoded_work: tuple[Observation | None, int, bytes] = (None, 0, b"")
+
+    async def _observe(self) -> tuple[StatusView, Observation]:
+        await self._views.watch()
+        status, observed = self._views.status, self._views.observed
+        if status is None or observed is None:
+            raise RequestError(503, "The node is starting; try again shortly")
+        return status, observed
+
+    async def work(self, request: Request) -> Response:
+        """Return every work item in the cluster state as a `WorkListView`.
+
+        Responds with 503 while the node is starting.
+        """
+        async with self._work_lock:  # Concurrent clients share one response.
+            _, observed = await self._observe()
+            state = self._views.replica.state
+            cached_for, index, _ = self._encoded_work
+            if cached_for is not observed or index != state.index:
+                self._encoded_work = observed, state.index, await _encode_work(state, observed)
+            return Response(self._encoded_work[2], media_type="application/json")
+
+    async def work_item(self, request: Request) -> Response:
+        """Return a work item, its attempts and the nodes that could run it as a `WorkDetailView`.
+
+        Responds with 400 for an invalid ID, and 404 for an unknown or archived item.
+        """
+        given: str = request.path_params["id"]
+        item_id = parse_unsigned(given.removeprefix("#"))
+        if item_id is None:
+            raise RequestError(400, f"Invalid work item ID {given[:40]!r}: expected a number")
+        attempts = await self._list_attempts(item_id)
+        _, observed = await self._observe()
+        state = self._views.replica.state
+        item = state.work.rows.get(item_id)
+        if item is None:
+            problem = "has finished and was archived" if attempts else "does not exist"
+            raise RequestError(404, f"Work item #{item_id} {problem}; see `ringrift work list`")
+        return json_response(build_work_detail(state, observed, item, attempts))
+
+    async def node(self, request: Request) -> Response:
+        """Return the node with the given ID or name as a `NodeDetailView`.
+
+        Responds with 404 for an unknown node. If the node cannot be queried, the response has what
+        this node knows about it, and `error` gives the reason.
+        """
+        status, observed = await self._observe()
+        state = self._views.replica.state
+        node = resolve_member(state, request.path_params["id"][:100])
+        view = next((each for each in status.nodes if each.id == node), None)
+        if view is None:
+            message = f"{node} is not a current node of the cluster; see `ringrift members`"
+            raise RequestError(404, message)
+        work = tuple(build_work_view(item, observed, {}) for item in state.work.claimed_by(node))
+        detail = NodeDetailView(at=status.at, node=view, work=work)
+        try:
+            details = await self._query_details(node)
+        except RequestError as error:
+            return json_response(replace(detail, error=str(error)))
+        return json_response(replace(detail, **asdict(details)))
+
+    async def _query_details(self, node: str) -> NodeDetails:
+        with self._views.clock.move_on_after(DETAILS_TIMEOUT_S):
+            response = await self._queries.request(node, DETAILS_TOPIC, b"")
+            try:
+                details = decode_report(response, NodeDetails)
+            except ReportError as error:
+                raise RequestError(502, f"Node {node} sent an invalid report: {error}") from error
+            # Advice contains commands to run, which must not come from another node.
+            return replace(details, loops=tuple(replace(it, advice=None) for it in details.loops))
+        raise RequestError(504, f"Node {node} did not respond within {DETAILS_TIMEOUT_S:g} s")
+
+
+async def _encode_work(state: ClusterState, observed: Observation) -> bytes:
+    """Encode a `WorkListView` in parts, because 10,000 items would block the event loop."""
+    # Rows are immutable, so later entries cannot affect this list.
+    items, waiting = list_work_items(state), QueueExplainer(state, observed).explain_pending()
+    parts: list[bytes] = []
+    for start in range(0, len(items), ITEMS_PER_CHECKPOINT):
+        await trio.lowlevel.checkpoint()
+        batch = items[start : start + ITEMS_PER_CHECKPOINT]
+        array = msgspec.json.encode([build_work_view(item, observed, waiting) for item in batch])
+        parts.append(array[1:-1])
+    encoded_items = msgspec.Raw(b"[%s]" % b",".join(parts))
+    return msgspec.json.encode({"at": observed.now_ms / 1000, "items": encoded_items})

@@ -1,0 +1,371 @@
+"""Explain why each pending work item has not been claimed. Performs no I/O.
+
+A claim must pass the state machine's `find_rejection`, and the worker's own admission and circuit
+breakers, which each node reports. An item's reason is the obstacle on the node that comes closest
+to claiming it. Items are considered in claim order, and each one that can start takes its slots, so
+the items behind it wait for a free slot.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import cached_property
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from ringrift.node.health.codes import BlockCode, BlockReason
+from ringrift.node.health.names import member_names
+from ringrift.node.health.observed import Observation
+from ringrift.node.pipeline.training import count_required_slots
+from ringrift.node.state.apply_work import (
+    EXCLUSIVE_KINDS,
+    Claimant,
+    Rejection,
+    build_claimant,
+    find_rejection,
+)
+from ringrift.node.state.members import Member
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.tables import Tables
+from ringrift.node.state.work import Item, Kind, Needs
+from ringrift.wire.details import CheckResult, PlacementView, Prospect
+from ringrift.wire.reports import ClaimGate
+from ringrift.wire.views import WaitCountView, WaitReasonView
+from ringrift.wire.work_kinds import WORK_KINDS
+
+PREEMPTIBLE_KIND: Kind = "selfplay"
+"""The kind of work whose jobs give up their slots to other kinds."""
+
+
+class Obstacle(IntEnum):
+    """What stops a node from claiming an item. A higher value is closer to a claim.
+
+    The lowercase names are the reason codes of the API.
+    """
+
+    NOT_TARGET = 0
+    NO_NODE = 1
+    NO_GPU = 2
+    NO_MEMORY = 3
+    UNREACHABLE = 4
+    DRAINED = 5
+    NODE_FAULT = 6
+    DISK_PRESSURE = 7
+    MEMORY_PRESSURE = 8
+    CIRCUIT_BREAKER = 9
+    FAILED_ON_NODE = 10
+    RESTARTING = 11
+    RETRY_DELAY = 12
+    ONE_PER_NODE = 13
+    NO_SLOT = 14
+    PREEMPTING = 15
+    UNKNOWN = 16
+    STARTING = 17
+
+
+class _Description(NamedTuple):
+    """How to present an obstacle.
+
+    Attributes:
+        check: The placement check that it fails.
+        prospect: When the node can run the item.
+        text: The item's reason, if no node comes closer. `{kind}` is the kind of work.
+        blocked: Whether an operator must act.
+    """
+
+    check: str
+    prospect: Prospect
+    text: str
+    blocked: bool = False
+
+
+CHECKS = ("kind", "hardware", "reachable", "active", "resources", "breaker", "rules", "slot")
+_DESCRIPTIONS = {
+    Obstacle.NOT_TARGET: _Description("kind", "never", "reserved for another node", True),
+    Obstacle.NO_NODE: _Description("kind", "never", "no node runs {kind}", True),
+    Obstacle.NO_GPU: _Description("hardware", "never", "no node has a GPU", True),
+    Obstacle.NO_MEMORY: _Description("hardware", "never", "no node has enough memory", True),
+    Obstacle.UNREACHABLE: _Description("reachable", "unknown", "workers are unreachable", True),
+    Obstacle.DRAINED: _Description("active", "never", "workers are drained", True),
+    Obstacle.NODE_FAULT: _Description("resources", "unknown", "worker is not claiming work", True),
+    Obstacle.DISK_PRESSURE: _Description("resources", "unknown", "low disk space", True),
+    Obstacle.MEMORY_PRESSURE: _Description("resources", "unknown", "memory pressure", True),
+    Obstacle.CIRCUIT_BREAKER: _Description("breaker", "later", "circuit breaker is open", True),
+    Obstacle.FAILED_ON_NODE: _Description("rules", "later", "must be retried on another node"),
+    Obstacle.RESTARTING: _Description("reachable", "later", "worker is restarting"),
+    Obstacle.RETRY_DELAY: _Description("breaker", "later", "backing off after a failed job"),
+    Obstacle.ONE_PER_NODE: _Description("rules", "later", "limited to one {kind} job per node"),
+    Obstacle.NO_SLOT: _Description("slot", "later", "no free slot"),
+    Obstacle.PREEMPTING: _Description("slot", "later", "waiting to preempt self-play"),
+    Obstacle.UNKNOWN: _Description("", "unknown", "not claimed yet"),
+    Obstacle.STARTING: _Description("", "now", "about to be claimed"),
+}
+_PRESSURES: dict[BlockCode | None, Obstacle] = {
+    BlockCode.DISK: Obstacle.DISK_PRESSURE,
+    BlockCode.MEMORY: Obstacle.MEMORY_PRESSURE,
+}
+_REJECTIONS: dict[Rejection | None, tuple[Obstacle, str]] = {
+    "unable": (Obstacle.NO_NODE, "does not run {kind}"),
+    "gpu": (Obstacle.NO_GPU, "has no GPU"),
+    "memory": (Obstacle.NO_MEMORY, "has less than {memory_gb:.1f} GB of memory"),
+    "excluded": (Obstacle.FAILED_ON_NODE, "already failed this item"),
+    "same": (Obstacle.ONE_PER_NODE, "already runs {kind} for {config}"),
+}
+"""The rejections that depend on the node. `_explain_item` covers those that do not."""
+
+
+class _Verdict(NamedTuple):
+    obstacle: Obstacle
+    detail: str = ""
+
+
+@dataclass(slots=True)
+class _Worker:
+    """A node's capacity. `faults` holds each kind's obstacle, apart from a lack of slots."""
+
+    member: Member
+    claimant: Claimant
+    slots: int
+    free_slots: int
+    can_preempt: bool
+    faults: dict[Kind, _Verdict]
+    trials: frozenset[str]
+
+    def assess(self, kind: Kind) -> _Verdict:
+        """Return the node's obstacle for any item of a kind."""
+        fault = self.faults[kind]
+        if self.free_slots > 0 or fault.obstacle < Obstacle.UNKNOWN:
+            return fault
+        if self.can_preempt and kind != PREEMPTIBLE_KIND:
+            return _Verdict(Obstacle.PREEMPTING, "a self-play job will give up its slot")
+        return _Verdict(Obstacle.NO_SLOT, _describe_full_slots(self.slots))
+
+    def take(self, item: Item, kind: Kind) -> None:
+        """Account for an item that the node is about to claim."""
+        self.free_slots -= count_required_slots(kind, self.slots)
+        self.claimant.record_claim(item)
+        if kind in self.trials:
+            self.faults[kind] = _Verdict(Obstacle.RETRY_DELAY, "a trial job must succeed first")
+
+
+_Group = tuple[Kind, str, Needs, str | None, tuple[str, ...]]
+"""The properties of an item that decide which nodes may claim it."""
+
+
+class QueueExplainer:
+    """Explains the queue at one point in time. Do not keep it while the state changes."""
+
+    def __init__(self, state: ClusterState, observed: Observation) -> None:
+        self._state, self._observed = state, observed
+        self._tables = Tables(*(getattr(state, name) for name in Tables._fields))
+        self._names = member_names(state)
+        self._ranked: dict[Kind, list[tuple[Obstacle, _Worker]]] = {}
+        self._results: dict[_Group, tuple[WaitReasonView, _Worker | None]] = {}
+
+    @cached_property
+    def _workers(self) -> dict[str, _Worker]:
+        rows = sorted(self._state.members.nodes(), key=lambda row: row.id)
+        return {row.id: self._build_worker(row) for row in rows}
+
+    def explain_pending(self) -> dict[int, WaitReasonView]:
+        """Return the reason for each pending item, by ID, in claim order. Call it only once."""
+        return {
+            item.id: self._explain_item(item) or self._place(item)
+            for item in self._state.work.pending()
+        }
+
+    def list_placements(self, item: Item) -> tuple[PlacementView, ...]:
+        """Return each node's ability to run an item, or its retry if it failed, best first."""
+        if item.state != "pending":
+            item = replace(item, target=None, excluded=())
+        verdicts = [(self._assess(worker, item), node) for node, worker in self._workers.items()]
+        verdicts.sort(key=lambda entry: -entry[0].obstacle)
+        return tuple(_build_placement(node, verdict) for verdict, node in verdicts)
+
+    def _explain_item(self, item: Item) -> WaitReasonView | None:
+        """Return the reason that applies on every node, if there is one."""
+        if not self._state.configs.is_active(item.config):
+            detail = f"resume it with `ringrift resume {item.config}`"
+            return WaitReasonView("paused", f"{item.config} is paused", detail, blocked=True)
+        if item.waits_for:
+            detail = "needs " + ", ".join(f"#{other}" for other in item.waits_for)
+            return WaitReasonView("dependency", "waiting for other work", detail)
+        return _NO_LEADER if self._observed.leader_id is None else None
+
+    def _place(self, item: Item) -> WaitReasonView:
+        """Find the item's best node, and reserve its slots if the item can start."""
+        kind = item.kind
+        reason, worker = self._look_up(item, kind, ())
+        # Exclusions change the result only if they cover the best node.
+        if worker is not None and worker.member.id in item.excluded:
+            reason, worker = self._look_up(item, kind, item.excluded)
+        if worker is not None and reason.code in _CLAIMABLE_CODES:
+            worker.take(item, kind)
+        return reason
+
+    def _look_up(
+        self, item: Item, kind: Kind, excluded: tuple[str, ...]
+    ) -> tuple[WaitReasonView, _Worker | None]:
+        group = (kind, item.config, item.needs, item.target, excluded)
+        result = self._results.get(group)
+        if result is not None:
+            reason, worker = result
+            if worker is None or reason.code not in _CLAIMABLE_CODES:
+                return result  # Claims only add obstacles, so this group stays behind one.
+            if kind not in EXCLUSIVE_KINDS and worker.assess(kind).obstacle >= Obstacle.UNKNOWN:
+                return result
+        result = self._results[group] = self._find_best(replace(item, excluded=excluded), kind)
+        return result
+
+    def _find_best(self, item: Item, kind: Kind) -> tuple[WaitReasonView, _Worker | None]:
+        if item.target is not None:
+            return self._assess_target(item, item.target)
+        best, best_worker = _Verdict(Obstacle.NO_NODE), None
+        for limit, worker in self._rank_workers(kind):
+            if limit <= best.obstacle:
+                break
+            if worker.assess(kind).obstacle > best.obstacle:
+                verdict = self._assess(worker, item)
+                if verdict.obstacle > best.obstacle:
+                    best, best_worker = verdict, worker
+        return self._build_reason(item, best, best_worker), best_worker
+
+    def _rank_workers(self, kind: Kind) -> list[tuple[Obstacle, _Worker]]:
+        """Return the nodes, each with the best result that any item of a kind could get on it."""
+        if kind not in self._ranked:
+            limits = [(worker.assess(kind).obstacle, worker) for worker in self._workers.values()]
+            self._ranked[kind] = sorted(limits, key=lambda entry: -entry[0])
+        return self._ranked[kind]
+
+    def _assess_target(self, item: Item, target: str) -> tuple[WaitReasonView, _Worker | None]:
+        worker = self._workers.get(target)
+        verdict = _Verdict(Obstacle.NO_NODE, "is no longer in the cluster")
+        if worker is not None:
+            verdict = self._assess(worker, item)
+        if verdict.obstacle >= Obstacle.UNKNOWN:
+            return self._build_reason(item, verdict, worker), worker
+        detail = f"{self._names.get(target, target)}: {verdict.detail}"
+        blocked = _DESCRIPTIONS[verdict.obstacle].blocked
+        return WaitReasonView("reserved", "waiting for its reserved node", detail, blocked), worker
+
+    def _assess(self, worker: _Worker, item: Item) -> _Verdict:
+        """Return a node's obstacle for an item."""
+        if item.target not in (None, worker.member.id):
+            return _Verdict(Obstacle.NOT_TARGET, "is not the reserved node")
+        verdict = worker.assess(item.kind)
+        if worker.member.life is None:
+            return verdict
+        rejection = _REJECTIONS.get(find_rejection(self._tables, worker.claimant, item))
+        if rejection is None or rejection[0] > verdict.obstacle:
+            return verdict
+        obstacle, template = rejection
+        memory_gb = item.needs.memory_bytes / 1e9
+        return _Verdict(
+            obstacle, template.format(kind=item.kind, config=item.config, memory_gb=memory_gb)
+        )
+
+    def _build_reason(self, item: Item, best: _Verdict, worker: _Worker | None) -> WaitReasonView:
+        description = _DESCRIPTIONS[best.obstacle]
+        code, text = best.obstacle.name.lower(), description.text.format(kind=item.kind)
+        if worker is None:
+            detail = f"start a node whose worker.kinds includes {item.kind}"
+        elif best.obstacle == Obstacle.NO_SLOT and item.needs.gpu:
+            code, text, detail = "gpu_busy", "GPU nodes are busy", "it requires a GPU"
+        elif best.obstacle == Obstacle.NO_SLOT:
+            detail = _describe_full_slots(self._usable_slots[item.kind])
+        elif best.obstacle == Obstacle.STARTING:
+            detail = f"{self._names[worker.member.id]} has a free slot"
+        else:
+            detail = f"{self._names[worker.member.id]}: {best.detail}"
+        return WaitReasonView(code, text, detail, description.blocked)
+
+    @cached_property
+    def _usable_slots(self) -> Counter[Kind]:
+        slots = Counter[Kind]()
+        for worker in self._workers.values():
+            for kind, fault in worker.faults.items():
+                slots[kind] += worker.slots if fault.obstacle >= Obstacle.UNKNOWN else 0
+        return slots
+
+    def _build_worker(self, row: Member) -> _Worker:
+        slots = 0 if row.life is None else row.life.abilities.slots
+        held = Counter[Kind](item.kind for item in self._state.work.claimed_by(row.id))
+        used = sum(count * count_required_slots(kind, slots) for kind, count in held.items())
+        received = self._observed.get_report(row.id)
+        gates = self._read_gossiped_gates(row) if received is None else received.report.gates
+        return _Worker(
+            member=row,
+            claimant=build_claimant(self._tables, row, WORK_KINDS),
+            slots=slots,
+            free_slots=slots - used,
+            can_preempt=PREEMPTIBLE_KIND in held,
+            faults={
+                kind: self._find_fault(row, kind, gates.get(kind), has_report=received is not None)
+                for kind in WORK_KINDS
+            },
+            trials=frozenset(kind for kind, gate in gates.items() if gate.trial),
+        )
+
+    def _read_gossiped_gates(self, row: Member) -> dict[str, ClaimGate]:
+        """Return what gossip carries, which does not include circuit breakers."""
+        hindered = self._observed.get_soft_state(row.id).hindered or ()
+        return {kind: ClaimGate(admission=reason) for kind, reason in hindered}
+
+    def _find_fault(
+        self, row: Member, kind: Kind, gate: ClaimGate | None, *, has_report: bool
+    ) -> _Verdict:
+        """Return why a node would not claim a kind of work even with a free slot."""
+        if row.life is None:
+            return _Verdict(Obstacle.NO_NODE, "has never started")
+        if kind not in row.life.abilities.kinds:
+            return _Verdict(Obstacle.NO_NODE, f"does not run {kind}")
+        if self._observed.is_alive(row.id) is False:
+            return _Verdict(Obstacle.UNREACHABLE, "is unreachable")
+        if not row.is_schedulable:
+            return _Verdict(Obstacle.DRAINED, f"is {self._state.node_mode(row.id)}")
+        if row.id in self._observed.restarting:
+            return _Verdict(Obstacle.RESTARTING, "is restarting")
+        if gate is not None and gate.admission:
+            blocker = BlockReason.decode(gate.admission)
+            if blocker.code in _PRESSURES:
+                return _Verdict(_PRESSURES[blocker.code], gate.admission)
+            if blocker.code != BlockCode.DRAINING:  # The state shows that the drain has ended.
+                return _Verdict(Obstacle.NODE_FAULT, gate.admission)
+        if gate is not None and gate.circuit:
+            obstacle = Obstacle.CIRCUIT_BREAKER if gate.failing else Obstacle.RETRY_DELAY
+            return _Verdict(obstacle, gate.circuit)
+        if not has_report:
+            return _Verdict(Obstacle.UNKNOWN, "has a free slot but has not reported its status")
+        return _Verdict(Obstacle.STARTING)
+
+
+_NO_LEADER = WaitReasonView(
+    "no_leader", "no leader", "claims need a majority of voters", blocked=True
+)
+_CLAIMABLE_CODES = frozenset(each.name.lower() for each in (Obstacle.UNKNOWN, Obstacle.STARTING))
+
+
+def count_reasons(reasons: Iterable[WaitReasonView]) -> tuple[WaitCountView, ...]:
+    """Count the items that share each reason, most frequent first."""
+    counts = Counter((reason.code, reason.text, reason.blocked) for reason in reasons)
+    return tuple(
+        WaitCountView(WaitReasonView(code, text, blocked=blocked), count)
+        for (code, text, blocked), count in counts.most_common()
+    )
+
+
+def _describe_full_slots(slots: int) -> str:
+    return "the only slot is in use" if slots == 1 else f"all {slots} slots are in use"
+
+
+def _build_placement(node: str, verdict: _Verdict) -> PlacementView:
+    description = _DESCRIPTIONS[verdict.obstacle]
+    position = CHECKS.index(description.check) if description.check else len(CHECKS)
+    checks: dict[str, CheckResult] = {
+        check: "pass" if index < position else "skipped" for index, check in enumerate(CHECKS)
+    }
+    if description.check:
+        checks[description.check] = "wait" if description.prospect == "later" else "fail"
+    return PlacementView(node, checks, verdict.detail, description.prospect)
