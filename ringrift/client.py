@@ -30,7 +30,7 @@ from ringrift.wire.details import AccessView, NodeDetailView, WorkDetailView, Wo
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.games import GameSummaryView, GamesView, GameView
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
-from ringrift.wire.logs import LogsView
+from ringrift.wire.logs import LogLevel, LogsView
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.text import sanitize_json
 from ringrift.wire.tokens import TokensView, TokenView
@@ -440,10 +440,6 @@ def _append_limited(body: bytearray, chunk: bytes) -> None:
         )
 
 
-def _build_paging_params(limit: int, after: int | None) -> dict[str, int | str]:
-    return {"limit": limit} if after is None else {"limit": limit, "after": after}
-
-
 def _omit_none(**params: int | str | None) -> dict[str, int | str]:
     return {name: value for name, value in params.items() if value is not None}
 
@@ -501,7 +497,11 @@ class Client:
         return self._call("GET", "/models", ModelsView)
 
     def recent_events(
-        self, limit: int = 100, after: int | None = None, match: str = ""
+        self,
+        limit: int = 100,
+        after: int | None = None,
+        match: str = "",
+        names: Sequence[str] = (),
     ) -> tuple[EventView, ...]:
         """Return recorded events.
 
@@ -509,11 +509,14 @@ class Client:
             limit: The maximum number of events, from 1 to 1000.
             after: Return the first events after this sequence number instead of the latest.
             match: Words that must all occur in an event. Older nodes ignore this filter.
+            names: Event types to select, such as `MODEL_PROMOTED`. Older nodes ignore this filter.
 
         Returns:
             The matching events, oldest first.
         """
-        params = _build_paging_params(limit, after) | ({"match": match} if match else {})
+        params = _omit_none(
+            limit=limit, after=after, match=match or None, names=",".join(names) or None
+        )
         return self._call("GET", "/events/recent", EventsView, params=params).events
 
     def audit(self, limit: int = 100) -> tuple[AuditLineView, ...]:
@@ -574,6 +577,7 @@ class Client:
         job: int | None = None,
         limit: int = 200,
         after: str | None = None,
+        level: LogLevel | None = None,
     ) -> LogsView:
         """Return lines of a node log or job log. Not available to viewers or on loopback.
 
@@ -583,11 +587,12 @@ class Client:
             job: A work item's ID, to read its log instead of the node log.
             limit: The maximum number of lines, from 1 to 1000.
             after: The `cursor` of an earlier response. By default, the last lines are returned.
+            level: The lowest severity to return.
 
         Returns:
             The lines, oldest first, and the cursor that follows them.
         """
-        params = _omit_none(node=node, job=job, limit=limit, after=after)
+        params = _omit_none(node=node, job=job, limit=limit, after=after, level=level)
         return self._call("GET", "/logs", LogsView, params=params)
 
     def games(self) -> tuple[GameSummaryView, ...]:
@@ -733,7 +738,11 @@ class AsyncClient:
             return self._models[1]
 
     async def recent_events(
-        self, limit: int = 100, after: int | None = None, match: str = ""
+        self,
+        limit: int = 100,
+        after: int | None = None,
+        match: str = "",
+        names: Sequence[str] = (),
     ) -> tuple[EventView, ...]:
         """Return recorded events.
 
@@ -741,11 +750,14 @@ class AsyncClient:
             limit: The maximum number of events, from 1 to 1000.
             after: Return the first events after this sequence number instead of the latest.
             match: Words that must all occur in an event. Older nodes ignore this filter.
+            names: Event types to select, such as `MODEL_PROMOTED`. Older nodes ignore this filter.
 
         Returns:
             The matching events, oldest first.
         """
-        params = _build_paging_params(limit, after) | ({"match": match} if match else {})
+        params = _omit_none(
+            limit=limit, after=after, match=match or None, names=",".join(names) or None
+        )
         return (await self._call("GET", "/events/recent", EventsView, params=params)).events
 
     async def settings(self) -> SettingsView:
@@ -791,6 +803,7 @@ class AsyncClient:
         job: int | None = None,
         limit: int = 200,
         after: str | None = None,
+        level: LogLevel | None = None,
     ) -> LogsView:
         """Return lines of a node log or job log. Not available to viewers or on loopback.
 
@@ -800,11 +813,12 @@ class AsyncClient:
             job: A work item's ID, to read its log instead of the node log.
             limit: The maximum number of lines, from 1 to 1000.
             after: The `cursor` of an earlier response. By default, the last lines are returned.
+            level: The lowest severity to return.
 
         Returns:
             The lines, oldest first, and the cursor that follows them.
         """
-        params = _omit_none(node=node, job=job, limit=limit, after=after)
+        params = _omit_none(node=node, job=job, limit=limit, after=after, level=level)
         return await self._call("GET", "/logs", LogsView, params=params)
 
     async def games(self) -> tuple[GameSummaryView, ...]:
