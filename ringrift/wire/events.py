@@ -1,13 +1,22 @@
 """Typed cluster and node events. Each has a unique name and always includes all of its fields.
 
-tests/node/test_events.py checks that every event has a source and a one-line summary.
+tests/node/test_events.py checks that every event has a source and a one-line summary. Summaries
+are for display and can be reworded; names and fields are a released interface.
 """
 
+import re
 from typing import ClassVar, Final
 
 import msgspec
 
 from ringrift.wire.logs import LogLevel
+from ringrift.wire.setting_names import display_name
+
+
+def _format_duration(seconds: float) -> str:
+    if seconds < 120:
+        return f"{seconds:.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="event"):
@@ -44,15 +53,15 @@ class NodeModeChanged(Event, frozen=True, tag="NODE_MODE_CHANGED"):
 class NodeRestartRequested(Event, frozen=True, tag="NODE_RESTART_REQUESTED"):
     """A node restart was requested. `generation` counts these requests."""
 
-    says: ClassVar = "restart requested for node {node} (generation {generation})"
+    says: ClassVar = "restart requested for node {node}"
     node: str
     generation: int
 
 
 class NodeCircuitsReset(Event, frozen=True, tag="CIRCUIT_RESET"):
-    """A reset of a node's circuit breakers was requested."""
+    """A reset of a node's circuit breakers was requested. `generation` counts these requests."""
 
-    says: ClassVar = "circuit breaker reset requested for node {node} (generation {generation})"
+    says: ClassVar = "circuit breaker reset requested for node {node}"
     node: str
     generation: int
 
@@ -60,7 +69,7 @@ class NodeCircuitsReset(Event, frozen=True, tag="CIRCUIT_RESET"):
 class MemberAdmitted(Event, frozen=True, tag="MEMBER_ADMITTED"):
     """A new member joined the cluster with a token."""
 
-    says: ClassVar = "{member} was admitted as {role}"
+    says: ClassVar = "{member} joined the cluster as {role}"
     member: str
     role: str
 
@@ -82,14 +91,14 @@ class MemberLeft(Event, frozen=True, tag="MEMBER_LEFT"):
 class MemberExpired(Event, frozen=True, tag="MEMBER_EXPIRED"):
     """An ephemeral node was removed after being unreachable for too long."""
 
-    says: ClassVar = "ephemeral member {member} expired while unreachable"
+    says: ClassVar = "ephemeral node {member} was removed: unreachable for too long"
     member: str
 
 
 class MemberRoleChanged(Event, frozen=True, tag="MEMBER_ROLE_CHANGED"):
     """A member's role changed."""
 
-    says: ClassVar = "{member} now has role {role}"
+    says: ClassVar = "role of {member} changed to {role}"
     member: str
     role: str
 
@@ -119,15 +128,18 @@ class FormatRaised(Event, frozen=True, tag="FORMAT_RAISED"):
 class SettingsChanged(Event, frozen=True, tag="SETTINGS_CHANGED"):
     """Cluster settings changed. `names` summarizes the changes."""
 
-    says: ClassVar = "the cluster's settings changed: {names}"
+    says: ClassVar = "settings changed: {names}"
     names: str
     count: int
+
+    def summary(self) -> str:
+        return re.sub(r"\b[a-z]+\.[a-z_]+\b", lambda name: display_name(name[0]), super().summary())
 
 
 class VotersChanged(Event, frozen=True, tag="VOTERS_CHANGED"):
     """A Raft voter was added or removed."""
 
-    says: ClassVar = "the voters are now {voters}"
+    says: ClassVar = "voters changed to {voters}"
     voters: str
 
 
@@ -191,13 +203,13 @@ class WorkCancelled(_WorkEvent, frozen=True, tag="WORK_CANCELLED"):
 class WorkReleased(_WorkEvent, frozen=True, tag="WORK_RELEASED"):
     """A pending work item's placement restrictions were lifted."""
 
-    says: ClassVar = "{kind} #{item} for {config} may be claimed by any node"
+    says: ClassVar = "{kind} #{item} for {config} can now run on any node"
 
 
 class ShardRegistered(Event, frozen=True, tag="NEW_GAMES_AVAILABLE"):
     """A self-play shard was registered. `total` counts all games in the configuration."""
 
-    says: ClassVar = "{games} new {config} games ({total} total)"
+    says: ClassVar = "{games:,} new {config} games ({total:,} total)"
     config: str
     shard: str
     games: int
@@ -207,7 +219,7 @@ class ShardRegistered(Event, frozen=True, tag="NEW_GAMES_AVAILABLE"):
 class GamesImported(Event, frozen=True, tag="GAMES_IMPORTED"):
     """A shard was imported. `total` counts all games in the configuration."""
 
-    says: ClassVar = "{games} {config} games imported from {source} ({total} total)"
+    says: ClassVar = "{games:,} {config} games imported from {source} ({total:,} total)"
     config: str
     shard: str
     games: int
@@ -227,7 +239,7 @@ class GamesLost(Event, frozen=True, tag="GAMES_LOST"):
 class GamesRetired(Event, frozen=True, tag="GAMES_RETIRED"):
     """Old shards were retired from training. Their games still count toward the totals."""
 
-    says: ClassVar = "{games} old {config} games retired from training"
+    says: ClassVar = "{games:,} old {config} games retired from training"
     config: str
     shards: int
     games: int
@@ -236,7 +248,7 @@ class GamesRetired(Event, frozen=True, tag="GAMES_RETIRED"):
 class GamesDropped(Event, frozen=True, tag="GAMES_DROPPED"):
     """An operator excluded games from training."""
 
-    says: ClassVar = "{games} {config} games were dropped from training ({selection})"
+    says: ClassVar = "{games:,} {config} games dropped from training ({selection})"
     config: str
     games: int
     selection: str
@@ -245,7 +257,7 @@ class GamesDropped(Event, frozen=True, tag="GAMES_DROPPED"):
 class GamesUndropped(Event, frozen=True, tag="GAMES_UNDROPPED"):
     """An operator returned dropped games to training."""
 
-    says: ClassVar = "{games} dropped {config} games were returned to training ({selection})"
+    says: ClassVar = "{games:,} dropped {config} games returned to training ({selection})"
     config: str
     games: int
     selection: str
@@ -254,16 +266,20 @@ class GamesUndropped(Event, frozen=True, tag="GAMES_UNDROPPED"):
 class ChampionRolledBack(Event, frozen=True, tag="CHAMPION_ROLLED_BACK"):
     """A promotion was rolled back. `rejected` counts the models rejected as a result."""
 
-    says: ClassVar = "{config} champion {model:.8} was rolled back (models rejected: {rejected})"
+    says: ClassVar = "{config} champion {model:.8} rolled back"
     config: str
     model: str
     rejected: int
+
+    def summary(self) -> str:
+        rejected = f"; {self.rejected} models rejected" if self.rejected > 1 else ""
+        return f"{super().summary()}{rejected}"
 
 
 class TrainingRolledBack(Event, frozen=True, tag="TRAINING_ROLLED_BACK"):
     """A training job was queued from an earlier model after a regression."""
 
-    says: ClassVar = "{config} training restarts from {model:.8}: {reason}"
+    says: ClassVar = "{config} training rolled back to {model:.8}: {reason}"
     config: str
     model: str
     reason: str
@@ -272,7 +288,7 @@ class TrainingRolledBack(Event, frozen=True, tag="TRAINING_ROLLED_BACK"):
 class ModelPublished(Event, frozen=True, tag="TRAINING_COMPLETED"):
     """A training job published a candidate. `rows` is the number of samples."""
 
-    says: ClassVar = "{config} generation {generation} trained: {model:.8} from {rows} samples"
+    says: ClassVar = "{config} generation {generation} ({model:.8}) trained on {rows:,} samples"
     config: str
     model: str
     generation: int
@@ -282,7 +298,7 @@ class ModelPublished(Event, frozen=True, tag="TRAINING_COMPLETED"):
 class ModelImported(Event, frozen=True, tag="MODEL_IMPORTED"):
     """A model was imported as a candidate."""
 
-    says: ClassVar = "{config} generation {generation} imported from {source}: {model:.8}"
+    says: ClassVar = "{config} generation {generation} ({model:.8}) imported from {source}"
     config: str
     model: str
     generation: int
@@ -292,12 +308,15 @@ class ModelImported(Event, frozen=True, tag="MODEL_IMPORTED"):
 class EvaluationCompleted(Event, frozen=True, tag="EVALUATION_COMPLETED"):
     """An evaluation match finished."""
 
-    says: ClassVar = "{config} {model:.8} won {wins} of {games} against {opponent:.16}"
+    says: ClassVar = "{config} model {model:.8} won {wins} of {games} games against {opponent}"
     config: str
     model: str
     opponent: str
     wins: int
     games: int
+
+    def summary(self) -> str:
+        return re.sub(r"([0-9a-f]{8})[0-9a-f]{56}$", r"\1", super().summary())
 
 
 class GeneratorChanged(Event, frozen=True, tag="GENERATOR_CHANGED"):
@@ -312,7 +331,7 @@ class GeneratorChanged(Event, frozen=True, tag="GENERATOR_CHANGED"):
 class ModelPromoted(Event, frozen=True, tag="MODEL_PROMOTED"):
     """A model became champion."""
 
-    says: ClassVar = "{config} champion is now {model:.8}: {reason}"
+    says: ClassVar = "{config} model {model:.8} is now champion: {reason}"
     config: str
     model: str
     reason: str
@@ -329,7 +348,7 @@ class ChampionLost(Event, frozen=True, tag="CHAMPION_LOST"):
 class PromotionRejected(Event, frozen=True, tag="PROMOTION_REJECTED"):
     """A candidate was rejected for promotion."""
 
-    says: ClassVar = "{config} {model:.8} did not become champion: {reason}"
+    says: ClassVar = "{config} candidate {model:.8} rejected: {reason}"
     config: str
     model: str
     reason: str
@@ -353,7 +372,7 @@ class EventLoopBlocked(Event, frozen=True, tag="EVENT_LOOP_BLOCKED"):
 class LeaderElected(Event, frozen=True, tag="LEADER_ELECTED"):
     """This node observed a new leader after `without_s` seconds without one."""
 
-    says: ClassVar = "{node} elected in term {term} after {without_s:.1f} s without a leader"
+    says: ClassVar = "{node} elected leader (term {term}, {without_s:.1f} s without a leader)"
     node: str
     term: int
     without_s: float
@@ -380,10 +399,13 @@ class ProblemBegan(Event, frozen=True, tag="PROBLEM_BEGAN"):
 class ProblemEnded(Event, frozen=True, tag="PROBLEM_ENDED"):
     """A problem was resolved. `seconds` is its duration."""
 
-    says: ClassVar = "resolved after {seconds:.0f} s: {what}"
+    says: ClassVar = "resolved after {duration}: {what}"
     kind: str
     what: str
     seconds: float
+
+    def summary(self) -> str:
+        return self.says.format(duration=_format_duration(self.seconds), what=self.what)
 
 
 class CircuitOpened(Event, frozen=True, tag="CIRCUIT_OPENED"):
