@@ -6,12 +6,24 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated, BinaryIO
+from typing import TYPE_CHECKING, Annotated, BinaryIO
 
 from cyclopts import Parameter
 
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, print_json, resolve_address
+from ringrift.cli.target import (
+    LOCAL_NODE,
+    AsJson,
+    Target,
+    connect,
+    fail,
+    flag,
+    print_json,
+    resolve_address,
+)
 from ringrift.wire.text import printable
+
+if TYPE_CHECKING:
+    from ringrift.client import Client
 
 
 def debug(
@@ -31,17 +43,12 @@ def debug(
     from ringrift.bounded import format_size
     from ringrift.cli.support_archive import SupportArchive
     from ringrift.cli.support_sources import collect_all
-    from ringrift.client import AddressError, Client, ClientError
 
     now = datetime.now(UTC)
     name = f"ringrift-debug-{now:%Y%m%dT%H%M%SZ}"
     path = output or Path()
     path = path / f"{name}.tar.gz" if os.path.isdir(path) else path  # noqa: PTH112 - never raises
-    try:
-        client = Client(resolve_address(target))
-    except ClientError as error:
-        fail(str(error), 2 if isinstance(error, AddressError) else 1)
-    with client, _create_private_file(path) as file:
+    with _connect(target) as client, _create_private_file(path) as file:
         if sys.stderr.isatty():
             print("Collecting diagnostics …", file=sys.stderr)
         archive = SupportArchive(name, now)
@@ -59,6 +66,19 @@ def debug(
     for reason, names in reasons.items():
         print(printable(f"Not collected: {', '.join(names)}") + f"\n  {printable(reason)}")
     print("Secrets are redacted, but host names, addresses and paths are included.")
+
+
+def _connect(target: Target) -> "Client":
+    """Return a client even if no node responds, because the archive is most needed then."""
+    from ringrift.client import AddressError, Client, ClientError, NotRunningError
+
+    try:
+        try:
+            return connect(target)
+        except NotRunningError:
+            return Client(resolve_address(target))
+    except ClientError as error:
+        fail(str(error), 2 if isinstance(error, AddressError) else 1)
 
 
 @contextmanager

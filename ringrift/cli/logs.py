@@ -3,6 +3,7 @@
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -10,8 +11,9 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from cyclopts import Parameter
 
+from ringrift.cli.identifiers import parse_work_id, resolve_node_id
 from ringrift.cli.target import LOCAL_NODE, Target, fail, flag, number, open_client, warn
-from ringrift.wire.logs import LOG_LEVELS, MAX_JOB_ID, MAX_LOG_LINES, LogLevel, LogsView
+from ringrift.wire.logs import LOG_LEVELS, MAX_LOG_LINES, LogLevel, LogsView
 
 if TYPE_CHECKING:
     from ringrift.client import Client, ClientError
@@ -48,10 +50,24 @@ def logs(
     target: Target = LOCAL_NODE,
 ) -> None:
     """Print the last lines of a node log or job log."""
-    item = None if job is None else _parse_job_id(job)
+    from ringrift.client import ClientError, RefusedError
+
+    item = None if job is None else 0 if job == "0" else parse_work_id(job)
     with open_client(target) as client:
+        if isinstance(client.address, str):
+            fail(
+                "Logs are not served on the read-only HTTP port. Omit --url on the node's machine, "
+                "or use https://HOST:8775 with an operator's credentials",
+                2,
+            )
+        if node is not None:
+            with suppress(ClientError):  # The logs are available even if the status is not.
+                node = resolve_node_id(client.status(), node)
         source = LogSource(client, node, item, level)
-        page = source.read(lines)
+        try:
+            page = source.read(lines)
+        except RefusedError as error:
+            fail(str(error), 2 if error.status in (400, 404) else 1)
         _print_page(page, as_json=as_json)
         if follow:
             for later in follow_log(source, page):
@@ -60,13 +76,6 @@ def logs(
             subject = f"node {page.node}" if item is None else f"work item #{item}"
             severity = "" if level == "debug" else f" at level {level} or above"
             print(f"The log of {subject} has no lines{severity}.", file=sys.stderr)
-
-
-def _parse_job_id(text: str) -> int:
-    digits = text.strip().removeprefix("#")
-    if not (digits.isascii() and digits.isdigit() and len(digits) < len(str(MAX_JOB_ID))):
-        fail(f"Invalid --job {text[:40]!r}: expected a work item ID, such as 9 or '#9'", 2)
-    return int(digits)
 
 
 @dataclass(slots=True)
@@ -87,8 +96,12 @@ class LogSource:
         node = None if after is not None and self.job is None else self.node
         try:
             page = self.client.logs(node, job=self.job, limit=limit, after=after)
-        except NotRunningError:
+        except NotRunningError as error:
             if (page := self._read_files(limit, after)) is None:
+                if isinstance(self.client.address, Path) and (self.node or self.job is not None):
+                    raise NotRunningError(
+                        f"{error} Its data directory does not contain the requested log."
+                    ) from error
                 raise
         else:
             self._reads_files = False

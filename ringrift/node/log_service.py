@@ -92,7 +92,7 @@ class LogService:
             node = given if given == self._me else resolve_member(self._base.replica.state, given)
         else:
             previous = next(reversed(positions), None)
-            node = await self._find_job_node(query.job) or previous or self._me
+            node = self._find_job_node(query.job) or previous or self._me
             if previous is not None and previous != node:
                 # The loss of the previous node is often the reason for the new attempt.
                 with suppress(RequestError):
@@ -122,18 +122,16 @@ class LogService:
                 404, f"Work item #{job} has no log on {node}: it never ran there, or it is too old"
             )
 
-    async def _find_job_node(self, job: int | None) -> str | None:
+    def _find_job_node(self, job: int | None) -> str | None:
         """Return the node of a work item's latest attempt, or None if it is unknown."""
         if job is None or job == OFFLINE_ITEM:
             return None
         item = self._base.replica.state.work.rows.get(job)
         if item is not None and item.claim is not None:
             return item.claim.node
-        events = await self._recorder.recent(MAX_LOG_LINES, None, f"WORK_CLAIMED #{job}")
-        claims = [event.node for event in events if event.fields.get("item") == job]
-        if claims:
-            return claims[-1]
-        return item.excluded[-1] if item is not None and item.excluded else None
+        # The history of a node that joined later does not have the claim.
+        last_failure = item.excluded[-1] if item is not None and item.excluded else None
+        return self._recorder.last_nodes.get(job, last_failure)
 
     async def _query(self, node: str, query: LogQuery, after: Position | None) -> LogReply:
         query = msgspec.structs.replace(query, after=None if after is None else str(after))

@@ -9,7 +9,6 @@ imported only after the spec has been read.
 """
 
 import faulthandler
-import io
 import os
 import signal
 import sys
@@ -144,8 +143,7 @@ def _claim_stdout() -> int:
     sys.stdout.flush()
     fd = os.dup(1)
     os.dup2(2, 1)
-    if isinstance(sys.stdout, io.TextIOWrapper):  # A crash would lose buffered lines.
-        sys.stdout.reconfigure(line_buffering=True)
+    sys.stdout = sys.stderr  # It is line-buffered, so a crash does not lose output.
     return fd
 
 

@@ -165,16 +165,19 @@ def _redact_assignments(text: str) -> str:
             continue
         if separator == " " and not name.startswith("--"):
             continue
-        if (value := _ASSIGNED_VALUE.match(text, assignment.end())) is None:
-            continue
-        if value["quote"] or separator in ("=", " ") or _is_credential(name, value[0]):
+        start = assignment.end()
+        is_secret = separator in ("=", " ") or _is_credential(name, text[start : start + 64])
+        if is_secret and (value := _ASSIGNED_VALUE.match(text, start)):
             parts += [text[position : value.start()], value["quote"] or "", REDACTED]
             position = value.end()
     return "".join(parts) + text[position:]
 
 
-def _is_credential(name: str, word: str) -> bool:
+def _is_credential(name: str, value: str) -> bool:
     """Distinguish a secret from prose, as in "invalid token: expected", and from source code."""
+    if re.match(r"""b?\\?["']""", value):
+        return True
+    word = re.split(r"""[\s"']""", value, maxsplit=1)[0]
     if len(word) < MIN_SECRET_CHARS or "(" in word:
         return False
     return name.lower().endswith("password") or len(word) >= 20 or any(map(str.isdigit, word))

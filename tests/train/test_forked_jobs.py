@@ -148,7 +148,13 @@ def test_launcher_exits_with_same_signal_as_job(forkserver: Path) -> None:
         ]
     ):
         time.sleep(0.05)
+    assert process.stdin is not None and process.stdout is not None and process.stderr is not None
+    job = make_quick_job(forkserver / "5-1")
+    process.stdin.write(msgspec.json.encode(msgspec.structs.replace(job, games=10_000)) + b"\n")
+    process.stdin.flush()
+    process.stdout.readline()  # The job has installed its signal handlers.
     found[0].send_signal(signal.SIGABRT)
+    assert b"Fatal Python error: Aborted" in process.stderr.read()
     assert close_and_wait(process) == -signal.SIGABRT
 
 

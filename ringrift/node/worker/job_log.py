@@ -6,6 +6,7 @@ last. Write errors never affect the job.
 """
 
 import re
+import time
 from collections import deque
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import asynccontextmanager
@@ -47,6 +48,10 @@ class _Entry(NamedTuple):
     at: float
     data: bytes
     level: LogLevel | None = None
+
+    @property
+    def line_count(self) -> int:
+        return self.data.count(b"\n") + 1
 
 
 class LevelDetector:
@@ -146,40 +151,40 @@ class JobLog:
                 messages.append(oldest)
             else:
                 self._buffered_bytes -= len(oldest.data) + 1
-                self._dropped_lines += oldest.data.count(b"\n") + 1
+                self._dropped_lines += oldest.line_count
         self._entries.extendleft(reversed(messages))
 
     async def _flush_periodically(self) -> None:
         while True:
             await self._clock.sleep(FLUSH_INTERVAL_S)
-            size = self._buffered_bytes
-            lines = await self.flush()
-            await self._clock.sleep(max(lines / MAX_LINES_PER_S, size / MAX_BYTES_PER_S))
+            lines = min(sum(entry.line_count for entry in self._entries), MAX_BATCH_LINES)
+            pause_s = max(lines / MAX_LINES_PER_S, self._buffered_bytes / MAX_BYTES_PER_S)
+            await self.flush()
+            await self._clock.sleep(pause_s)
 
-    async def flush(self) -> int:
-        """Write the buffer, even if the task is cancelled, and return the number of lines."""
+    async def flush(self) -> None:
+        """Write the buffer, even if the task is cancelled."""
         if not self._entries:
-            return 0
+            return
         entries, dropped = list(self._entries), self._dropped_lines
         self._entries.clear()
         self._buffered_bytes = self._dropped_lines = 0
         with trio.CancelScope(shield=True):
-            return await self._blocking(partial(self._write_batch, entries, dropped))
+            await self._blocking(partial(self._write_batch, entries, dropped))
 
-    def _write_batch(self, entries: list[_Entry], dropped: int) -> int:
-        records = list(self._encode_batch(entries, dropped))
+    def _write_batch(self, entries: list[_Entry], dropped: int) -> None:
+        records = b"".join(self._encode_batch(entries, dropped))
         try:
-            self._files.append(self._item, b"".join(records))
+            self._files.append(self._item, records)
             if self._failed:
                 self._files.mark_failed(self._item)
         except OSError as error:
             if not self._write_failed:
                 log.warning("cannot write the job log", item=self._item, reason=str(error))
             self._write_failed = True
-        return len(records)
 
     def _encode_batch(self, entries: list[_Entry], dropped: int) -> Iterator[bytes]:
-        output_lines = sum(entry.data.count(b"\n") + 1 for entry in entries if entry.level is None)
+        output_lines = sum(entry.line_count for entry in entries if entry.level is None)
         skip = max(0, output_lines - MAX_BATCH_LINES)
         dropped += skip
         for at, data, level in entries:
@@ -195,6 +200,7 @@ class JobLog:
                 dropped = 0
             for text in map(self._sanitize_output, lines):
                 yield encode_record(at, self._levels.detect(text), "job", text)
+                time.sleep(0)  # Release the GIL for the event loop.
 
     def _sanitize_output(self, line: bytes) -> str:
         text = self._redactor.redact(line[:MAX_RAW_LINE_BYTES].decode(errors="backslashreplace"))

@@ -343,7 +343,7 @@ class JobRecovery:
         for claim_dir in await self._blocking(self._list_directories):
             job_log = JobLog(self._workspace.job_logs, claim_dir.item, self._clock, self._blocking)
             await self.stop_orphan(claim_dir)
-            job_log.write_failure("the node or its worker restarted before the attempt was closed")
+            job_log.write_failure("the attempt was interrupted by a restart of the node or worker")
             await job_log.flush()
             games += await self.recover(claim_dir)
             await self._blocking(claim_dir.remove)
