@@ -13,6 +13,7 @@ from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.references import resolve_member
 from ringrift.node.api.work_views import build_work_detail, build_work_view, list_work_items
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.running import RunningWork
 from ringrift.node.health.waiting import QueueExplainer
 from ringrift.node.net.access import RequestError, describe_access, json_response, parse_unsigned
 from ringrift.node.net.certificates import Subject
@@ -137,8 +138,8 @@ class _DetailEndpoints:
 
 async def _encode_work(state: ClusterState, observed: Observation) -> bytes:
     """Encode a `WorkListView` in parts, because 10,000 items would block the event loop."""
-    # Rows are immutable, so later entries cannot affect this list.
-    items, waiting = list_work_items(state), QueueExplainer(state, observed).explain_pending()
+    waiting = QueueExplainer(state, observed, RunningWork.from_state(state)).explain_pending()
+    items = list_work_items(state)  # Rows are immutable, so later entries cannot affect the list.
     parts: list[bytes] = []
     for start in range(0, len(items), ITEMS_PER_CHECKPOINT):
         await trio.lowlevel.checkpoint()

@@ -15,6 +15,7 @@ from ringrift.node.health.quorum import has_quorum
 from ringrift.node.health.reachability import has_direct_link
 from ringrift.node.health.readiness import readiness
 from ringrift.node.health.reports import ReceivedReport
+from ringrift.node.health.running import RunningWork
 from ringrift.node.health.score import score_cluster_health, score_node_resilience
 from ringrift.node.health.stages import (
     compute_stage_ages,
@@ -80,6 +81,7 @@ Stage = tuple[StageState, str, dict[str, MetricValue]]
 def build_stage_views(
     state: ClusterState,
     observed: Observation,
+    running: RunningWork,
     waiting: Mapping[int, WaitReasonView],
     games_per_s: float | None,
 ) -> tuple[StageView, ...]:
@@ -91,31 +93,36 @@ def build_stage_views(
     Args:
         state: The cluster state.
         observed: This node's observations.
+        running: The claimed items.
         waiting: The reason for each pending item.
         games_per_s: The cluster's self-play speed.
     """
-    live = defaultdict[Kind, list[Item]](list)
-    for item in (*state.work.claimed(), *state.work.pending()):
-        live[item.kind].append(item)
-    exporting = [item for item in live["training"] if is_exporting(item, observed)]
-    training = [item for item in live["training"] if item not in exporting]
+    reasons = defaultdict[Kind, list[WaitReasonView]](list)
+    for item, reason in waiting.items():
+        reasons[state.work.rows[item].kind].append(reason)
+    exporting = [item for item in running.others if is_exporting(item, observed)]
+    training = [it for it in running.others if it.kind == "training" and it not in exporting]
+    evaluation = [item for item in running.others if item.kind == "evaluation"]
     export: Stage = ("idle", "runs at the start of each training job", {})
     if exporting:
         export = ("running", f"building the dataset for {exporting[0].config}", {})
     stages: dict[str, Stage] = {
         "SELFPLAY": _describe_work_stage(
-            live["selfplay"], waiting, games_per_s, _explain_idle_selfplay(state)
+            running.selfplay, reasons["selfplay"], games_per_s, _explain_idle_selfplay(state)
         ),
         "SYNC": _describe_sync_stage(state, observed),
         "NPZ_EXPORT": export,
         "NPZ_COMBINATION": ("idle", "not needed: each training job exports one dataset", {}),
         "TRAINING": _describe_work_stage(
-            training, waiting, _sum_rates(training, observed), _explain_idle_training(state)
+            training,
+            reasons["training"],
+            _sum_rates(training, observed),
+            _explain_idle_training(state),
         ),
         "EVALUATION": _describe_work_stage(
-            live["evaluation"],
-            waiting,
-            _sum_rates(live["evaluation"], observed),
+            evaluation,
+            reasons["evaluation"],
+            _sum_rates(evaluation, observed),
             "no candidates to evaluate",
         ),
         "PROMOTION": _describe_promotion_stage(state),
@@ -139,11 +146,9 @@ def _sum_rates(items: list[Item], observed: Observation) -> float | None:
 
 
 def _describe_work_stage(
-    items: list[Item], waiting: Mapping[int, WaitReasonView], rate: float | None, idle: str
+    running: list[Item], reasons: list[WaitReasonView], rate: float | None, idle: str
 ) -> Stage:
-    """Describe the unfinished items of one kind. The stage is blocked only if all of them are."""
-    running = [item for item in items if item.state == "claimed"]
-    reasons = [waiting[item.id] for item in items if item.state == "pending"]
+    """Describe one kind of work. The stage is blocked only if all of its pending items are."""
     metrics: dict[str, MetricValue] = {"running": len(running), "pending": len(reasons)}
     if running:
         metrics |= {} if rate is None else {"rate": rate}
@@ -206,12 +211,11 @@ def build_status_view(
     ready = readiness(state, observed)
     healthy, reason = _assess_local_health(state, observed, ready)
     ratings = {model.sha256: model.rating for model in models.models}
-    counts, stages = (
-        Counter(item.state for item in state.work.rows.values()),
-        compute_stage_ages(state, observed),
-    )
-    waiting = QueueExplainer(state, observed).explain_pending()
-    throughput = measure_throughput(state, observed)
+    counts = Counter([item.state for item in state.work.rows.values()])
+    running = RunningWork.from_state(state)
+    stages = compute_stage_ages(state, observed, running)
+    waiting = QueueExplainer(state, observed, running).explain_pending()
+    throughput = measure_throughput(state, observed, running)
     status = StatusView(
         **asdict(process),
         at=observed.now_ms / 1000,
@@ -230,11 +234,11 @@ def build_status_view(
         state_digest=f"{state.index}:{state.digest()}",
         healthy=healthy,
         reason=reason,
-        stages=build_stage_views(state, observed, waiting, throughput.total),
+        stages=build_stage_views(state, observed, running, waiting, throughput.total),
         loops=observed.loops,
         members=_build_member_views(state, observed),
         nodes=tuple(
-            _build_node_view(state, row, observed, throughput.nodes.get(row.id))
+            _build_node_view(state, row, observed, running, throughput.nodes.get(row.id))
             for row in state.members.nodes()
         ),
         configs=tuple(
@@ -242,7 +246,9 @@ def build_status_view(
             for row in state.configs.rows.values()
         ),
         work_counts={name: counts[name] for name in STATES},
-        work=tuple(build_work_view(item, observed, waiting) for item in select_work_items(state)),
+        work=tuple(
+            build_work_view(item, observed, waiting) for item in select_work_items(state, running)
+        ),
         problems=problems,
         circuits=observed.circuits,
         health=score_cluster_health(state, observed, problems),
@@ -312,7 +318,11 @@ def _list_backups(state: ClusterState, observed: Observation) -> tuple[BackupAge
 
 
 def _build_node_view(
-    state: ClusterState, row: Member, observed: Observation, games_per_s: float | None
+    state: ClusterState,
+    row: Member,
+    observed: Observation,
+    running: RunningWork,
+    games_per_s: float | None,
 ) -> NodeView:
     """Build a node's view from its member record, gossiped metrics and latest report."""
     # The last measurements of a node that is down no longer describe it.
@@ -324,7 +334,7 @@ def _build_node_view(
         id=row.id,
         name=row.name,
         votes=row.id in state.voters,
-        items=sum(1 for _ in state.work.claimed_by(row.id)),
+        items=running.count_items(row.id),
         mode=_get_node_mode(state, row, observed),
         restart_generation=row.restart_generation,
         alive=observed.is_alive(row.id),

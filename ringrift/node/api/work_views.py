@@ -8,6 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.running import RunningWork
 from ringrift.node.health.waiting import QueueExplainer
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork
@@ -34,22 +35,19 @@ _PARAMETER_NAMES = {
 _HASH_CHARS, _SHORT_HASH_CHARS = 64, 12
 
 
-def select_work_items(state: ClusterState) -> list[Item]:
+def select_work_items(state: ClusterState, running: RunningWork) -> list[Item]:
     """Return the items for `StatusView.work`, most important first.
 
     The order is running training and evaluation, recent failures that have not been retried,
     running self-play, pending items, and other recently finished items.
     """
-    claimed = list(state.work.claimed())
-    selfplay = [item for item in claimed if isinstance(item.payload, SelfplayWork)]
-    first = [item for item in claimed if not isinstance(item.payload, SelfplayWork)]
     rows = state.work.rows.values()
     retried = {item.retry_of for item in rows}
     failed = [item for item in rows if item.state == "failed" and item.id not in retried]
-    first += heapq.nlargest(MAX_FAILED_SHOWN, failed, key=_get_end_order)
+    first = running.others + heapq.nlargest(MAX_FAILED_SHOWN, failed, key=_get_end_order)
     pending = list(islice(state.work.pending(), MAX_WORK_SHOWN))
     room = max(0, MAX_WORK_SHOWN - len(first) - min(len(pending), MIN_PENDING_SHOWN))
-    selected = [*first, *selfplay[:room], *pending][:MAX_WORK_SHOWN]
+    selected = [*first, *running.selfplay[:room], *pending][:MAX_WORK_SHOWN]
     if len(selected) == MAX_WORK_SHOWN:
         return selected
     shown = {item.id for item in first}
@@ -127,7 +125,7 @@ def build_work_detail(
     """Build the response for `GET /work/{id}`, given the item's recorded attempts."""
     placement, waiting = (), {}
     if item.state in ("pending", "failed"):
-        explainer = QueueExplainer(state, observed)
+        explainer = QueueExplainer(state, observed, RunningWork.from_state(state))
         placement = explainer.list_placements(item)  # Before pending items take the free slots.
         waiting = explainer.explain_pending()
     return WorkDetailView(

@@ -4,9 +4,11 @@ One training job fetches missing games, builds the dataset and trains, so those 
 together. Background replication is not counted as a sync.
 """
 
+from collections import Counter
 from collections.abc import Mapping
 
 from ringrift.node.health.observed import HistorySource, Observation
+from ringrift.node.health.running import RunningWork
 from ringrift.node.health.stalls import PLATEAU_S
 from ringrift.node.pipeline.deadlines import (
     compute_evaluation_deadline_s,
@@ -58,14 +60,16 @@ def find_fetching_items(state: ClusterState, observed: Observation) -> list[Item
 
 
 def compute_stage_ages(
-    state: ClusterState, observed: Observation
+    state: ClusterState, observed: Observation, running: RunningWork | None = None
 ) -> dict[str, tuple[StageAgeView, ...]]:
     """Return the ages of the seven stages of each configuration, in pipeline order."""
-    fetching = {item.id for item in find_fetching_items(state, observed)}
-    busy = {
-        (item.config, "SYNC" if item.id in fetching else _get_stage(item, observed))
-        for item in state.work.claimed()
-    }
+    running = running or RunningWork.from_state(state)
+    fetching = find_fetching_items(state, observed)
+    playing = running.selfplay_by_config - Counter(
+        item.config for item in fetching if item.kind == "selfplay"
+    )
+    busy = {(config, "SELFPLAY") for config in playing}
+    busy |= {(item.config, _get_stage(item, observed)) for item in (*fetching, *running.others)}
     alive = (row for row in state.members.nodes() if observed.is_alive(row.id))
     others = (observed.age_s(row.joined_at_ms) or 0.0 for row in alive if row.id != observed.me)
     uptime_s = max([observed.uptime_s, *others])
@@ -76,8 +80,11 @@ def compute_stage_ages(
 
 
 def _get_stage(item: Item, observed: Observation) -> str:
-    stage = _STAGE_BY_KIND.get(item.kind)
-    return stage or ("NPZ_EXPORT" if is_exporting(item, observed) else "TRAINING")
+    if _get_progress_unit(item, observed) == FETCH_UNIT:
+        return "SYNC"
+    if is_exporting(item, observed):
+        return "NPZ_EXPORT"
+    return _STAGE_BY_KIND.get(item.kind, "TRAINING")
 
 
 def _build_stage_ages(

@@ -1,13 +1,13 @@
 """Estimate the current self-play speed from running jobs. Performs no I/O."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from statistics import fmean
 
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.running import RunningWork
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import SelfplayWork
 from ringrift.wire.reports import is_in_range
 
 MAX_RATE_AGE_S = 600.0
@@ -47,27 +47,25 @@ class Throughput:
     nodes: Mapping[str, float | None]
 
 
-def measure_throughput(state: ClusterState, observed: Observation) -> Throughput:
+def measure_throughput(
+    state: ClusterState, observed: Observation, running: RunningWork
+) -> Throughput:
     """Multiply each node's self-play claims by the rate per job that it reports.
 
     A configuration uses the rate at which its shards were recently registered if it has no job with
     a known rate, or if that rate is higher and a node that runs it does not send reports.
     """
-    claims = Counter(
-        (item.claim.node, item.config)
-        for item in state.work.claimed()
-        if item.claim is not None and isinstance(item.payload, SelfplayWork)
-    )
     by_node, by_config = defaultdict[str, float](float), defaultdict[str, float](float)
     incomplete = set[str]()
-    for (node, config), jobs in claims.items():
+    for node, claims in running.selfplay_by_node.items():
         received = observed.get_report(node)
         if received is None:
-            if not observed.is_down(node):
-                incomplete.add(config)
-        elif rate := received.report.selfplay_rates.get(config):
-            by_node[node] += jobs * rate
-            by_config[config] += jobs * rate
+            incomplete.update(() if observed.is_down(node) else claims)
+            continue
+        for config, rate in received.report.selfplay_rates.items():
+            if games_per_s := claims.get(config, 0) * rate:
+                by_node[node] += games_per_s
+                by_config[config] += games_per_s
 
     configs: dict[str, float | None] = {}
     for config in state.configs.rows:
@@ -75,16 +73,15 @@ def measure_throughput(state: ClusterState, observed: Observation) -> Throughput
         use_recent = live is None or (config in incomplete and (recent or 0.0) > live)
         configs[config] = recent if use_recent else live
     # The recent rate of a configuration that is not running would count its former slots twice.
-    counted = {config for _, config in claims} or configs.keys()
+    counted = running.selfplay_by_config.keys() or configs.keys()
     known = [rate for config, rate in configs.items() if config in counted and rate is not None]
 
-    playing = {node for node, _ in claims}
     nodes: dict[str, float | None] = {
         row.id: 0.0
         for row in state.members.nodes()
         if row.life is not None
         and "selfplay" in row.life.abilities.kinds
-        and row.id not in playing
+        and row.id not in running.selfplay_by_node
         and observed.leader_id is not None  # Offline self-play holds no claims.
         and observed.is_alive(row.id)
     }

@@ -6,6 +6,7 @@ to claiming it. Items are considered in claim order, and each one that can start
 the items behind it wait for a free slot.
 """
 
+from bisect import insort
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -18,12 +19,12 @@ from msgspec.structs import replace
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.running import RunningWork
 from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.state.apply_work import (
     EXCLUSIVE_KINDS,
     Claimant,
     Rejection,
-    build_claimant,
     find_rejection,
 )
 from ringrift.node.state.members import Member
@@ -42,7 +43,8 @@ PREEMPTIBLE_KIND: Kind = "selfplay"
 class Obstacle(IntEnum):
     """What stops a node from claiming an item. A higher value is closer to a claim.
 
-    The lowercase names are the reason codes of the API.
+    The lowercase names are reason codes in the API. `NOT_TARGET` and `ITEM_NOT_READY` appear only
+    in placements.
     """
 
     NOT_TARGET = 0
@@ -59,10 +61,11 @@ class Obstacle(IntEnum):
     RESTARTING = 11
     RETRY_DELAY = 12
     ONE_PER_NODE = 13
-    NO_SLOT = 14
-    PREEMPTING = 15
-    UNKNOWN = 16
-    STARTING = 17
+    ITEM_NOT_READY = 14
+    NO_SLOT = 15
+    PREEMPTING = 16
+    UNKNOWN = 17
+    STARTING = 18
 
 
 class _Description(NamedTuple):
@@ -85,8 +88,8 @@ CHECKS = ("kind", "hardware", "reachable", "active", "resources", "breaker", "ru
 _DESCRIPTIONS = {
     Obstacle.NOT_TARGET: _Description("kind", "never", "reserved for another node", True),
     Obstacle.NO_NODE: _Description("kind", "never", "no node runs {kind}", True),
-    Obstacle.NO_GPU: _Description("hardware", "never", "no node has a GPU", True),
-    Obstacle.NO_MEMORY: _Description("hardware", "never", "no node has enough memory", True),
+    Obstacle.NO_GPU: _Description("hardware", "never", "no worker has a GPU", True),
+    Obstacle.NO_MEMORY: _Description("hardware", "never", "no worker has enough memory", True),
     Obstacle.UNREACHABLE: _Description("reachable", "unknown", "workers are unreachable", True),
     Obstacle.DRAINED: _Description("active", "never", "workers are drained", True),
     Obstacle.NODE_FAULT: _Description("resources", "unknown", "worker is not claiming work", True),
@@ -97,6 +100,7 @@ _DESCRIPTIONS = {
     Obstacle.RESTARTING: _Description("reachable", "later", "worker is restarting"),
     Obstacle.RETRY_DELAY: _Description("breaker", "later", "backing off after a failed job"),
     Obstacle.ONE_PER_NODE: _Description("rules", "later", "limited to one {kind} job per node"),
+    Obstacle.ITEM_NOT_READY: _Description("rules", "later", "not ready"),
     Obstacle.NO_SLOT: _Description("slot", "later", "no free slot"),
     Obstacle.PREEMPTING: _Description("slot", "later", "waiting to preempt self-play"),
     Obstacle.UNKNOWN: _Description("", "unknown", "not claimed yet"),
@@ -157,8 +161,8 @@ _Group = tuple[Kind, str, Needs, str | None, tuple[str, ...]]
 class QueueExplainer:
     """Explains the queue at one point in time. Do not keep it while the state changes."""
 
-    def __init__(self, state: ClusterState, observed: Observation) -> None:
-        self._state, self._observed = state, observed
+    def __init__(self, state: ClusterState, observed: Observation, running: RunningWork) -> None:
+        self._state, self._observed, self._running = state, observed, running
         self._tables = Tables(*(getattr(state, name) for name in Tables._fields))
         self._names = member_names(state)
         self._ranked: dict[Kind, list[tuple[Obstacle, _Worker]]] = {}
@@ -182,6 +186,9 @@ class QueueExplainer:
             item = replace(item, target=None, excluded=())
         verdicts = [(self._assess(worker, item), node) for node, worker in self._workers.items()]
         verdicts.sort(key=lambda entry: -entry[0].obstacle)
+        if (reason := self._explain_item(item)) is not None:
+            not_ready = _Verdict(Obstacle.ITEM_NOT_READY, reason.text)
+            verdicts = [(min(verdict, not_ready), node) for verdict, node in verdicts]
         return tuple(_build_placement(node, verdict) for verdict, node in verdicts)
 
     def _explain_item(self, item: Item) -> WaitReasonView | None:
@@ -203,18 +210,26 @@ class QueueExplainer:
             reason, worker = self._look_up(item, kind, item.excluded)
         if worker is not None and reason.code in _CLAIMABLE_CODES:
             worker.take(item, kind)
+            if worker.free_slots <= 0 or kind in worker.trials:
+                self._rerank(worker)
         return reason
+
+    def _rerank(self, worker: _Worker) -> None:
+        for kind, ranked in self._ranked.items():
+            del ranked[next(index for index, entry in enumerate(ranked) if entry[1] is worker)]
+            insort(ranked, (worker.assess(kind).obstacle, worker), key=_closest_first)
 
     def _look_up(
         self, item: Item, kind: Kind, excluded: tuple[str, ...]
     ) -> tuple[WaitReasonView, _Worker | None]:
-        group = (kind, item.config, item.needs, item.target, excluded)
+        is_exclusive = kind in EXCLUSIVE_KINDS
+        group = (kind, item.config if is_exclusive else "", item.needs, item.target, excluded)
         result = self._results.get(group)
         if result is not None:
             reason, worker = result
             if worker is None or reason.code not in _CLAIMABLE_CODES:
                 return result  # Claims only add obstacles, so this group stays behind one.
-            if kind not in EXCLUSIVE_KINDS and worker.assess(kind).obstacle >= Obstacle.UNKNOWN:
+            if not is_exclusive and worker.free_slots > 0 and kind not in worker.trials:
                 return result
         result = self._results[group] = self._find_best(replace(item, excluded=excluded), kind)
         return result
@@ -226,17 +241,16 @@ class QueueExplainer:
         for limit, worker in self._rank_workers(kind):
             if limit <= best.obstacle:
                 break
-            if worker.assess(kind).obstacle > best.obstacle:
-                verdict = self._assess(worker, item)
-                if verdict.obstacle > best.obstacle:
-                    best, best_worker = verdict, worker
+            verdict = self._assess(worker, item)
+            if verdict.obstacle > best.obstacle:
+                best, best_worker = verdict, worker
         return self._build_reason(item, best, best_worker), best_worker
 
     def _rank_workers(self, kind: Kind) -> list[tuple[Obstacle, _Worker]]:
         """Return the nodes, each with the best result that any item of a kind could get on it."""
         if kind not in self._ranked:
             limits = [(worker.assess(kind).obstacle, worker) for worker in self._workers.values()]
-            self._ranked[kind] = sorted(limits, key=lambda entry: -entry[0])
+            self._ranked[kind] = sorted(limits, key=_closest_first)
         return self._ranked[kind]
 
     def _assess_target(self, item: Item, target: str) -> tuple[WaitReasonView, _Worker | None]:
@@ -291,16 +305,19 @@ class QueueExplainer:
 
     def _build_worker(self, row: Member) -> _Worker:
         slots = 0 if row.life is None else row.life.abilities.slots
-        held = Counter[Kind](item.kind for item in self._state.work.claimed_by(row.id))
-        used = sum(count * count_required_slots(kind, slots) for kind, count in held.items())
+        claimant, selfplay = Claimant(row, WORK_KINDS), self._running.count_selfplay(row.id)
+        used = selfplay * count_required_slots("selfplay", slots)
+        for item in self._running.others_by_node.get(row.id, ()):
+            claimant.record_claim(item)
+            used += count_required_slots(item.kind, slots)
         received = self._observed.get_report(row.id)
         gates = self._read_gossiped_gates(row) if received is None else received.report.gates
         return _Worker(
             member=row,
-            claimant=build_claimant(self._tables, row, WORK_KINDS),
+            claimant=claimant,
             slots=slots,
             free_slots=slots - used,
-            can_preempt=PREEMPTIBLE_KIND in held,
+            can_preempt=selfplay > 0,
             faults={
                 kind: self._find_fault(row, kind, gates.get(kind), has_report=received is not None)
                 for kind in WORK_KINDS
@@ -354,6 +371,10 @@ def count_reasons(reasons: Iterable[WaitReasonView]) -> tuple[WaitCountView, ...
         WaitCountView(WaitReasonView(code, text, blocked=blocked), count)
         for (code, text, blocked), count in counts.most_common()
     )
+
+
+def _closest_first(entry: tuple[Obstacle, _Worker]) -> int:
+    return -entry[0]
 
 
 def _describe_full_slots(slots: int) -> str:

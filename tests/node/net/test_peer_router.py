@@ -5,10 +5,12 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
+import pytest
 import trio
 from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY
 from trio.testing import MockClock, memory_stream_pair
 
+from ringrift.node.net.access import RequestError
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.link import LinkError
 from ringrift.node.net.mesh import Address, ConnectionPolicy
@@ -52,8 +54,8 @@ class PermissiveLeaderApi(LeaderApi):
 class RouterCluster:
     """Nodes by name. Observers make outbound connections only."""
 
-    def __init__(self, nursery: trio.Nursery) -> None:
-        self.nursery = nursery
+    def __init__(self, nursery: trio.Nursery, protocols: dict[str, int]) -> None:
+        self.nursery, self.protocols = nursery, protocols
         self.routers: dict[str, PeerRouter] = {}
         self.replicas: dict[str, Replica] = {}
         self.scopes: dict[str, trio.CancelScope] = {}
@@ -64,7 +66,7 @@ class RouterCluster:
     async def start(self, name: str) -> None:
         self.boots[name] = self.boots.get(name, 0) + 1
         router = self.routers[name] = PeerRouter(
-            p.Hello(name, self.boots.get(name, 1), "0", 1),
+            p.Hello(name, self.boots.get(name, 1), "0", self.protocols.get(name, 1)),
             bytes.fromhex(CLUSTER_ID),
             VirtualClock(),
             TIMING,
@@ -138,9 +140,9 @@ class RouterCluster:
 
 
 @asynccontextmanager
-async def run_cluster() -> AsyncIterator[RouterCluster]:
+async def run_cluster(protocols: dict[str, int] | None = None) -> AsyncIterator[RouterCluster]:
     async with trio.open_nursery() as nursery:
-        cluster = RouterCluster(nursery)
+        cluster = RouterCluster(nursery, protocols or {})
         for name in (*VOTERS, "gpu-1", "gpu-2"):
             await cluster.start(name)
         yield cluster
@@ -221,3 +223,22 @@ async def test_unknown_leader_is_trusted_after_hint_from_voter(
             cluster.routers["gpu-1"].send("a", Append(0, 0, 0, 0, 1))  # An obsolete term.
             await trio.sleep(1)
             assert router.ignored_raft_messages == ignored
+
+
+async def test_queries_skip_peers_that_speak_an_older_protocol(autojump_clock: MockClock) -> None:
+    async def echo(body: bytes) -> bytes:
+        return body
+
+    current = dict.fromkeys(("b", "gpu-1", "gpu-2"), p.QUERY_PROTOCOL)
+    async with run_cluster(current) as cluster:
+        await cluster.leader()
+        await trio.sleep(1)
+        for router in cluster.routers.values():
+            router.queries.register("echo", echo)
+        for name in ("a", "c"):  # An older node cannot decode these messages.
+            cluster.routers[name].queries.receive = lambda *_: pytest.fail("received a query")
+        queries = cluster.routers["gpu-1"].queries
+        with pytest.raises(RequestError) as caught:
+            await queries.request("a", "echo", b"!")
+        assert caught.value.status == 501
+        assert await queries.request("gpu-2", "echo", b"!") == b"!"
