@@ -44,9 +44,9 @@ COMMAND_GROUPS: Final = {
         Command(
             "doctor",
             "doctor:doctor",
-            "Diagnose this machine and suggest fixes.",
-            "Exits 1 if a check fails. The first run compiles the game engine, which takes about "
-            "two minutes.",
+            "Diagnose a machine and its cluster, and suggest fixes.",
+            "Exits 1 if a check or repair fails. Repairs nothing without --fix. The first run "
+            "compiles the game engine, which takes about two minutes.",
         ),
         Command(
             "completion",

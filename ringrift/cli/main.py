@@ -63,6 +63,8 @@ _ASCII_FALLBACKS: Final = {
     **dict(zip("●○▲△•◦▴▵▒·▶▸‹›", "*o!^,=:;#.>><>", strict=True)),
     **dict(zip("★✓✗☠◌◆◇■≡‖▼▽→", "*+x!~%&#=|vv>", strict=True)),
     **dict(zip("–—━╌█▌▏…±≤≥×◐", "--=-#||~~<>xo", strict=True)),
+    **dict(zip("◉↺□←↑↓◂≈❯", "o@.<^v<~>", strict=True)),
+    **dict(zip("─┊┆╎╱╲▎▊▔▀", "-:::/\\||--", strict=True)),
     **dict(zip("▁▂▃▄▅▆▇", "_..:-=+", strict=True)),
     **dict(zip("│┃╷╵╻╹╴╶╸╺┄┈╍┅", "||||||------==", strict=True)),
     **dict.fromkeys("╭╮╰╯┌┐└┘├┤┬┴┼┏┓┗┛┣┫┳┻╋", "+"),

@@ -114,7 +114,8 @@ def _describe_queue(status: StatusView) -> Iterator[str]:
     yield f"{counts.get('pending', 0):,} pending"
     if failed := counts.get("failed"):
         yield f"{failed:,} failed"
-    workers = [node for node in status.nodes if _is_up(node) and node.slots and node.kinds != ()]
+    usable = (node for node in status.nodes if _is_up(node) and node.mode != "drained")
+    workers = [node for node in usable if node.slots and node.kinds != ()]
     if workers and all(node.slots_busy is not None for node in workers):
         busy = sum(node.slots_busy or 0 for node in workers)
         yield f"{busy:,}/{sum(node.slots or 0 for node in workers):,} slots in use"

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from cluster_support import Ledger
 from fake_node import FakeNode, fake_node
+from in_process import ringrift
 from msgspec.structs import asdict, replace
 
 from ringrift.cli.imports import import_files
@@ -94,6 +95,13 @@ def test_imported_files_are_stored_and_registered(
     assert stored_hashes(data) == {SHARD.stem, MODEL.stem, OPTIMIZER.stem}
     captured = capsys.readouterr()
     assert captured.out.endswith("3 of 3 files imported.\n") and captured.err == ""
+
+
+def test_json_reports_totals_and_errors(node: FakeNode, data: Path) -> None:
+    done = ringrift("import", SHARD, data / "missing.shard", "--json", "--data", data)
+    result = msgspec.json.decode(done.stdout)
+    assert (done.returncode, result["files"], result["imported"]) == (2, 2, 1)
+    assert "missing.shard" in result["errors"][0]
 
 
 def test_source_defaults_to_the_file_name(node: FakeNode, data: Path) -> None:

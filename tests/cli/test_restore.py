@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from cluster_support import CONFIG, Ledger, make_boot, sha
+from in_process import ringrift
 from msgspec.structs import replace
 
 from ringrift.node.data.backup.snapshots import count_games
@@ -130,6 +131,14 @@ def test_any_listed_snapshot_can_be_restored(site: Site, manifests: str) -> None
     run(0, "restore", "nas", "--snapshot", rows[0]["id"], *TARGET)
     run(2, "restore", "nas", *TARGET)
     assert restored_games() == 32
+
+
+def test_restore_accepts_a_printed_log_index_and_prints_json(site: Site) -> None:
+    rows = json.loads(run(0, "backup", "list", "nas", "--json"))["snapshots"]
+    index = int(rows[0]["id"].split("-")[0])
+    done = ringrift("restore", "nas", "--snapshot", f"#{index}", *TARGET, "--json")
+    result = json.loads(done.stdout)
+    assert (len(result["cluster"]), result["missing_files"], restored_games()) == (32, 0, 32)
 
 
 def test_backup_with_several_clusters_requires_a_cluster_id(site: Site) -> None:
