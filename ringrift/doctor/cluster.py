@@ -89,7 +89,7 @@ def check_signers(context: Context) -> Finding:
         return _report_partial(value, unreported)
 
     down = [node.name for node in status.nodes if node.signer and node not in live]
-    candidates = [node.name for node in live if node.votes and not node.signer]
+    candidates = [node.name for node in (*live, *status.nodes) if node.votes and not node.signer]
     if down:
         fix = f"start {format_list(down)}"
     elif candidates:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import httpx
 import msgspec
+import psutil
 
 from ringrift.bounded import MIB, read_bounded
 from ringrift.client import Client, ClientError, NotRunningError, Remote
@@ -101,7 +102,16 @@ class Context:
     @property
     def port_offset(self) -> int:
         """The `--port-offset` option or, by default, the running node's offset."""
-        return self._port_offset or (self.status and self.status.port_offset) or 0
+        if self._port_offset:
+            return self._port_offset
+        if (status := self.status) is not None:
+            return status.port_offset or 0
+        # A hung or starting node still has its command line.
+        with suppress(OSError, ValueError, IndexError, psutil.Error):
+            command = psutil.Process(int(read_bounded(self.paths.lock, MIB))).cmdline()
+            if str(self.data) in command:
+                return int(command[command.index("--port-offset") + 1])
+        return 0
 
     @property
     def holds_user_credentials(self) -> bool:

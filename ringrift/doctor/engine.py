@@ -52,7 +52,7 @@ print(json.dumps(result))
 COMPILE_SCRIPT = """
 import gc, os
 gc.enable()
-os.nice(19)
+os.nice(10)
 from ringrift.train.runner.kernel_status import list_missing_groups, marker_path
 from ringrift.train.runner.precompile import load_kernels
 load_kernels()

@@ -83,10 +83,12 @@ def check_voters(context: Context) -> Finding:
     names = {voter: members[voter].name if voter in members else voter for voter in errors}
     cause = format_list([f"{names[voter]}: {error}" for voter, error in errors.items()], "; ")
     fix = (
-        f"start {format_list(list(names.values()))} if stopped, and allow TCP connections from "
-        "this machine to the peer port; if an address is wrong, set peers.advertise on that voter "
-        "or discovery.seeds here"
+        "allow TCP connections from this machine to the peer port; if an address is wrong, set "
+        "peers.advertise on that voter or discovery.seeds here"
     )
+    live = {node.id for node in list_live_nodes(status)} if status else set[str]()
+    if down := [name for voter, name in names.items() if voter not in live]:
+        fix = f"start {format_list(down)} if stopped, and {fix}"
     # Links that the voters opened can keep a node connected.
     is_cut_off = len(errors) == len(voters) if status is None else not status.voter_quorum_ok
     report = failed if is_cut_off else warning
@@ -178,7 +180,7 @@ def check_inbound(context: Context) -> Finding:
             f"peers cannot connect to {format_list(closed)}",
             cause="a voter must accept connections from joining machines and nodes behind NAT",
             fix=f"open its peer port and leave peers.inbound enabled; {ADVERTISE_FIX}; or make it "
-            f"a non-voter: {context.format_command('operator', 'role', closed[0], 'node')}",
+            f"a non-voter with `ringrift operator role {closed[0]} node`",
         )
     if accepts is None:
         return unknown(_explain_missing_test(status))

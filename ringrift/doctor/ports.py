@@ -7,7 +7,7 @@ from pathlib import Path
 import psutil
 
 from ringrift.client import Client, ClientError, NotRunningError
-from ringrift.doctor.check import Finding, failed, not_applicable, ok, warning
+from ringrift.doctor.check import Finding, failed, not_applicable, ok, skipped, warning
 from ringrift.doctor.context import Context
 
 LOOPBACK = "127.0.0.1"
@@ -119,5 +119,7 @@ def check_sentinel(context: Context) -> Finding:
         cause = f"the node restarted {age_s:.0f} s ago"
         return warning(value, cause=f"{cause} ({view.last_exit})", fix=fix)
     if view.resilience_score is None or view.resilience_level == "CRITICAL":
+        if "no_leader" in context.collect_explained("health"):
+            return skipped("the node has no leader")
         return warning(value, cause="the node is not ready", fix=context.format_command("health"))
     return ok(value)

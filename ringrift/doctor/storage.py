@@ -32,15 +32,20 @@ def check_replicas(context: Context) -> Finding:
     if replicas.unavailable:
         restore = "restore them from a backup: docs/guides/backup.md"
         return failed(
-            f"no replica of {replicas.unavailable:,} of {total}",
+            f"{replicas.unavailable:,} of {total} unavailable",
             cause="no reachable node stores these games or models",
             fix=f"start {down}, or {restore}" if down else restore,
             explains=["copies", "files_missing", "files_unavailable"],
         )
     target = format_count(replicas.wanted, "replica")
+    # The target itself drops when nodes are down.
+    if down and replicas.fewest == 1:
+        cause = "games or models are lost if another disk fails"
+        fix = f"start {down}, or wait for replication if another node can store files"
+        return warning("some files have only one reachable replica", cause=cause, fix=fix)
     if not replicas.under_replicated:
         return ok(f"{total} with {target}")
-    value = f"fewer than {target} of {replicas.under_replicated:,} of {total}"
+    value = f"{replicas.under_replicated:,} of {total} below the target of {target}"
     # Each running job may have just produced a file that is still being copied.
     if not down and replicas.under_replicated <= sum(node.items for node in live):
         return ok(f"{value}, which is normal while jobs produce files")

@@ -2,6 +2,7 @@
 
 import os
 import socket
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from importlib import metadata
@@ -401,6 +402,7 @@ def background_loop_fails(site: Site) -> None:
 def quorum_is_lost(site: Site) -> None:
     site.update(voter_quorum_ok=False, healthy=False, reason="no leader")
     site.add_problem("quorum_lost", severity="problem")
+    site.serve_sentinel(resilience_level="CRITICAL")
 
 
 @fault("health", "failed", "still starting")
@@ -517,12 +519,18 @@ def only_worker_is_drained(site: Site) -> None:
     site.update_node("crucible", mode="drained")
 
 
-@fault("replicas", "warning", "fewer than 3 replicas")
+@fault("replicas", "warning", "1 of 9 files below")
 def files_are_under_replicated(site: Site) -> None:
     site.update(replicas=replace(site.status.replicas, under_replicated=1, fewest=1))
 
 
-@fault("replicas", "failed", "no replica of 2")
+@fault("replicas", "warning", "start crucible")
+def replica_target_dropped_with_a_node(site: Site) -> None:
+    site.update_node("crucible", alive=False)
+    site.update(replicas=replace(site.status.replicas, wanted=1, fewest=1))
+
+
+@fault("replicas", "failed", "2 of 9 files unavailable")
 def files_are_lost(site: Site) -> None:
     site.update(replicas=replace(site.status.replicas, under_replicated=2, unavailable=2, fewest=0))
     site.fail_loop("copies", "2 files are unavailable")
@@ -593,6 +601,15 @@ def test_standalone_node_gets_no_cluster_warnings(site: Site) -> None:
     site.install_tailscale(TUN=False)
     site.patch.setattr(context, "probe_engine", lambda _: replace(ENGINE_REPORT, missing=("rows",)))
     assert {result.state for result in site.diagnose().values()} == {"ok", "not applicable"}
+
+
+def test_port_offset_of_an_unresponsive_node_comes_from_its_command_line(site: Site) -> None:
+    site.stop_node()
+    command = ["sh", "-c", "read line", "--data", str(site.data), "--port-offset", "4321"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+        site.paths.lock.write_text(f"{process.pid}\n")
+        site.offset = 0
+        assert context.Context(site.installation).port_offset == 4321
 
 
 def test_worker_behind_nat_passes_with_relays(site: Site) -> None:
