@@ -13,7 +13,7 @@ from cyclopts import Parameter
 
 from ringrift.cli.identifiers import parse_work_id, resolve_node_id
 from ringrift.cli.target import LOCAL_NODE, Target, fail, flag, number, open_client, warn
-from ringrift.wire.logs import LOG_LEVELS, MAX_LOG_LINES, LogLevel, LogsView
+from ringrift.wire.logs import MAX_LOG_LINES, LogLevel, LogsView
 
 if TYPE_CHECKING:
     from ringrift.client import Client, ClientError
@@ -95,7 +95,7 @@ class LogSource:
         # A node log's cursor names the node, which a restarting node may be unable to look up.
         node = None if after is not None and self.job is None else self.node
         try:
-            page = self.client.logs(node, job=self.job, limit=limit, after=after)
+            page = self.client.logs(node, job=self.job, limit=limit, after=after, level=self.level)
         except NotRunningError as error:
             if (page := self._read_files(limit, after)) is None:
                 if isinstance(self.client.address, Path) and (self.node or self.job is not None):
@@ -105,9 +105,7 @@ class LogSource:
                 raise
         else:
             self._reads_files = False
-        levels = LOG_LEVELS[LOG_LEVELS.index(self.level) :]
-        lines = tuple(line for line in page.lines if line.level in levels)
-        return msgspec.structs.replace(page, lines=lines)
+        return page
 
     def _read_files(self, limit: int, after: str | None) -> LogsView | None:
         """Read the log from the data directory, or return None if it is not stored there."""
