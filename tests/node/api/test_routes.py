@@ -289,3 +289,14 @@ def test_stale_unix_socket_is_replaced(tmp_path: Path) -> None:
     bind_unix(tmp_path / "s").close()
     with bind_unix(tmp_path / "s"):
         pass
+
+
+async def test_recent_events_are_filtered_by_name() -> None:
+    async with run_api() as api:
+
+        async def request(names: str) -> httpx.Response:
+            return await api.client.get("/events/recent", params={"names": names})
+
+        assert (await request(f"OTHER, {EVENT.name}")).json()["events"]
+        assert not (await request("OTHER")).json()["events"]
+        assert (await request("A," * 61)).status_code == 400
