@@ -9,11 +9,11 @@ from functools import partial
 from http import HTTPStatus
 
 from ringrift.cli.join_token import TokenSource
-from ringrift.cli.known_nodes import save_join_urls
 from ringrift.cli.target import exit_on_setup_error, fail, require_settings, resolve_node_name, warn
 from ringrift.client import ClientError, NotRunningError, RefusedError, request_join
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.create import build_join_request, complete_join, prepare_to_join
+from ringrift.node.lifecycle.known_nodes import save_join_urls
 from ringrift.node.net import certificates, credentials
 from ringrift.node.runtime.directory import (
     Identity,

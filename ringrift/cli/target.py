@@ -268,7 +268,7 @@ def is_user_directory(directory: Path) -> bool:
 
 def load_known_urls(directory: Path) -> list[str]:
     """Return an operator's or viewer's node URLs, preferred first, or exit with code 2."""
-    from ringrift.cli.known_nodes import load_urls
+    from ringrift.node.lifecycle.known_nodes import load_urls
     from ringrift.node.runtime.directory import PathError
 
     try:
@@ -294,7 +294,7 @@ def remember_address(address: "Address", status: "StatusView | None" = None) -> 
     from ringrift.client import Remote
 
     if isinstance(address, Remote) and is_user_directory(address.data):
-        from ringrift.cli.known_nodes import save_urls
+        from ringrift.node.lifecycle.known_nodes import save_urls
 
         # Credentials may be mounted read-only. The next command then repeats the failover.
         with suppress(OSError):

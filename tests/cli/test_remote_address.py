@@ -12,10 +12,11 @@ from dashboard import change
 from in_process import ringrift
 
 from ringrift import client as client_module
-from ringrift.cli import enroll, known_nodes
+from ringrift.cli import enroll
 from ringrift.cli.target import Target, resolve_addresses
 from ringrift.client import Client, NotRunningError, OutcomeUnknownError, RefusedError
 from ringrift.node.health.clocks import ClockSkew
+from ringrift.node.lifecycle import known_nodes
 from ringrift.node.net import certificates, credentials
 from ringrift.wire.actions import ActionReply
 from ringrift.wire.join import JoinReply, Place, Token, write_token
