@@ -11,6 +11,7 @@ Request failures raise a subclass of `ClientError`, or `ClientError` itself, wit
 for display.
 """
 
+import hashlib
 import os
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator, Sequence
@@ -27,6 +28,7 @@ from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.details import AccessView, NodeDetailView, WorkDetailView, WorkListView
+from ringrift.wire.files import ShardQuery, ShardsView
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.games import GameSummaryView, GamesView, GameView
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
@@ -49,6 +51,7 @@ from ringrift.wire.views import (
 )
 
 MAX_BODY_BYTES: Final = 16 << 20
+MAX_FILE_BYTES: Final = 1 << 30
 MAX_EVENT_BYTES: Final = 64 << 10
 MAX_PORT: Final = 65_535
 NOT_MODIFIED = 304
@@ -60,6 +63,9 @@ NODE_SCHEME: Final = "ringrift:"  # The URI scheme of node IDs in certificates
 _TIMEOUT = httpx.Timeout(5.0, connect=2.0)
 _JOIN_TIMEOUT = httpx.Timeout(15.0, connect=3.0)
 _STREAM_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=STREAM_IDLE_TIMEOUT_S)
+_DOWNLOAD_TIMEOUT = httpx.Timeout(
+    5.0, connect=2.0, read=300.0
+)  # The node may fetch the file first.
 _NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
 _RETRYABLE = (408, 429)
 _CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
@@ -447,6 +453,34 @@ def _omit_none(**params: int | str | None) -> dict[str, int | str]:
 _STREAM_ENDS = (httpx.ReadTimeout, httpx.RemoteProtocolError, httpx.ReadError)
 
 
+class _DownloadVerifier:
+    """A context that raises a `ClientError` unless the added chunks form the expected file."""
+
+    def __init__(self, sha256: str) -> None:
+        self._sha256, self._digest, self._bytes = sha256, hashlib.sha256(), 0
+
+    def add(self, chunk: bytes) -> bytes:
+        self._digest.update(chunk)
+        self._bytes += len(chunk)
+        if self._bytes > MAX_FILE_BYTES:
+            raise InvalidResponseError(f"The node sent more than {MAX_FILE_BYTES >> 20} MiB.")
+        return chunk
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        download = f"The download of file {self._sha256[:12]}"
+        if isinstance(error, httpx.TransportError):
+            raise NotRunningError(
+                f"{download} was interrupted after {self._bytes:,} bytes; try again."
+            ) from error
+        if error is None and self._digest.hexdigest() != self._sha256:
+            raise InvalidResponseError(
+                f"{download} does not match its hash; try again, or use another node."
+            )
+
+
 def _resolve_remote_fixes(status: StatusView, address: Address) -> StatusView:
     """Adapt suggested commands, which a node writes for its own machine, to a remote operator."""
     if isinstance(address, Remote):
@@ -471,6 +505,7 @@ class Client:
 
     def __init__(self, address: Address) -> None:
         self.address = _validate_address(address)
+        self._models: tuple[str, ModelsView] | None = None
         transport = _create_transport(address)
         self._http = httpx.Client(transport=transport, **_build_client_options(address))
 
@@ -494,7 +529,12 @@ class Client:
 
     def models(self) -> ModelsView:
         """Return all models with their ratings and promotion verdicts."""
-        return self._call("GET", "/models", ModelsView)
+        headers = {} if self._models is None else {"if-none-match": self._models[0]}
+        with self._request("GET", "/models", headers=headers) as response:
+            body = self._read_body(response)  # Reading an empty body keeps the connection open.
+            if response.status_code != NOT_MODIFIED or self._models is None:
+                self._models = (response.headers.get("etag", ""), _decode(body, ModelsView))
+            return self._models[1]
 
     def recent_events(
         self,
@@ -606,6 +646,33 @@ class Client:
             game: An ID returned by `games`.
         """
         return self._call("GET", f"/games/{quote(game, safe='')}", GameView)
+
+    def shards(self, query: ShardQuery) -> ShardsView:
+        """Return one page of the files that hold the cluster's games, newest first.
+
+        Args:
+            query: The filters, and the cursor of the previous page.
+        """
+        params = _omit_none(config=query.config, model=query.model, before=query.before)
+        return self._call("GET", "/shards", ShardsView, params=params)
+
+    def download(self, sha256: str) -> Iterator[bytes]:
+        """Download a model or shard from any node. Requires the socket or the operator role.
+
+        Args:
+            sha256: The file's full hash.
+
+        Yields:
+            Consecutive chunks of the file. Discard them if an error follows.
+
+        Raises:
+            InvalidResponseError: The content does not match the hash.
+            NotRunningError: The download was interrupted.
+        """
+        path, verifier = f"/files/{quote(sha256, safe='')}", _DownloadVerifier(sha256)
+        with self._request("GET", path, timeout=_DOWNLOAD_TIMEOUT) as response, verifier:
+            for chunk in response.iter_raw():
+                yield verifier.add(chunk)
 
     def access(self) -> AccessView:
         """Return the caller's role and permissions."""
@@ -832,6 +899,34 @@ class AsyncClient:
             game: An ID returned by `games`.
         """
         return await self._call("GET", f"/games/{quote(game, safe='')}", GameView)
+
+    async def shards(self, query: ShardQuery) -> ShardsView:
+        """Return one page of the files that hold the cluster's games, newest first.
+
+        Args:
+            query: The filters, and the cursor of the previous page.
+        """
+        params = _omit_none(config=query.config, model=query.model, before=query.before)
+        return await self._call("GET", "/shards", ShardsView, params=params)
+
+    async def download(self, sha256: str) -> AsyncIterator[bytes]:
+        """Download a model or shard from any node. Requires the socket or the operator role.
+
+        Args:
+            sha256: The file's full hash.
+
+        Yields:
+            Consecutive chunks of the file. Discard them if an error follows.
+
+        Raises:
+            InvalidResponseError: The content does not match the hash.
+            NotRunningError: The download was interrupted.
+        """
+        path, verifier = f"/files/{quote(sha256, safe='')}", _DownloadVerifier(sha256)
+        async with self._request("GET", path, timeout=_DOWNLOAD_TIMEOUT) as response:
+            with verifier:
+                async for chunk in response.aiter_raw():
+                    yield verifier.add(chunk)
 
     async def access(self) -> AccessView:
         """Return the caller's role and permissions."""

@@ -1,45 +1,90 @@
-"""Validate a model file named on the command line."""
+"""Resolve and validate the models that are named on the command line."""
 
-import hashlib
+import os
+import sys
+from collections.abc import Generator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from ringrift.cli.engine import announce_compilation
-from ringrift.cli.target import fail
-from ringrift.wire.job import Weights
+from ringrift.cli.target import LOCAL_NODE, Target, fail, renew_if_due, resolve_addresses
+from ringrift.wire.text import printable
+
+if TYPE_CHECKING:
+    from ringrift.client import Address
+    from ringrift.registry import ModelRegistry
+    from ringrift.wire.job import Weights
+
+MODEL_HELP = "champion, latest, a generation, a hash prefix or a file"
 
 
-def validate_model_file(option: str, path: Path, config: str) -> Weights:
-    """Check that a model file loads and runs, and return its hash and absolute path.
+@contextmanager
+def open_registry(target: Target, option: str = "") -> Generator["ModelRegistry"]:
+    """Open the target's models and games. On a `ModelError`, print its message and exit.
 
-    Exits with code 2 if the file is invalid.
+    Args:
+        target: The node. It is contacted only if the registry needs it.
+        option: The name of the option that is being resolved, for error messages.
     """
-    from ringrift.bounded import open_bounded
-    from ringrift.engine.config import Config, EngineError
-    from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES
-    from ringrift.train.base.header import HeaderError, read_header
+    from ringrift.registry import ModelError, ModelReferenceError, ModelRegistry
+
+    def list_addresses() -> "list[Address]":
+        from ringrift.client import Remote
+
+        addresses = resolve_addresses(target)
+        if isinstance(addresses[0], Remote):
+            renew_if_due(addresses[0])
+        return addresses
+
+    def report_stopped(data: Path) -> None:
+        print(printable(f"The node is not running; reading {data}."), file=sys.stderr)
 
     try:
-        game = Config.parse(config)
-        with open_bounded(path, MAX_ARTIFACT_BYTES) as file:
-            metadata = read_header(file).get("__metadata__")
-            if not isinstance(metadata, dict) or "ringrift" not in metadata:
-                raise HeaderError("no ringrift metadata")
-            file.seek(0)
-            sha256 = hashlib.file_digest(file, "sha256").hexdigest()
-    except EngineError as error:
-        fail(str(error), 2)
-    except OSError as error:
-        fail(f"{option}: {path} cannot be read ({error.strerror}).", 2)
-    except HeaderError as error:
-        fail(f"{option}: {path} is not a ringrift weights file ({error}).", 2)
+        with ModelRegistry(list_addresses, on_stopped=report_stopped) as registry:
+            yield registry
+    except ModelError as error:
+        message = f"{option}: {error}" if option else str(error)
+        fail(message, 2 if isinstance(error, ModelReferenceError) else 1)
 
-    # Import PyTorch after the header check, so that an invalid file is rejected quickly.
+
+def resolve_hash_prefix(target: Target, text: str, config: str | None, option: str = "") -> str:
+    """Convert a model reference to the hash prefix that an action takes, or exit.
+
+    A hash prefix is left for the node to match, because games can outlive their model.
+    """
+    from ringrift.registry import parse_reference
+
+    with open_registry(target, option) as registry:
+        reference = parse_reference(text, config)
+        if reference.kind == "hash" and reference.config == config:
+            return reference.value
+        return registry.find(reference).sha256
+
+
+def load_model(
+    option: str, text: str, config: str | None, target: Target = LOCAL_NODE
+) -> "tuple[Weights, str]":
+    """Resolve a reference, check that the model runs, and return its file and configuration.
+
+    An existing file takes precedence over other meanings of `text`. Exits on failure.
+    """
+    with open_registry(target, option) as registry:
+        model = registry.resolve(Path(text) if os.path.isfile(text) else text, config)
+
+    # Import PyTorch last, so that an invalid reference is rejected quickly.
+    from ringrift.cli.engine import announce_compilation
+    from ringrift.engine.config import Config
     from ringrift.train.network.weights import WeightsError
     from ringrift.train.training.validation import load_validated_model
+    from ringrift.wire.job import Weights
 
     announce_compilation()
     try:
-        load_validated_model(path, game, sha256)
+        load_validated_model(model.path, Config.parse(model.config), model.sha256)
     except WeightsError as error:
         fail(f"{option}: {error}", 2)
-    return Weights(sha256, str(path.resolve()))
+    return Weights(model.sha256, str(model.path)), model.config
+
+
+def validate_model_file(option: str, path: Path, config: str) -> "Weights":
+    return load_model(option, str(path), config)[0]

@@ -112,7 +112,7 @@ class BlobStore:
         Raises `BlobError` if the file is missing or its hash or size does not match.
         """
         target = self.path(sha256)
-        _verify_file(source, sha256, size)
+        verify_file(source, sha256, size)
         create_directory(target.parent)
         fsync_path(source)
         self._sources[sha256] = source
@@ -196,7 +196,7 @@ class BlobStore:
     def verify(self, sha256: str) -> Path:
         """Check a blob's hash and return its path. Raise `BlobError` if the check fails."""
         path = self.path(sha256)
-        _verify_file(path, sha256, None)
+        verify_file(path, sha256, None)
         return path
 
 
@@ -210,7 +210,8 @@ def _copy_atomically(source: Path, target: Path) -> None:
         part.unlink(missing_ok=True)
 
 
-def _verify_file(path: Path, sha256: str, size: int | None) -> None:
+def verify_file(path: Path, sha256: str, size: int | None) -> None:
+    """Raise `BlobError` unless a file has the given hash and, if specified, size."""
     digest = hashlib.sha256()
     try:
         with path.open("rb") as file:

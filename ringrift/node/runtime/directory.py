@@ -47,6 +47,7 @@ class NodePaths:
         self.seeds = data / "seeds.json"  # voter addresses to use until the state is available
         self.blobs = data / "blobs"  # shards, datasets and weights by content hash
         self.history = data / "history.sqlite"  # events and games; rebuilt from the log
+        self.model_list = data / "models.json"  # a non-voter's models, for use while it is stopped
         self.work = data / "work"  # one directory for each claimed work item
         self.cache = data / "cache"  # compiled kernels, if the home directory is not writable
         self.socket = data / "node.sock"  # the local operator API

@@ -20,6 +20,7 @@ from typing import BinaryIO, Final, Literal
 import zstandard
 
 from ringrift.bounded import GIB, MIB, read_bounded
+from ringrift.train.base.header import remove_export_entry
 
 MAX_ARTIFACT_BYTES = GIB
 """Maximum size of an artifact. Nodes do not transfer larger files."""
@@ -78,6 +79,8 @@ def _write_atomically(
 def read_artifact(path: Path, sha256: str | None = None) -> bytes:
     """Return a file's contents, verifying `sha256` if given.
 
+    An exported model also matches the hash of the model that it was exported from.
+
     Raises:
         ArtifactError: The file is missing, unreadable or does not match the hash.
     """
@@ -85,9 +88,12 @@ def read_artifact(path: Path, sha256: str | None = None) -> bytes:
         content = read_bounded(path, MAX_ARTIFACT_BYTES)
     except OSError as error:
         raise ArtifactError(f"{path} cannot be read ({error.strerror}).") from error
-    if sha256 is not None and hashlib.sha256(content).hexdigest() != sha256:
+    if sha256 is None or hashlib.sha256(content).hexdigest() == sha256:
+        return content
+    original = remove_export_entry(content)
+    if hashlib.sha256(original).hexdigest() != sha256:
         raise ArtifactError(f"{path} is damaged: expected SHA-256 {sha256}. Fetch it again.")
-    return content
+    return original
 
 
 def hash_in_name(path: Path) -> str | None:

@@ -1,7 +1,8 @@
-"""Read a model's architecture from its safetensors header without loading the weights."""
+"""Read and edit a model's safetensors header without loading the weights."""
 
 import json
 import os
+import re
 from pathlib import Path
 from typing import Any, BinaryIO, Final, cast
 
@@ -11,6 +12,11 @@ from ringrift.wire.decoding import convert
 
 _LENGTH_BYTES: Final = 8
 MAX_HEADER_BYTES: Final = 1 << 20
+EXPORT_KEY: Final = "ringrift.export"
+"""The metadata key that `ringrift models export` adds."""
+
+_METADATA_START = re.compile(rb'"__metadata__"\s*:\s*\{')
+_EXPORT_ENTRY = re.compile(rb'"ringrift\.export":"(?:[^"\\]|\\.)*+" *,')
 
 
 class HeaderError(ValueError):
@@ -39,6 +45,34 @@ def read_header(file: BinaryIO) -> dict[str, Any]:
     if declared != size:
         raise HeaderError(f"its header declares {declared} bytes, but it has {size}")
     return header
+
+
+def add_export_entry(head: bytes, value: str) -> bytes:
+    """Insert the `EXPORT_KEY` entry into the start of a file, which must include its whole header.
+
+    Raises:
+        HeaderError: The header has no metadata.
+    """
+    length = int.from_bytes(head[:_LENGTH_BYTES], "little")
+    start = _METADATA_START.search(head, _LENGTH_BYTES, _LENGTH_BYTES + length)
+    if start is None:
+        raise HeaderError("no ringrift metadata")
+    entry = f'"{EXPORT_KEY}":{json.dumps(value)}'.encode()
+    entry += b" " * (-(len(entry) + 1) % _LENGTH_BYTES) + b","  # Keep the tensors aligned.
+    return _splice_header(head, start.end(), start.end(), entry)
+
+
+def remove_export_entry(head: bytes) -> bytes:
+    """Undo `add_export_entry`. Other content is returned unchanged."""
+    end = _LENGTH_BYTES + min(int.from_bytes(head[:_LENGTH_BYTES], "little"), MAX_HEADER_BYTES)
+    start = _METADATA_START.search(head, _LENGTH_BYTES, end)
+    entry = None if start is None else _EXPORT_ENTRY.match(head, start.end(), end)
+    return head if entry is None else _splice_header(head, entry.start(), entry.end(), b"")
+
+
+def _splice_header(head: bytes, start: int, end: int, text: bytes) -> bytes:
+    length = int.from_bytes(head[:_LENGTH_BYTES], "little") + len(text) - (end - start)
+    return length.to_bytes(_LENGTH_BYTES, "little") + head[_LENGTH_BYTES:start] + text + head[end:]
 
 
 class _TrunkSpec(msgspec.Struct, frozen=True):

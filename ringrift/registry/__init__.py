@@ -1,0 +1,22 @@
+"""Find and read a cluster's models and games. This package imports neither PyTorch nor Numba.
+
+- `references`: the syntax of model references, and matching them against a list of models.
+- `registry`: `ModelRegistry`, which resolves a reference to a verified local file.
+- `sources`: running nodes and the data directory of a stopped node.
+- `cache`: the size-limited download cache.
+"""
+
+from ringrift.registry.errors import ModelError, ModelReferenceError, ModelUnavailableError
+from ringrift.registry.references import ModelReference, is_model_reference, parse_reference
+from ringrift.registry.registry import ModelRegistry, ResolvedModel
+
+__all__ = [
+    "ModelError",
+    "ModelReference",
+    "ModelReferenceError",
+    "ModelRegistry",
+    "ModelUnavailableError",
+    "ResolvedModel",
+    "is_model_reference",
+    "parse_reference",
+]

@@ -1,0 +1,154 @@
+"""Parse model references and match them against a list of models.
+
+A reference is `[CONFIG:]MODEL`, where MODEL is one of:
+
+    champion, latest    the current champion, or the newest model
+    12, gen1234         a generation; without `gen`, at most three digits
+    3fa9, 1234          a hash prefix of 4 to 64 hex digits
+    anything else       the path of a model file
+"""
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from ringrift.engine.config import Config, EngineError
+from ringrift.registry.errors import ModelReferenceError
+from ringrift.wire.views import ModelView
+
+SYNTAX = "champion, latest, a generation such as 12, 4 to 64 hex digits of a hash, or a file"
+MAX_LISTED_CHOICES = 12
+
+Kind = Literal["champion", "latest", "generation", "hash", "path"]
+
+_GENERATION = re.compile(r"([0-9]{1,3})|gen([0-9]{1,9})")
+_HASH_PREFIX = re.compile(r"[0-9a-f]{4,64}")
+_CONFIG_PREFIX = re.compile(r"([a-z0-9]+_[0-9]p):(.*)", re.IGNORECASE | re.DOTALL)
+
+
+@dataclass(frozen=True, slots=True)
+class ModelReference:
+    """A parsed reference.
+
+    Attributes:
+        kind: How the model is identified.
+        value: The keyword, generation number, hash prefix or path.
+        config: The game configuration that the model must be for, if one was specified.
+    """
+
+    kind: Kind
+    value: str
+    config: str | None = None
+
+
+def parse_reference(text: str, config: str | None = None) -> ModelReference:
+    """Parse a model reference without accessing any file or node.
+
+    Args:
+        text: The reference.
+        config: A game configuration that was specified separately.
+
+    Raises:
+        ModelReferenceError: The reference is empty, or a configuration is unknown or contradicts
+            the other.
+    """
+    config = None if config is None else _parse_config(config)
+    if prefixed := _CONFIG_PREFIX.fullmatch(text):
+        named = _parse_config(prefixed[1])
+        if config not in (None, named):
+            raise ModelReferenceError(f"{text!r} is a model for {named}, not {config}.")
+        config, text = named, prefixed[2]
+    word = text.strip().lower()
+    if not word or "\0" in word:
+        raise ModelReferenceError(f"Invalid model {text!r}: expected {SYNTAX}.")
+    if word in ("champion", "latest"):
+        return ModelReference(word, word, config)
+    if generation := _GENERATION.fullmatch(word):
+        return ModelReference("generation", str(int(generation[1] or generation[2])), config)
+    if _HASH_PREFIX.fullmatch(word):
+        return ModelReference("hash", word, config)
+    return ModelReference("path", text, config)
+
+
+def is_model_reference(text: str) -> bool:
+    """Return whether `text` is clearly a model, for arguments that also accept other names."""
+    if "/" in text or text.endswith(".safetensors") or _CONFIG_PREFIX.fullmatch(text):
+        return True
+    try:
+        return parse_reference(text).kind != "path"
+    except ModelReferenceError:
+        return False
+
+
+def select_model(reference: ModelReference, models: Sequence[ModelView]) -> ModelView:
+    """Return the only model that matches a reference other than a path.
+
+    Raises:
+        ModelReferenceError: No model matches, or several do.
+    """
+    eligible = [model for model in models if reference.config in (None, model.config)]
+    matches = _list_matches(reference, eligible)
+    if len(matches) == 1:
+        return matches[0]
+    if not matches:
+        raise ModelReferenceError(_explain_no_match(reference, models, eligible))
+    if reference.kind == "hash":
+        choices = _join(model.sha256[: len(reference.value) + 4] for model in matches)
+    else:
+        choices = _join(f"{model.config}:{_format_model(reference)}" for model in matches)
+    raise ModelReferenceError(f"Ambiguous model {_format_model(reference)}; use one of {choices}.")
+
+
+def _list_matches(reference: ModelReference, models: Sequence[ModelView]) -> list[ModelView]:
+    match reference.kind:
+        case "champion":
+            return [model for model in models if model.status == "champion"]
+        case "latest":
+            oldest_first = sorted(models, key=lambda model: model.generation)
+            return list({model.config: model for model in oldest_first}.values())
+        case "generation":
+            return [model for model in models if model.generation == int(reference.value)]
+        case "hash":
+            return [model for model in models if model.sha256.startswith(reference.value)]
+        case "path":
+            raise ValueError("A path must be resolved to its hash first")
+
+
+def _explain_no_match(
+    reference: ModelReference, models: Sequence[ModelView], eligible: Sequence[ModelView]
+) -> str:
+    owner = reference.config or "This cluster"
+    if reference.kind == "hash":
+        if others := _list_matches(reference, models):
+            return f"Model {reference.value} is for {others[0].config}, not {reference.config}."
+        hint = "`ringrift models list` lists the models"
+        if reference.value.isdigit():
+            hint = f"for generation {int(reference.value)}, write gen{int(reference.value)}"
+        return f"Unknown {reference.config or 'cluster'} model {reference.value}; {hint}."
+    if not eligible:
+        trained = _join(dict.fromkeys(model.config for model in models))
+        hint = f"There are models for {trained}" if trained else "Wait for a training job to finish"
+        return f"{owner} has no models yet. {hint}."
+    if reference.kind == "champion":
+        return f"{owner} has no champion yet. Use `latest` for the newest model."
+    newest = max(model.generation for model in eligible)
+    return (
+        f"{owner} has no generation {reference.value}; the newest is {newest}. "
+        "`ringrift models list` lists the models."
+    )
+
+
+def _format_model(reference: ModelReference) -> str:
+    return f"gen{reference.value}" if reference.kind == "generation" else reference.value
+
+
+def _join(choices: Iterable[str]) -> str:
+    return ", ".join(list(choices)[:MAX_LISTED_CHOICES])
+
+
+def _parse_config(name: str) -> str:
+    try:
+        return Config.parse(name.lower()).name
+    except EngineError as error:
+        raise ModelReferenceError(str(error)) from error
