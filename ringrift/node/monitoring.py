@@ -18,13 +18,12 @@ from ringrift.node.health.alert_notifier import MAX_FAILURES, AlertNotifier, Can
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.credentials import write_private_file
-from ringrift.node.net.queries import NodeQueries
+from ringrift.node.net.queries import TOO_OLD, NodeQueries
 from ringrift.node.net.webhook import Webhook, WebhookError
 from ringrift.node.runtime.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.services import ClusterServices, StandaloneServices
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
-from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.views import Advice, FixStep, StatusView
 
@@ -127,8 +126,8 @@ class AlertDriver:
     def _update(self, status: StatusView) -> None:
         if self._views.is_stale:
             status = replace(status, readiness="stalled")
-        problems = resolve_fixes(replace(status, problems=self._views.problems.active)).problems
-        self._notifier.update(status, problems or (), self._clock.now(), self._clock.wall_ms())
+        problems = self._views.problems.active
+        self._notifier.update(status, problems, self._clock.now(), self._clock.wall_ms())
 
     def _report(self, reporter: LoopReporter) -> None:
         notifier, advice = self._notifier, None
@@ -140,7 +139,7 @@ class AlertDriver:
         elif notifier.is_sending(self._clock.now()):
             reason = "this node sends notifications"
         else:
-            reason = "on standby"
+            reason = "standby; one voter sends for the cluster"
         overflow = f"{notifier.overflow} problems exceed the limit of {MAX_ALERTS} alerts"
         faults = [fault for fault in (notifier.overflow and overflow, self._disk_error) if fault]
         reporter.report(
@@ -172,7 +171,7 @@ class AlertDriver:
             self._no_voter_sends = bool(declined) and declined == set(status.voters)
 
     async def _poll_voter(self, voter: str, declined: set[str]) -> None:
-        """Poll a voter, and add it to `declined` if it responds that it is not a candidate."""
+        """Poll a voter, and add it to `declined` if it has no webhook or is too old to use one."""
         try:
             body = await self._queries.request(
                 voter, TOPIC, self._notifier.ledger.digest().encode()
@@ -180,9 +179,11 @@ class AlertDriver:
             response = msgpack_decoder(Candidacy).decode(body)
         except (RequestError, msgspec.DecodeError, UnicodeDecodeError) as error:
             log.debug("cannot poll a voter", voter=voter, reason=str(error))
+            if isinstance(error, RequestError) and error.code == TOO_OLD:
+                declined.add(voter)
             return
         self._notifier.record_peer(voter, response, self._clock.now())
-        if response.since_ms is None:
+        if not response.has_webhook:
             declined.add(voter)
 
     async def _deliver(self) -> None:

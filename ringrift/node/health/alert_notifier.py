@@ -31,6 +31,7 @@ from ringrift.node.health.alert_ledger import (
 )
 from ringrift.node.health.observed import NO_CONTACT_TIMEOUT_S
 from ringrift.node.health.problems import REPORT_AFTER_S
+from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.views import ProblemView, Severity, StatusView
 
 FIRE_AFTER_S = 10.0
@@ -51,17 +52,20 @@ MAX_UPDATE_GAP_S = 5.0
 MIN_RETRY_S, MAX_RETRY_S = 2.0, 300.0
 MAX_FAILURES = 3
 """Consecutive delivery failures after which the sender is unhealthy and yields to another voter."""
+SEE_HEALTH = "Run `ringrift health` for all steps."
 
 
 class Candidacy(msgspec.Struct, frozen=True, kw_only=True):
     """A voter's response to a poll.
 
     Attributes:
-        since_ms: When it became a candidate, or None if it has no webhook or is not a voter.
+        has_webhook: Whether it has a webhook URL.
+        since_ms: When it became a candidate, or None if it is not one, as while it stops.
         ready: Whether it has a quorum and a current view of the cluster.
         alerts: Its ledger, which is omitted if the requester has the same one.
     """
 
+    has_webhook: bool = False
     since_ms: Timestamp | None = None
     ready: bool = False
     alerts: Annotated[tuple[Alert, ...], Meta(max_length=MAX_ALERTS)] = ()
@@ -98,6 +102,7 @@ class AlertNotifier:
     def describe(self, digest: str) -> Candidacy:
         """Respond to a poll from a node whose ledger has `digest`."""
         return Candidacy(
+            has_webhook=True,
             since_ms=self._since_ms if self._is_candidate else None,
             ready=self._is_ready,
             alerts=() if digest == self.ledger.digest() else self.ledger.list_all(),
@@ -132,7 +137,7 @@ class AlertNotifier:
         self.overflow = 0
         if self.is_sending(now):
             self.ledger.enqueue(list(self._find_ends(current, now, now_ms)), now_ms)
-            self.ledger.enqueue(list(self._find_starts(current, now, now_ms)), now_ms)
+            self.ledger.enqueue(list(self._find_starts(status, current, now, now_ms)), now_ms)
         if self.ledger.list_pending():
             self._pending_since = min(self._pending_since, now)
         else:  # Possibly delivered by another voter.
@@ -184,7 +189,7 @@ class AlertNotifier:
         self._first_since = min(self._first_since, now) if self.sender == self._me else math.inf
 
     def _find_starts(
-        self, current: dict[str, ProblemView], now: float, now_ms: int
+        self, status: StatusView, current: dict[str, ProblemView], now: float, now_ms: int
     ) -> Iterator[Alert]:
         """Yield the alerts for problems that are new or have become more severe."""
         free_slots = self.ledger.count_free_slots()
@@ -192,17 +197,18 @@ class AlertNotifier:
             present_s, known = now - self._present_since[key], self.ledger.get(key)
             if present_s < FIRE_AFTER_S or problem.severity not in ("problem", self._min_severity):
                 continue
-            if known is not None and known.is_firing:
-                if (known.severity, problem.severity) == ("warning", "problem"):
-                    yield _build_alert(key, problem, known.started_ms, known.flaps)
+            if known is not None and not known.is_closed:
+                # If its end was never delivered, the receiver still knows the same occurrence.
+                is_escalated = (known.severity, problem.severity) == ("warning", "problem")
+                if is_escalated or not known.is_firing:
+                    yield _build_alert(key, problem, status, known.started_ms, known.flaps)
                 continue
-            if known is None or known.is_closed:
-                free_slots -= 1
-                if free_slots < 0 and key != CONSENSUS_KEY:
-                    self.overflow += 1
-                    continue
+            free_slots -= 1
+            if free_slots < 0 and key != CONSENSUS_KEY:
+                self.overflow += 1
+                continue
             started_ms = max(0, now_ms - round(1000 * max(problem.since_s or 0.0, present_s)))
-            yield _build_alert(key, problem, started_ms, _count_flaps(known, now_ms))
+            yield _build_alert(key, problem, status, started_ms, _count_flaps(known, now_ms))
 
     def _find_ends(
         self, current: dict[str, ProblemView], now: float, now_ms: int
@@ -251,21 +257,28 @@ def _count_flaps(previous: Alert | None, now_ms: int) -> int:
     return min(previous.flaps + 1, MAX_FLAPS)
 
 
-def _build_alert(key: str, problem: ProblemView, started_ms: int, flaps: int) -> Alert:
+def _build_alert(
+    key: str, problem: ProblemView, status: StatusView, started_ms: int, flaps: int
+) -> Alert:
     return Alert(
         key=key,
         kind=clip_text(problem.kind, MAX_NAME_BYTES),
         severity=problem.severity,
         title=clip_text(problem.what, MAX_TITLE_BYTES),
         cause=clip_text(problem.because, MAX_DETAIL_BYTES),
-        fix=_clip_fix(problem.cure),
+        fix=_summarize_fix(problem, status),
         about=clip_text(problem.about, MAX_NAME_BYTES),
         started_ms=started_ms,
         flaps=flaps,
     )
 
 
-def _clip_fix(fix: str) -> str:
-    """Return a fix if it is short enough. A truncated command would be unsafe to paste."""
-    clipped = clip_text(fix, MAX_DETAIL_BYTES)
-    return "Run `ringrift health` to see the steps." if clipped.endswith("…") else clipped
+def _summarize_fix(problem: ProblemView, status: StatusView) -> str:
+    """Return as many whole steps as fit, because a truncated command is unsafe to paste."""
+    for count in range(len(problem.fix), 0, -1):
+        shortened = replace(status, problems=(replace(problem, fix=problem.fix[:count]),))
+        (resolved,) = resolve_fixes(shortened).problems or ()
+        text = resolved.cure if count == len(problem.fix) else f"{resolved.cure} {SEE_HEALTH}"
+        if len(text.encode(errors="replace")) <= MAX_DETAIL_BYTES:
+            return clip_text(text, MAX_DETAIL_BYTES)
+    return SEE_HEALTH if problem.fix else ""

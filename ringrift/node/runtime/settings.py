@@ -520,7 +520,7 @@ SECTIONS: dict[str, type[Section]] = {
 
 def redact_settings(settings: Settings) -> dict[str, object]:
     """Return every value by its stored `section.field` name, with secrets hidden for display."""
-    values = {
+    values: dict[str, object] = {
         f"{section}.{field}": value
         for section in SECTIONS
         for field, value in msgspec.to_builtins(getattr(settings, section)).items()

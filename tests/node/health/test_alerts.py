@@ -17,7 +17,7 @@ from ringrift.node.monitoring import LEDGER_FILE, AlertDriver
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.net.webhook import WebhookError
-from ringrift.wire.views import Advice, LoopView, ProblemView
+from ringrift.wire.views import Advice, FixStep, LoopView, ProblemView
 from tests.node.health.monitor import Monitor
 from tests.node.virtual_clock import VirtualClock
 
@@ -246,6 +246,10 @@ async def test_non_voter_never_sends_and_warns_if_no_voter_does(
     await fleet.start("a", FULL)
     await trio.sleep(70)
     assert (fleet.senders, fleet.nodes["w"].healthy) == ("a", True)
+    views = fleet.nodes["a"].views
+    views.status = replace(views.status, readiness="stopping")
+    await trio.sleep(70)
+    assert fleet.nodes["w"].healthy
 
 
 async def test_brief_problems_are_ignored_and_flapping_is_damped(
@@ -307,6 +311,21 @@ async def test_failed_delivery_backs_off_and_is_reported(
     assert (fleet.received, node.healthy) == ([ENDED], True)
 
 
+async def test_problem_that_returns_before_its_end_is_delivered_keeps_its_id(
+    fleet: Fleet, autojump_clock: MockClock
+) -> None:
+    await fleet.start("a")
+    await fleet.see(FULL, for_s=20)
+    fleet.nodes["a"].webhook_fails = True
+    await fleet.see(for_s=40)
+    await fleet.see(FULL, for_s=15)
+    fleet.nodes["a"].webhook_fails = False
+    await fleet.see(FULL, for_s=30)
+    await fleet.see(for_s=40)
+    assert fleet.received == [STARTED, STARTED, ENDED]
+    assert len({message["alerts"][0]["id"] for message in fleet.messages}) == 1
+
+
 async def test_sender_that_cannot_deliver_yields(fleet: Fleet, autojump_clock: MockClock) -> None:
     await fleet.start("abc")
     fleet.nodes["a"].webhook_fails = True
@@ -321,14 +340,16 @@ async def test_many_problems_are_batched_and_bounded(
 ) -> None:
     await fleet.start("a")
     node, long = fleet.nodes["a"], "é" * 500
+    fix = (FixStep("x" * 280), FixStep("Then", command=("drain", long)))
     problems = [
-        ProblemView(long, "warning", long, long, cure="x" * 320, subject="node", about=f"{n}{long}")
+        ProblemView(long, "warning", long, long, fix=fix, subject="node", about=f"{n}{long}")
         for n in range(MAX_ALERTS + 5)
     ]
     await fleet.see(*problems, for_s=20)
     (message,) = fleet.messages
     assert len(message["alerts"]) == MAX_ALERTS
     assert len(message["text"]) < 4000
+    assert message["alerts"][0]["fix"] == f"{'x' * 280}. {alert_notifier.SEE_HEALTH}"
     assert (node.notifier.overflow, node.healthy) == (5, False)
     assert len(await node.respond(b"")) < MAX_BODY_BYTES
     await fleet.see(*problems, NO_QUORUM, for_s=20)
