@@ -1,5 +1,5 @@
 #!/bin/sh
-# Install the system packages that the integration tests need. None of them starts a service.
+# Install the system packages that the integration tests need, without starting any service.
 set -eu
 
 if [ "$(uname)" != Linux ] || [ "$(id -u)" != 0 ]; then
@@ -8,7 +8,8 @@ if [ "$(uname)" != Linux ] || [ "$(id -u)" != 0 ]; then
 fi
 
 missing=
-for entry in ip:iproute2 nft:nftables tinyproxy:tinyproxy-bin microsocks:microsocks; do
+for entry in ip:iproute2 nft:nftables tinyproxy:tinyproxy-bin microsocks:microsocks \
+    prometheus:prometheus; do
     command -v "${entry%:*}" >/dev/null || missing="$missing ${entry#*:}"
 done
 [ -n "$missing" ] || exit 0
@@ -18,4 +19,17 @@ if ! command -v apt-get >/dev/null; then
     exit 2
 fi
 apt-get update -qq
+
+# The prometheus package starts and enables a service. Forbid the start during the installation,
+# unless this machine has its own policy, and disable the service afterwards.
+policy=/usr/sbin/policy-rc.d
+if [ ! -e "$policy" ]; then
+    trap 'rm -f "$policy"' EXIT
+    trap 'exit 1' INT TERM
+    printf '#!/bin/sh\nexit 101\n' > "$policy"
+    chmod +x "$policy"
+fi
 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $missing
+case "$missing" in
+    *prometheus*) update-rc.d prometheus disable ;;
+esac

@@ -8,36 +8,14 @@ from pathlib import Path
 
 import pytest
 import trio
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.recovery import renew_expired_certificate
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from tests.node.lifecycle.recovery_site import StoppedCluster
-from tests.node.net.authority import NOW
+from tests.node.net.authority import NOW, remove_server_name
 from tests.node.net.test_renewal import RenewalHarness
-
-
-def remove_server_name(
-    certificate: x509.Certificate, signer: certificates.Authority
-) -> x509.Certificate:
-    """Return the certificate that an earlier release would have issued."""
-    builder = x509.CertificateBuilder(
-        issuer_name=certificate.issuer,
-        subject_name=certificate.subject,
-        public_key=certificate.public_key(),
-        serial_number=x509.random_serial_number(),
-        not_valid_before=certificate.not_valid_before_utc.replace(tzinfo=None),
-        not_valid_after=certificate.not_valid_after_utc.replace(tzinfo=None),
-    )
-    for extension in certificate.extensions:
-        value = extension.value
-        if isinstance(value, x509.SubjectAlternativeName):
-            value = x509.SubjectAlternativeName(n for n in value if not isinstance(n, x509.DNSName))
-        builder = builder.add_extension(value, extension.critical)
-    return builder.sign(signer.key, hashes.SHA256())
 
 
 def verify_by_name(server: own.Credentials) -> None:
