@@ -25,6 +25,9 @@ if TYPE_CHECKING:
     )
     from ringrift.engine.config import Config, EngineError
     from ringrift.engine.game import Game
+    from ringrift.player.analysis import Analysis, RankedMove
+    from ringrift.player.model import Model, load_model
+    from ringrift.registry.errors import ModelError
     from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader, read_shard
     from ringrift.train.inference.evaluator import Evaluator, load_evaluator
     from ringrift.train.network import Network, initial_network
@@ -35,6 +38,7 @@ __version__ = "0.2.0"
 
 __all__ = [
     "AddressError",
+    "Analysis",
     "AsyncClient",
     "Client",
     "ClientError",
@@ -46,9 +50,12 @@ __all__ = [
     "GameRecord",
     "InvalidResponseError",
     "Match",
+    "Model",
+    "ModelError",
     "Network",
     "NotRunningError",
     "OutcomeUnknownError",
+    "RankedMove",
     "Rating",
     "RecordError",
     "RefusedError",
@@ -59,6 +66,7 @@ __all__ = [
     "fit_ratings",
     "initial_network",
     "load_evaluator",
+    "load_model",
     "load_weights",
     "read_shard",
     "save_weights",
@@ -79,6 +87,9 @@ _EXPORTS = {
     ),
     "engine.config": ("Config", "EngineError"),
     "engine.game": ("Game",),
+    "player.analysis": ("Analysis", "RankedMove"),
+    "player.model": ("Model", "load_model"),
+    "registry.errors": ("ModelError",),
     "train.data.shards": ("GameRecord", "RecordError", "ShardHeader", "read_shard"),
     "train.inference.evaluator": ("Evaluator", "load_evaluator"),
     "train.network": ("Network", "initial_network"),

@@ -11,10 +11,13 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift.bounded import UnsuitableFileError
-from ringrift.cli.target import AsJson, fail, flag, print_json
+from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, number, print_json
+from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
+    from ringrift.engine.terminal.session import Session
+    from ringrift.engine.terminal.trace import Trace
     from ringrift.engine.verify import Report
 
 app = App(name="engine")
@@ -159,59 +162,121 @@ def show(
         print("\n".join(choices))
 
 
-_DEFAULT_CONFIG = "hex8_2p"
-
-
 def play(
     *,
-    config: Annotated[str | None, Parameter(help="Game configuration. Default: hex8_2p.")] = None,
+    config: Annotated[
+        str | None,
+        Parameter(help="Game configuration. Default: the model's, or hex8 for the given seats."),
+    ] = None,
     seats: Annotated[
         str | None,
-        Parameter(help="Player in each seat, such as human,heuristic. Omit human to watch."),
+        Parameter(
+            help="Player in each seat, such as human,champion: human, a baseline or a model "
+            "(champion, latest, a generation, a hash prefix or a file). Omit human to watch."
+        ),
     ] = None,
+    simulations: Annotated[
+        int,
+        number("Strength of models: search budget per move. 1 is weakest.", 1, MAX_SIMULATIONS),
+    ] = DEFAULT_SIMULATIONS,
     seed: Annotated[int | None, Parameter(help="Random seed for computer players.")] = None,
-    load: Annotated[Path | None, Parameter(help="Resume a saved game from this file.")] = None,
+    load: Annotated[
+        Path | None, Parameter(help="Resume a saved game, or replay a game from a shard.")
+    ] = None,
+    game: Annotated[
+        int | None, number("Position of the game in the --load file. Default: 1.", 1, 10**9)
+    ] = None,
     swap: Annotated[bool, flag("Enable the pie rule.")] = False,
     moves: Annotated[bool, flag("Print the moves in the --load file and exit.")] = False,
+    target: Target = LOCAL_NODE,
 ) -> None:
     """Play or watch a game, in full screen on a terminal or line by line otherwise."""
-    if load is None and moves:
-        fail("--moves requires --load FILE.", 2)
+    if load is None and (moves or game is not None):
+        fail(f"{'--moves' if moves else '--game'} requires --load FILE.", 2)
     if load is not None and (config is not None or swap):
         fail("--load cannot be combined with --config or --swap: the saved game sets both.", 2)
     announce_compilation()
+    from ringrift.cli.play_setup import is_shard, load_shard_game
     from ringrift.engine.config import EngineError
-    from ringrift.engine.terminal.screen import run_full_screen, run_line_mode
-    from ringrift.engine.terminal.session import Session, parse_seats
-    from ringrift.engine.terminal.textfile import read_input_lines
-    from ringrift.engine.terminal.trace import Trace, new_start
     from ringrift.engine.terminal.trace import load as load_trace
 
     try:
+        trace, from_shard = None, load is not None and is_shard(load)
         if load is not None:
-            trace = load_trace(load)
-        else:
-            trace = Trace(new_start((config or _DEFAULT_CONFIG).lower(), swap), (), None, None)
-        if moves:
+            trace = load_shard_game(load, game) if from_shard else load_trace(load, game or 1)
+        if moves and trace is not None:
             sys.stdout.write("".join(printable(move) + "\n" for move in trace.moves))
             return
-        players = parse_seats(
-            trace.seats if seats is None else seats, trace.start.game().tables.players
-        )
+        session = _create_session(trace, config, swap, seats, seed, simulations, target)
     except EngineError as error:
         fail(str(error), 2)
-    if seed is None:
-        seed = secrets.randbits(31) if trace.seed is None else trace.seed
-    session = Session(trace.start, trace.moves, players, seed)
-    if load is not None:
+    if load is not None and game is None and not from_shard:  # Saving would drop the other games.
         session.own_files.add(load.resolve())
-    if sys.stdin.isatty() and sys.stdout.isatty():
-        run_full_screen(session, not os.environ.get("NO_COLOR"))
-    else:
-        try:
+    _run_session(session)
+
+
+def _create_session(
+    trace: "Trace | None",
+    config: str | None,
+    swap: bool,
+    seats: str | None,
+    seed: int | None,
+    simulations: int,
+    target: Target,
+) -> "Session":
+    """Resolve the players, and start a new game unless `trace` is given. Raises EngineError."""
+    from ringrift.cli.play_setup import ModelAdvisor, resolve_models
+    from ringrift.engine.config import EngineError
+    from ringrift.engine.terminal.session import (
+        BUILT_IN_PLAYERS,
+        RECORDED,
+        Session,
+        parse_seats,
+        split_seats,
+    )
+    from ringrift.engine.terminal.trace import Trace, new_start
+    from ringrift.player.positions import check_position
+    from ringrift.registry import is_model_reference
+
+    if trace is not None:
+        config = trace.start.game().config
+        seats = trace.seats if seats is None else seats
+        seed = trace.seed if seed is None else seed
+    names = () if seats is None else split_seats(seats, is_model_reference)
+    if RECORDED in names and (trace is None or set(names) != {RECORDED}):
+        raise EngineError(f"The player {RECORDED} requires --load FILE and must be in every seat.")
+    references = [name for name in dict.fromkeys(names) if name not in BUILT_IN_PLAYERS]
+    models = resolve_models(references, config, len(names), target) if references else {}
+    if trace is None:
+        default = f"hex8_{min(max(len(names), 2), 4)}p"
+        config = next((model.config for model in models.values()), config or default)
+        trace = Trace(new_start(config.lower(), swap), (), None, None)
+    start = trace.start.game()
+    players = parse_seats(seats, start.tables.players, is_model_reference)
+    for model in models.values():
+        check_position(start, model.config)
+    advisors = {name: ModelAdvisor(model) for name, model in models.items()}
+    seed = secrets.randbits(31) if seed is None else seed
+    return Session(trace.start, trace.moves, players, seed, advisors, simulations)
+
+
+def _run_session(session: "Session") -> None:
+    from ringrift.cli.play_setup import exit_without_cleanup
+    from ringrift.engine.config import EngineError
+    from ringrift.engine.terminal.screen import run_full_screen, run_line_mode
+    from ringrift.engine.terminal.textfile import read_input_lines
+
+    try:
+        if sys.stdin.isatty() and sys.stdout.isatty():
+            run_full_screen(session, not os.environ.get("NO_COLOR"))
+            if session.models:
+                exit_without_cleanup(0)
+        else:
             run_line_mode(session, map(printable, read_input_lines(sys.stdin.buffer)), sys.stdout)
-        except UnsuitableFileError as error:
-            fail(f"Cannot read moves from standard input: {error}", 2)
+    except UnsuitableFileError as error:
+        fail(f"Cannot read moves from standard input: {error}", 2)
+    except EngineError as error:
+        fail(str(error), 2)
 
 
 def announce_compilation() -> None:

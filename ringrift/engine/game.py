@@ -1,14 +1,17 @@
 """The high-level API for playing a game in text notation."""
 
+import re
 from dataclasses import dataclass
 
 import numpy as np
 
 from ringrift.engine.config import Config, EngineError
-from ringrift.engine.kernels import apply_move, new_scratch, ranking
+from ringrift.engine.kernels import apply_move, legal_moves, new_scratch, ranking
 from ringrift.engine.notation import (
+    cell_numbers,
     check_grammar,
     format_legal_moves,
+    format_move,
     format_state,
     get_board_name,
     illegal_move_error,
@@ -27,6 +30,8 @@ from ringrift.engine.state import (
     new_state,
     tables_for,
 )
+
+_CELL = re.compile(r"(?<= )-?[0-9]+,[-0-9,]+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +128,21 @@ class Game:
             self._legal = format_legal_moves(self._tables, self._row, self._scratch)
         return self._legal
 
+    def _find_move(self, text: str) -> int | None:
+        """Return the code of a legal move, or None."""
+        if self._legal is not None:
+            return self._legal.get(text)
+        # Formatting all legal moves would dominate a replay. The first field of a move's code is
+        # the first cell in its notation (0 if it has none), which leaves only a few candidates.
+        t, row, scratch = self._tables, self._row, self._scratch
+        codes = scratch.moves[: legal_moves(t, row, scratch.moves, scratch)]
+        if len(codes) > 1:
+            first = _CELL.search(text)
+            cell = cell_numbers(get_board_name(t)).get(first.group(), -1) if first else 0
+            codes = codes[codes & (1023 << 5) == cell << 5]
+        candidates: list[int] = codes.tolist()
+        return next((c for c in candidates if format_move(t, row, c, scratch) == text), None)
+
     def legal(self) -> list[str]:
         """List the legal moves of the seat to act.
 
@@ -140,9 +160,9 @@ class Game:
         Raises:
             EngineError: The move is malformed or illegal. The game is left unchanged.
         """
-        check_grammar(self._tables, text)
-        code = self._get_legal_moves().get(text)
+        code = self._find_move(text)
         if code is None:
+            check_grammar(self._tables, text)
             raise illegal_move_error(self._row, text)
         self._history.append(self._row.copy())
         apply_move(self._tables, self._row, code, self._scratch)
@@ -158,6 +178,15 @@ class Game:
             raise EngineError("There is no move to undo.")
         self._row = self._history.pop()
         self._legal = None
+
+    def copy(self) -> "Game":
+        """Return an independent game at the same position, without the undo history."""
+        return Game(self._tables, self._row.copy())
+
+    @property
+    def config(self) -> str:
+        """The name of the game configuration, such as "hex8_2p"."""
+        return f"{get_board_name(self._tables)}_{self._tables.players}p"
 
     @property
     def tables(self) -> Tables:
@@ -203,7 +232,7 @@ class Game:
         return Result(winner + 1, reason, tuple(ranks.tolist()))
 
     def __repr__(self) -> str:
-        name = f"{get_board_name(self._tables)}_{self._tables.players}p"
+        name = self.config
         result = self.result
         if result is not None:
             return f"<Game {name}: seat {result.winner} won by {result.reason or 'unknown means'}>"

@@ -9,15 +9,18 @@ import termios
 import tty
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager
+from functools import partial
 from itertools import zip_longest
 from typing import TextIO
 
-from ringrift.engine.notation import get_board_name
+from ringrift.engine.config import EngineError
+from ringrift.engine.terminal.advisors import Advice, BackgroundTask, Question
 from ringrift.engine.terminal.board import (
     BOLD,
     DIM,
     PLAIN,
     REVERSE,
+    STACKS,
     Highlights,
     Line,
     Position,
@@ -32,13 +35,13 @@ from ringrift.engine.terminal.board import (
     wrap_paragraph,
 )
 from ringrift.engine.terminal.session import (
-    HELP,
     KEYS_HELP,
     Session,
     abbreviate_move,
     build_prompt,
     extract_cells,
     filter_by_selection,
+    format_estimate,
     format_step,
     format_turns,
     selectable_cells,
@@ -73,6 +76,8 @@ class View:
         self.alone = False  # autoplay while spectating
         self._seen: tuple[int, bool] = (-1, False)
         self._page_size = 10
+        self._task: tuple[Question, BackgroundTask[Advice]] | None = None
+        self.error: EngineError | None = None  # why a model cannot play
         self._sync_selection()
 
     @property
@@ -81,6 +86,8 @@ class View:
         waiting = self.session.waiting_for
         busy = self.helping or self.input or self.session.asking_for_file
         if busy or waiting in ("person", "over"):
+            return None
+        if self.session.is_async and self.session.pending_question is not None:
             return None
         if self.session.is_spectating and self.paused:
             return _TURN_DELAY_S if self.alone else None
@@ -92,6 +99,26 @@ class View:
         self.session.step()
         self.paused = self.session.game.turn != turn
         self._sync_selection()
+
+    def start_thinking(self) -> BackgroundTask[Advice] | None:
+        """Start on the session's pending question if idle, and return the running task."""
+        session = self.session
+        if self._task is None and self.error is None and (question := session.pending_question):
+            work = partial(session.answer, question, session.game.copy())
+            self._task = (question, BackgroundTask(work))
+        return None if self._task is None else self._task[1]
+
+    def finish_thinking(self) -> None:
+        """Pass the running task's answer to the session."""
+        assert self._task is not None
+        (question, task), self._task = self._task, None
+        hinted = self.session.hinted
+        try:
+            self.session.record_answer(question, task.result())
+        except EngineError as error:
+            self.error = error  # The user can still save the game.
+        if self.session.hinted != hinted and not self.session.asking_for_file:
+            self._run_command("h")
 
     def _sync_selection(self) -> None:
         """Reset the selection and move the cursor to a selectable cell if the position changed."""
@@ -130,7 +157,7 @@ class View:
             self._run_command("" if session.asking_for_file else "q")
         elif session.asking_for_file or self.input:
             self._edit_input(name)
-        elif name in ("?", "h", "u", "q"):
+        elif name in ("?", "h", "u", "q", "w", "<", ">"):
             self._run_command(name)
         elif session.is_spectating and name in (" ", "enter", "a"):
             self.alone = name == "a" and not self.alone
@@ -241,7 +268,7 @@ class View:
         if self.helping:
             body = [
                 line
-                for text in (*HELP, "", *KEYS_HELP)
+                for text in (*self.session.help_lines, "", *KEYS_HELP)
                 for line in wrap_paragraph(text, columns) or [[]]
             ]
         else:
@@ -263,8 +290,8 @@ class View:
     def _format_title(self, p: Position) -> str:
         game = self.session.game
         phase = p.phase.replace("_", " ")
-        config = f"{get_board_name(game.tables)}_{game.tables.players}p"
-        return f" {config} · turn {game.turn} · {self.session.result_text or phase}".ljust(500)
+        title = f" {game.config} · turn {game.turn} · {self.session.result_text or phase}"
+        return title.ljust(500)
 
     def _render_footer(self) -> list[Line]:
         session = self.session
@@ -310,7 +337,8 @@ class View:
         if session.waiting_for == "over":
             return session.result_text
         if session.waiting_for != "person":
-            return f"Seat {p.seat} ({session.player(p.seat)}) to move"
+            activity = "to move" if self._task is None else "is thinking…"
+            return f"Seat {p.seat} ({session.player_label(p.seat)}) {activity}"
         if self.listing and session.narrowed:
             return "Choose a move"
         if self.picked:
@@ -319,7 +347,8 @@ class View:
 
     def _render_panel(self, p: Position, columns: int, rows: int) -> list[Line]:
         session = self.session
-        lines = [*render_scoreboard(p, session.game.tables, session.players, columns), []]
+        lines = [*render_scoreboard(p, session.game.tables, session.players, columns)]
+        lines += [*self._render_model_status(columns), []]
         lines += wrap_paragraph(self._format_prompt(p), columns, BOLD)
         if session.waiting_for == "person":
             lines += wrap_paragraph(f"{self.cursor}: {p.describe(self.cursor)}", columns, DIM)
@@ -329,6 +358,26 @@ class View:
             log += wrap_paragraph(text, columns, seat_style(seat))
         room = rows - len(lines) - 1
         return [*lines, [], *(log[-room:] if room > 0 else [])]
+
+    def _render_model_status(self, columns: int) -> list[Line]:
+        """Render the win estimate and strength, or why they are unavailable."""
+        session = self.session
+        if self.error is not None:
+            return wrap_paragraph(str(self.error), columns, BOLD)
+        if not session.models or session.waiting_for == "over":
+            return []
+        if self._task is not None and not any(model.is_loaded for model in session.models.values()):
+            return wrap_paragraph("Loading the model (a few minutes on first use)…", columns, DIM)
+        lines: list[Line] = [[(f"simulations {session.simulations} (< >)", DIM)]]
+        if session.estimate is not None:
+            shares = (
+                (f" {STACKS[seat]}{share:>4.0%}", seat_style(seat + 1))
+                for seat, share in enumerate(session.estimate)
+            )
+            lines.insert(0, [("win (w)", DIM), *shares])
+        elif session.shows_estimate:
+            lines.insert(0, [("win (w) …", DIM)])
+        return lines
 
     def _render_move_list(self, columns: int, rows: int) -> list[Line]:
         texts = self.session.listed_moves
@@ -392,6 +441,10 @@ def run_line_mode(session: Session, lines: Iterable[str], out: TextIO) -> None:
             seen = now
             draw()
         if not session.asking_for_file:
+            if session.pending_question is not None:
+                session.think()
+                if session.estimate is not None:
+                    print_lines(format_estimate(session.estimate))
             p = Position.read(session.game.state)
             prompt = f"seat {p.seat}, {p.phase}: {build_prompt(p.phase, p.pending, session.legal)}"
             print_lines(
@@ -445,18 +498,30 @@ def _read_keys(fd: int) -> list[str] | None:
 
 
 def run_full_screen(session: Session, colour: bool) -> None:
-    """Run a session in full-screen mode until the user quits."""
+    """Run a session in full-screen mode until the user quits.
+
+    Computer players think in a daemon thread, which may still be running on return.
+
+    Raises:
+        EngineError: A model failed. This is raised only after the user has quit.
+    """
+    _load_move_kernels(session)
+    session.is_async = True
     view, fd = View(session), sys.stdin.fileno()
     with _raw_terminal(fd) as resized:
         while not session.left:
+            task = view.start_thinking()
             size = os.get_terminal_size(sys.stdout.fileno())
             lines = view.render(size.columns, size.lines)
             _write("\x1b[H" + "\r\n".join(to_ansi(line, colour) for line in lines) + "\x1b[J")
-            ready, _, _ = select.select([fd, resized], [], [], view.key_timeout)
+            sources = [fd, resized] if task is None else [fd, resized, task.fileno()]
+            ready, _, _ = select.select(sources, [], [], view.key_timeout)
             if resized in ready:
                 os.read(resized, 4096)
             elif not ready:
                 view.tick()
+            elif fd not in ready:
+                view.finish_thinking()
             else:
                 pressed = _read_keys(fd)
                 if pressed is None:
@@ -466,3 +531,12 @@ def run_full_screen(session: Session, colour: bool) -> None:
     print(session.result_text or f"Exited on turn {session.game.turn}.")
     if view.message:
         print(view.message)
+    if view.error is not None:
+        raise view.error
+
+
+def _load_move_kernels(session: Session) -> None:
+    """Play a move on a copy of the game, so that the screen never waits for the compiler's lock."""
+    game = session.game.copy()
+    for move in game.legal()[:1]:
+        game.play(move)

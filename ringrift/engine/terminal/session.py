@@ -1,6 +1,7 @@
 """An interactive game session: players, commands and move selection by text or by cell."""
 
 import json
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from itertools import groupby, takewhile
 from pathlib import Path
@@ -14,6 +15,13 @@ from ringrift.engine.game import Game
 from ringrift.engine.heuristic import TURN_NAME
 from ringrift.engine.kernels import legal_moves, new_scratch
 from ringrift.engine.rng import seed_rng
+from ringrift.engine.terminal.advisors import (
+    HINT_SIMULATIONS,
+    SIMULATION_LEVELS,
+    Advice,
+    Advisor,
+    Question,
+)
 from ringrift.engine.terminal.textfile import normalize_input
 from ringrift.engine.terminal.trace import Start, build_record
 
@@ -137,21 +145,40 @@ def build_prompt(phase: str, pending: str, texts: list[str]) -> str:
 
 
 HUMAN = "human"
+RECORDED = "recorded"
+"""The player that repeats the moves of a loaded game."""
 _PLAYER_ALIASES = {"random": RANDOM_NAME, "heuristic": TURN_NAME}
 """Short player names and the baseline versions that they currently refer to."""
 
 
-def parse_seats(text: str | None, count: int) -> tuple[str, ...]:
+BUILT_IN_PLAYERS = (HUMAN, *sorted([*_PLAYER_ALIASES, *BASELINES]), RECORDED)
+
+
+def split_seats(text: str, is_model: Callable[[str], bool] | None = None) -> tuple[str, ...]:
+    """Split a player list into built-in names and the model references that `is_model` accepts."""
+    seats: list[str] = []
+    for typed in text.replace("，", ",").split(","):
+        name = normalize_input(typed).strip().lower()
+        if name in BUILT_IN_PLAYERS:
+            seats.append(name)
+        elif is_model is not None and is_model(typed.strip()):
+            seats.append(typed.strip())
+        else:
+            models = ", or a model such as champion or ./FILE" if is_model else ""
+            raise EngineError(
+                f"Unknown player {quote_truncated(name)}: expected one of "
+                f"{', '.join(BUILT_IN_PLAYERS)}{models}."
+            )
+    return tuple(seats)
+
+
+def parse_seats(
+    text: str | None, count: int, is_model: Callable[[str], bool] | None = None
+) -> tuple[str, ...]:
     """Parse a player list such as `human,heuristic`. Default to one human against heuristics."""
     if text is None:
         return (HUMAN, *["heuristic"] * (count - 1))
-    seats = tuple(seat.strip() for seat in normalize_input(text).lower().split(","))
-    names = [HUMAN, *sorted([*_PLAYER_ALIASES, *BASELINES])]
-    for seat in seats:
-        if seat not in names:
-            raise EngineError(
-                f"Unknown player {quote_truncated(seat)}: expected one of {', '.join(names)}."
-            )
+    seats = split_seats(text, is_model)
     if len(seats) != count:
         raise EngineError(f"Wrong number of seats: expected {count} players, got {len(seats)}.")
     return seats
@@ -178,6 +205,7 @@ HELP = (
     "l [PAGE] lists moves, b shows the board, h gives a hint, u undoes your last move,",
     "r resigns, s FILE saves, q quits, ? shows this help.",
 )
+MODEL_HELP = "< and > make the model weaker or stronger, w hides or shows the win estimate."
 KEYS_HELP = (
     "Arrows move the cursor and space jumps to the next selectable cell.",
     "Enter selects the origin, the destination, then any options. Esc goes back.",
@@ -199,12 +227,37 @@ class PlayedMove:
 
 
 class Session:
-    """A game, its players and the state of the command interface."""
+    """A game, its players and the state of the command interface.
+
+    Computer moves and hints are computed on demand. To keep a screen responsive, set `is_async`,
+    run `answer` for each `pending_question` in a thread and pass the result to `record_answer`.
+
+    Args:
+        start: The starting position.
+        moves: The moves played so far. If the seats are `RECORDED`, they are replayed instead.
+        seats: The player in each seat: a built-in name or a key of `models`.
+        seed: Random seed for computer players.
+        models: The models among the players. The first also gives hints and win estimates.
+        simulations: The models' search budget per move.
+    """
 
     def __init__(
-        self, start: Start, moves: tuple[str, ...], seats: tuple[str, ...], seed: int
+        self,
+        start: Start,
+        moves: tuple[str, ...],
+        seats: tuple[str, ...],
+        seed: int,
+        models: Mapping[str, Advisor] | None = None,
+        simulations: int = 64,
     ) -> None:
         self.start, self.seats, self.seed = start, seats, seed
+        self.models, self.simulations = dict(models or {}), simulations
+        self.is_async = False
+        self.shows_estimate = True
+        self._estimate: tuple[float, ...] | None = None
+        self._answered: tuple[Question, Advice] | None = None
+        self._wants_hint = False
+        self._replay = moves if RECORDED in seats else None
         self.game = start.game()
         self.played: list[PlayedMove] = []
         self.resigned: int | None = None
@@ -212,15 +265,20 @@ class Session:
         self.asking_for_file = False
         self.narrowed: list[str] = []  # moves that matched the last ambiguous input
         self.hinted = ""
-        for move in moves:
-            self._play(move)
+        if self._replay is None:
+            for move in moves:
+                self._play(move)
         self._saved_key = self._record_key()
         self.own_files: set[Path] = set()
 
     @property
     def legal(self) -> list[str]:
-        """The legal moves, or an empty list if the game is over or a player has resigned."""
-        return [] if self.resigned else self.game.legal()
+        """The legal moves, or an empty list if the game or replay is over or a player resigned."""
+        return [] if self.resigned or self._is_replay_over else self.game.legal()
+
+    @property
+    def _is_replay_over(self) -> bool:
+        return self._replay is not None and len(self.played) == len(self._replay)
 
     @property
     def listed_moves(self) -> list[str]:
@@ -237,9 +295,24 @@ class Session:
         swapped = any(played.text == "swap_sides" for played in self.played)
         return self.seats[2 - seat if swapped else seat - 1]
 
+    def player_label(self, seat: int) -> str:
+        """Return the display name of the player in `seat`."""
+        name = self.player(seat)
+        return self.models[name].label if name in self.models else name
+
     @property
     def players(self) -> tuple[str, ...]:
-        return tuple(self.player(seat + 1) for seat in range(len(self.seats)))
+        """The display name of each seat's player."""
+        return tuple(self.player_label(seat + 1) for seat in range(len(self.seats)))
+
+    @property
+    def help_lines(self) -> tuple[str, ...]:
+        return (*HELP, MODEL_HELP) if self.models else HELP
+
+    @property
+    def estimate(self) -> tuple[float, ...] | None:
+        """Each seat's latest win probability, or None if unknown, hidden or the game is over."""
+        return self._estimate if self.shows_estimate and self.legal else None
 
     @property
     def waiting_for(self) -> Waiting:
@@ -254,32 +327,77 @@ class Session:
     def result_text(self) -> str:
         """A description of the result, or an empty string if the game is in progress."""
         if self.resigned:
-            return f"Seat {self.resigned} ({self.player(self.resigned)}) resigned"
+            return f"Seat {self.resigned} ({self.player_label(self.resigned)}) resigned"
         result = self.game.result
         if result is None:
-            return ""
+            return "End of the recorded game" if self._is_replay_over else ""
         reason = f" by {result.reason.replace('_', ' ')}" if result.reason else ""
         ranks = f"; ranks {' '.join(map(str, result.ranking))}" if result.ranking else ""
-        return f"Seat {result.winner} ({self.player(result.winner)}) won{reason}{ranks}"
+        return f"Seat {result.winner} ({self.player_label(result.winner)}) won{reason}{ranks}"
 
     def _play(self, text: str) -> None:
         seat, turn, by = self.game.seat, self.game.turn, self.waiting_for
         self.game.play(text)
         self.played.append(PlayedMove(text, seat, turn, by))
-        self.narrowed, self.hinted = [], ""
+        self.narrowed, self.hinted, self._wants_hint = [], "", False
 
     def step(self) -> PlayedMove:
         """Play one forced or computer move and return it."""
-        text = self.legal[0]
-        if len(self.legal) > 1:
-            text = self._choose_computer_move(self.player(self.game.seat), _STEP_SALT)
-        self._play(text)
+        if self._replay is not None:
+            self._play(self._replay[len(self.played)])
+        elif len(self.legal) == 1:
+            self._play(self.legal[0])
+        else:
+            self._play(self.think().move)
         return self.played[-1]
 
-    def _choose_computer_move(self, name: str, salt: int) -> str:
-        return choose_baseline_move(
-            name, self.game, self.seed * 1_000_003 + len(self.played) + salt
-        )
+    def _build_question(self) -> Question:
+        """Return the question for the computer's move or, on a human's turn, for a hint."""
+        player, seed = self.player(self.game.seat), self.seed * 1_000_003 + len(self.played)
+        if player != HUMAN:
+            return Question(player, self.game.state, self.simulations, seed + _STEP_SALT)
+        if self.models:
+            return Question(next(iter(self.models)), self.game.state, HINT_SIMULATIONS, None)
+        return Question("heuristic", self.game.state, HINT_SIMULATIONS, seed + _HINT_SALT)
+
+    @property
+    def pending_question(self) -> Question | None:
+        """The unanswered question that the next move, a hint or the win estimate depends on."""
+        waiting = self.waiting_for
+        needs_advice = self._wants_hint or (self.shows_estimate and bool(self.models))
+        is_needed = needs_advice if waiting == "person" else waiting == "computer"
+        if not is_needed or self._replay is not None:
+            return None
+        question = self._build_question()
+        return None if self._answered and self._answered[0] == question else question
+
+    def answer(self, question: Question, game: Game) -> Advice:
+        """Compute a move in `game`, which may be a copy. This does not change the session.
+
+        Raises:
+            EngineError: The model is unusable.
+        """
+        if question.player in self.models:
+            return self.models[question.player].advise(game, question.simulations, question.seed)
+        return Advice(choose_baseline_move(question.player, game, question.seed or 0))
+
+    def record_answer(self, question: Question, advice: Advice) -> None:
+        """Store an answer, unless the position or strength has changed since the question."""
+        if self.legal and question == self._build_question():
+            self._answered = (question, advice)
+            self._estimate = advice.win_probabilities or self._estimate
+            if self._wants_hint:
+                self.hinted, self._wants_hint = advice.move, False
+
+    def think(self) -> Advice:
+        """Return the computer's move or hint for the current decision, computing it if needed."""
+        question = self._build_question()
+        if self._answered is not None and self._answered[0] == question:
+            advice = self._answered[1]
+        else:
+            advice = self.answer(question, self.game)
+        self.record_answer(question, advice)
+        return advice
 
     def _record_key(self) -> tuple[int, str, int | None]:
         return len(self.played), self.game.state, self.resigned
@@ -287,7 +405,7 @@ class Session:
     @property
     def is_saved(self) -> bool:
         """Whether the game has no unsaved changes."""
-        return not self.played or self._saved_key == self._record_key()
+        return not self.played or self._replay is not None or self._saved_key == self._record_key()
 
     def run_command(self, line: str) -> list[str]:
         """Run a command or play a typed move, and return the lines to display."""
@@ -301,8 +419,18 @@ class Session:
         if word == "l" and (not rest or rest.isdecimal()):
             return self.format_page(int(rest or 1))
         if line == "?":
-            return list(HELP)
-        handlers = {"h": self._show_hint, "u": self._undo, "r": self._resign, "q": self._quit}
+            return list(self.help_lines)
+        if line in ("<", ">", "w") and not self.models:
+            return ["This command needs a model among the players, as in --seats human,champion"]
+        if line in ("<", ">"):
+            return self._change_strength(stronger=line == ">")
+        handlers = {
+            "h": self._show_hint,
+            "u": self._undo,
+            "r": self._resign,
+            "q": self._quit,
+            "w": self._toggle_estimate,
+        }
         return handlers[line]() if line in handlers else self._handle_move_input(line)
 
     def format_page(self, number: int) -> list[str]:
@@ -316,8 +444,22 @@ class Session:
     def _show_hint(self) -> list[str]:
         if self.waiting_for != "person":
             return ["Hints are only available on your turn"]
-        self.hinted = self.hinted or self._choose_computer_move("heuristic", _HINT_SALT)
-        return [f"Hint: {self.hinted}"]
+        self._wants_hint = True
+        if self.is_async and self.pending_question is not None:
+            return ["Looking for a hint…"]
+        return [f"Hint: {self.think().move}"]
+
+    def _change_strength(self, *, stronger: bool) -> list[str]:
+        current = self.simulations
+        if stronger:
+            self.simulations = min((n for n in SIMULATION_LEVELS if n > current), default=current)
+        else:
+            self.simulations = max((n for n in SIMULATION_LEVELS if n < current), default=current)
+        return [f"Simulations per move: {self.simulations}"]
+
+    def _toggle_estimate(self) -> list[str]:
+        self.shows_estimate, self._estimate, self._answered = not self.shows_estimate, None, None
+        return [f"Win estimate {'shown' if self.shows_estimate else 'hidden'}"]
 
     def _undo(self) -> list[str]:
         if self.resigned:
@@ -331,7 +473,8 @@ class Session:
         while len(self.played) > at:
             self.played.pop()
             self.game.undo()
-        self.narrowed, self.hinted = [], ""
+        self.narrowed, self.hinted, self._wants_hint = [], "", False
+        self._estimate = self._answered = None
         return [f"Undid {undone}"]
 
     def _resign(self) -> list[str]:
@@ -355,7 +498,7 @@ class Session:
         return [reply]
 
     def _save(self, name: str) -> str:
-        moves = [played.text for played in self.played]
+        moves = list(self._replay or (played.text for played in self.played))
         seats, seed, resigned = self.seats, self.seed, self.resigned
         found = build_record(self.start, moves, seats=seats, seed=seed, resigned=resigned)
         try:
@@ -408,6 +551,12 @@ def format_step(played: PlayedMove) -> str:
     """Format a played move for line mode."""
     suffix = " (forced)" if played.by == "forced" else ""
     return f"seat {played.seat}: {played.text}{suffix}"
+
+
+def format_estimate(probabilities: tuple[float, ...]) -> str:
+    """Format each seat's win probability for line mode."""
+    seats = (f"seat {seat} {share:.0%}" for seat, share in enumerate(probabilities, 1))
+    return f"Win estimate: {', '.join(seats)}"
 
 
 def format_turns(played: list[PlayedMove]) -> list[tuple[int, str]]:

@@ -3,6 +3,7 @@
 import json
 import zlib
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import Any, cast
 
@@ -105,23 +106,31 @@ def build_record(
     }
 
 
-def _read_first_record(path: Path) -> Record:
+def _read_record(path: Path, number: int) -> Record:
+    count, text = 0, ""
     with open_text(path) as file:
-        lines = bounded_lines(file)
-        data: object = json.loads(next(json_lines(lines), (0, ""))[1])
+        for _, text in islice(json_lines(bounded_lines(file)), number):  # noqa: B007
+            count += 1
+    if 0 < count < number:
+        raise EngineError(f"Game {number} does not exist: expected 1 to {count}.")
+    data: object = json.loads(text)
     if not isinstance(data, dict):
         raise ValueError("expected a JSON object")
     return cast(Record, data)
 
 
-def load(path: Path) -> Trace:
-    """Load and validate the first game in a JSON Lines file, which may be gzip-compressed.
+def load(path: Path, number: int = 1) -> Trace:
+    """Load and validate a game from a JSON Lines file, which may be gzip-compressed.
+
+    Args:
+        path: The file.
+        number: The game's position in the file, starting at 1.
 
     Raises:
-        EngineError: The file is unreadable or does not start with a valid game record.
+        EngineError: The file is unreadable or has no valid game record at that position.
     """
     try:
-        data = _read_first_record(path)
+        data = _read_record(path, number)
         moves = tuple(get_field(step, "m", str) for step in get_steps(data))
         rules, seats, seed = get_object(data, "rules"), data.get("seats"), data.get("seed")
         rings, rounds = get_integer(rules, "ringsPerPlayer"), get_integer(rules, "lpsRounds")

@@ -13,7 +13,7 @@ hold 300 descriptors for 75 s) and has no connection limit, so a node could run 
 import errno
 import os
 import socket
-from collections.abc import AsyncGenerator, Callable, Generator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import cast
@@ -151,18 +151,24 @@ async def serve(
     listener: socket.socket,
     keep_alive_s: float,
     task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
+    *,
+    until: Callable[[], Awaitable[None]] = trio.sleep_forever,
+    grace_s: float = 1.0,
 ) -> None:
-    """Serve `app` on a bound, listening socket until cancelled."""
+    """Serve `app` on a bound, listening socket until cancelled or `until` returns.
+
+    In the latter case, requests in progress have `grace_s` seconds to finish.
+    """
     # Patch here instead of at import time, so that only server processes are affected.
     hypercorn.trio.run.TCPServer = SafeTCPServer  # pyright: ignore[reportPrivateImportUsage]
     config = build_server_config()
     config.keep_alive_timeout = keep_alive_s
-    config.graceful_timeout = 1.0
+    config.graceful_timeout = grace_s
     await hypercorn.trio.run.worker_serve(
         ASGIWrapper(cast("ASGIFramework", app)),
         config,
         sockets=Sockets([], [listener], []),
-        shutdown_trigger=trio.sleep_forever,
+        shutdown_trigger=until,
         task_status=task_status,
     )
 

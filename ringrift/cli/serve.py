@@ -1,0 +1,140 @@
+"""`ringrift serve`: return a model's moves over HTTP."""
+
+import errno
+import ipaddress
+import os
+import socket
+import sys
+from pathlib import Path
+from typing import Annotated
+
+from cyclopts import Parameter
+
+from ringrift.bounded import KIB, read_bounded
+from ringrift.cli.engine import announce_compilation
+from ringrift.cli.model_file import MODEL_HELP, open_registry
+from ringrift.cli.play_setup import exit_without_cleanup, load_resolved_model
+from ringrift.cli.target import LOCAL_NODE, Target, fail, flag, number, print_json
+from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
+
+TOKEN_VARIABLE = "RINGRIFT_SERVE_TOKEN"
+MIN_TOKEN_LENGTH = 16
+DEFAULT_MAX_SIMULATIONS = 1024
+
+
+def serve(
+    *models: Annotated[
+        str,
+        Parameter(help=f"Models, one per game configuration: {MODEL_HELP}. Default: champion."),
+    ],
+    config: Annotated[
+        str | None, Parameter(help="Game configuration, if the model does not determine it.")
+    ] = None,
+    host: Annotated[
+        str, Parameter(help="IP address to listen on. Any but 127.0.0.1 requires a token.")
+    ] = "127.0.0.1",
+    port: Annotated[int, number("Port to listen on; 0 selects a free port.", 0, 65_535)] = 8780,
+    token_file: Annotated[
+        Path | None,
+        Parameter(help=f"File with the bearer token for clients. Default: ${TOKEN_VARIABLE}."),
+    ] = None,
+    simulations: Annotated[
+        int, number("Default search budget per move.", 1, MAX_SIMULATIONS)
+    ] = DEFAULT_SIMULATIONS,
+    max_simulations: Annotated[
+        int | None,
+        number(
+            f"Largest budget that a request may set. Default: {DEFAULT_MAX_SIMULATIONS}, or "
+            "--simulations if higher.",
+            1,
+            MAX_SIMULATIONS,
+        ),
+    ] = None,
+    max_queue: Annotated[
+        int, number("Requests that may wait; further requests get status 429.", 0, 1024)
+    ] = 64,
+    target: Target = LOCAL_NODE,
+    as_json: Annotated[
+        bool, flag("When ready, print the URL and models as JSON.", "--json")
+    ] = False,
+) -> None:
+    """Serve a model's moves over HTTP."""
+    max_simulations = max_simulations or max(simulations, DEFAULT_MAX_SIMULATIONS)
+    if simulations > max_simulations:
+        fail(f"--simulations {simulations} exceeds --max-simulations {max_simulations}.", 2)
+    token = read_token(token_file)
+    host = check_host(host, has_token=token is not None)
+
+    from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
+
+    limit_cpu_usage(threads=1, niceness=0)  # Search evaluates one position at a time.
+    retain_freed_memory()
+
+    import trio
+
+    from ringrift.node.runtime.reporting import logging_to
+    from ringrift.serve.follower import ModelFollower
+    from ringrift.serve.messages import Limits
+    from ringrift.serve.run import run_server
+
+    with open_registry(target) as registry:
+        follower = ModelFollower(registry, models or ("champion",), config, load_resolved_model)
+        listener = _listen(host, port)
+        url = f"http://{f'[{host}]' if ':' in host else host}:{listener.getsockname()[1]}"
+
+        def report_ready() -> None:
+            if as_json:
+                print_json({"url": url, "models": follower.describe()})
+            else:
+                print(f"Serving {', '.join(follower.models)} at {url}. Try:")
+                header = "" if token is None else ' -H "Authorization: Bearer $TOKEN"'
+                print(f"""  curl{header} {url}/move -d '{{"config": "{min(follower.models)}"}}'""")
+            sys.stdout.flush()
+
+        announce_compilation()
+        limits = Limits(simulations, max_simulations, max_queue)
+        with listener, logging_to(None, "info"):
+            trio.run(run_server, listener, follower, limits, token, report_ready)
+        exit_without_cleanup(0)
+
+
+def read_token(file: Path | None) -> str | None:
+    """Return the token from `file` or the environment, if any. Exit with code 2 if invalid."""
+    if file is not None:
+        try:
+            token = read_bounded(file, 4 * KIB, pipes=True).decode("utf-8-sig", "replace").strip()
+        except OSError as error:
+            fail(f"--token-file: {file} cannot be read ({error.strerror}).", 2)
+    elif TOKEN_VARIABLE in os.environ:
+        token = os.environ[TOKEN_VARIABLE].strip()
+    else:
+        return None
+    if len(token) < MIN_TOKEN_LENGTH or not all("!" <= letter <= "~" for letter in token):
+        fail(
+            f"Invalid token in {file or TOKEN_VARIABLE}: expected at least {MIN_TOKEN_LENGTH} "
+            "ASCII characters without spaces. Generate one with `openssl rand -hex 32`",
+            2,
+        )
+    return token
+
+
+def check_host(host: str, *, has_token: bool) -> str:
+    """Return the IP address to listen on. Exit with code 2 if it is invalid or needs a token."""
+    try:
+        address = str(ipaddress.ip_address("127.0.0.1" if host == "localhost" else host))
+    except ValueError:
+        fail(f"Invalid --host {host!r}: expected an IP address, such as 127.0.0.1 or 0.0.0.0.", 2)
+    if address != "127.0.0.1" and not has_token:
+        fail(f"--host {host} requires a token. Pass --token-file FILE or set {TOKEN_VARIABLE}.", 2)
+    return address
+
+
+def _listen(host: str, port: int) -> socket.socket:
+    from ringrift.node.net.server import BindError, bind
+
+    try:
+        return bind(host, port)
+    except BindError as error:
+        if isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EADDRINUSE:
+            fail(f"Port {port} of {host} is already in use. Choose another with --port.", 1)
+        fail(str(error), 2)

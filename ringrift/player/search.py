@@ -1,0 +1,114 @@
+"""Search one position, and report the win probabilities of its choices.
+
+Search maximizes utility, which equals the win probability only with two players. With more, it
+includes the final rank, so the win head's outputs are averaged over the same tree separately.
+"""
+
+from dataclasses import dataclass
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+
+from ringrift.engine.rng import Rng
+from ringrift.engine.state import WINNER, Row, Tables
+from ringrift.train.games.player import match_budget
+from ringrift.train.inference.evaluator import utilities
+from ringrift.train.network import Network
+from ringrift.train.network.folding import fold_batch_norm
+from ringrift.train.network.fused import FusedNetwork, can_fuse
+from ringrift.train.search.search import Budget, Search
+
+Floats = NDArray[np.float32]
+
+
+class WinEvaluator:
+    """A float32 CPU evaluator that keeps the win head's output, which `Evaluator` discards.
+
+    Attributes:
+        win_logits: The win logits [B, players] of the latest batch, starting with the mover.
+    """
+
+    def __init__(self, network: Network) -> None:
+        self._network = fold_batch_norm(network)
+        self._fused = FusedNetwork(self._network) if can_fuse(network.architecture) else None
+        self.win_logits = np.zeros((0, network.architecture.players), np.float32)
+
+    def evaluate(self, planes: Floats) -> tuple[Floats, Floats]:
+        return self.evaluate_wanted(planes, None)
+
+    def evaluate_wanted(
+        self, planes: Floats, wanted: NDArray[np.int64] | None
+    ) -> tuple[Floats, Floats]:
+        if self._fused is not None:
+            outputs = self._fused(torch.as_tensor(planes), wanted)
+        else:
+            with torch.inference_mode():
+                outputs = self._network(torch.as_tensor(planes))
+        self.win_logits = outputs.wins.numpy()
+        return outputs.policy.numpy(), utilities(outputs).numpy()
+
+
+@dataclass(frozen=True, slots=True)
+class RankedChoice:
+    """A root choice, its visit count and each seat's win probability after it."""
+
+    code: int
+    visits: int
+    wins: tuple[float, ...]
+
+
+class PositionSearch(Search):
+    """The search used in evaluation matches, for one position at a time.
+
+    Attributes:
+        capacity: The largest supported number of simulations.
+    """
+
+    def __init__(self, tables: Tables, evaluator: WinEvaluator, capacity: int) -> None:
+        super().__init__(tables, evaluator, slots=1, simulations=capacity)
+        self.capacity = capacity
+        self._win_evaluator = evaluator
+        self._win_logits = np.zeros(self._forest.own.shape[1:])  # by node, starting with its mover
+
+    def rank(self, row: Row, simulations: int, rng: Rng | None) -> list[RankedChoice]:
+        """Search a position with at least two choices and return the searched ones, best first."""
+        budget = match_budget(simulations) if simulations > 1 else None
+        self._reusable[0] = False  # Reuse would renumber the nodes of `_win_logits`.
+        self.begin(0, row, budget or Budget(1, 1), rng)
+        while not self.step():
+            pass
+        decision = self.result(0)
+        visits, winner = decision.visits, decision.winner
+        others = [edge for edge in np.flatnonzero(visits).tolist() if edge != winner]
+        others.sort(key=lambda edge: (-visits[edge], -decision.policy[edge]))
+        edges = [winner, *others]
+        # If every searched choice is a proven loss, the winner is unvisited and uses the root.
+        nodes = np.maximum(self._forest.child[0, edges], 0)
+        totals = self._sum_wins()[nodes]
+        wins = (totals / totals.sum(axis=1, keepdims=True)).clip(0, 1).tolist()
+        return [
+            RankedChoice(int(decision.moves[edge]), int(visits[edge]), tuple(each))
+            for edge, each in zip(edges, wins, strict=True)
+        ]
+
+    def _apply_evaluations(self, group: int, slots: NDArray[np.int64]) -> None:
+        super()._apply_evaluations(group, slots)
+        self._win_logits[self._forest.leaf[0]] = self._win_evaluator.win_logits[0]
+
+    def _sum_wins(self) -> NDArray[np.float64]:
+        """Return each node's win probabilities [nodes, players], summed over its visits."""
+        f, players = self._forest, self._tables.players
+        if players == 2:
+            return f.total[0]  # This includes proven results.
+        count = int(f.nodes[0])
+        logits, seats = self._win_logits[:count], f.seat[0, :count]
+        odds = np.exp(logits - logits.max(axis=1, keepdims=True))
+        relative = (np.arange(players) - seats[:, None]) % players
+        totals = np.take_along_axis(odds / odds.sum(axis=1, keepdims=True), relative, axis=1)
+        for node in range(count - 1, 0, -1):  # A node always comes after its parent.
+            if seats[node] < 0:
+                totals[node] = 0
+                totals[node, f.state[0, node, WINNER]] = f.visits[0, node]
+            totals[f.parent[0, node]] += totals[node]
+        return totals

@@ -1,0 +1,76 @@
+"""The JSON bodies of the move server. docs/guides/serving.md describes their fields."""
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+MAX_MOVES = 20_000
+MAX_POSITION_LENGTH = 16_384
+"""A position on the largest board takes less than 7,000 characters."""
+
+
+class MoveRequest(Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /move`. `moves` are played from `position`, or from a new game."""
+
+    config: Annotated[str, Meta(max_length=32)] | None = None
+    position: Annotated[str, Meta(max_length=MAX_POSITION_LENGTH)] | None = None
+    moves: Annotated[tuple[str, ...], Meta(max_length=MAX_MOVES)] = ()
+    swap: bool = False
+    simulations: int | None = None
+    seed: int | None = None
+
+
+class ModelIdentity(Struct, frozen=True):
+    """The model that produced a response. `generation` is None if it is unknown."""
+
+    config: str
+    sha256: str
+    generation: int | None
+
+
+class MoveView(Struct, frozen=True):
+    """A searched move; see `RankedMove`."""
+
+    move: str
+    win_probability: float
+    visits: int
+
+
+class MoveResponse(Struct, frozen=True, kw_only=True):
+    """The response of `POST /move`. In a finished game, `move` and `seat` are None."""
+
+    move: str | None
+    seat: int | None
+    forced: bool
+    win_probabilities: tuple[float, ...]
+    ranked_moves: tuple[MoveView, ...]
+    next_position: str
+    next_seat: int | None
+    winner: int | None
+    simulations: int
+    model: ModelIdentity
+
+
+class ModelStatus(Struct, frozen=True):
+    """A served model reference. `model` is None while loading; `error` is why updates fail."""
+
+    reference: str
+    model: ModelIdentity | None
+    error: str | None
+
+
+class Limits(Struct, frozen=True):
+    """The default search budget and the bounds on requests."""
+
+    simulations: int
+    max_simulations: int
+    max_queue: int
+    max_body_bytes: int = 1 << 20
+
+
+class ServerStatus(Struct, frozen=True):
+    """The response of `GET /status`."""
+
+    models: tuple[ModelStatus, ...]
+    queued: int
+    limits: Limits

@@ -1,0 +1,74 @@
+"""Run the move server until it receives SIGINT or SIGTERM."""
+
+import signal
+import socket
+from collections.abc import Callable
+
+import structlog
+import trio
+
+from ringrift.node.net.server import serve
+from ringrift.registry import ModelError
+from ringrift.serve.app import build_app
+from ringrift.serve.follower import ModelFollower
+from ringrift.serve.messages import Limits
+
+POLL_INTERVAL_S = 1.0
+KEEP_ALIVE_S = 75.0
+SHUTDOWN_TIMEOUT_S = 25.0
+"""The time that accepted requests have to finish. Kubernetes kills a process after 30 s."""
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("serve")
+
+
+async def run_server(
+    listener: socket.socket,
+    follower: ModelFollower,
+    limits: Limits,
+    token: str | None,
+    on_ready: Callable[[], None],
+) -> None:
+    """Serve until the first signal, then finish the accepted requests unless a second one arrives.
+
+    A thread that is loading a model or searching may still be running on return.
+
+    Raises:
+        ModelError: An initial model cannot be loaded.
+    """
+    stopping = trio.Event()
+    failures: list[ModelError] = []
+
+    async def follow_models() -> None:
+        try:
+            await trio.to_thread.run_sync(follower.load_all, abandon_on_cancel=True)
+        except ModelError as error:
+            failures.append(error)
+            stopping.set()
+            return
+        on_ready()
+        while True:
+            await trio.sleep(POLL_INTERVAL_S)
+            try:
+                await trio.to_thread.run_sync(follower.refresh, abandon_on_cancel=True)
+            except Exception:
+                log.exception("model update failed")
+
+    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+
+        async def handle_signals(scope: trio.CancelScope) -> None:
+            await anext(signals)
+            log.info("stopping after the accepted requests")
+            stopping.set()
+            await anext(signals)
+            scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(handle_signals, nursery.cancel_scope)
+            nursery.start_soon(follow_models)
+            app = build_app(follower, limits, token)
+            await serve(
+                app, listener, KEEP_ALIVE_S, until=stopping.wait, grace_s=SHUTDOWN_TIMEOUT_S
+            )
+            nursery.cancel_scope.cancel()
+    if failures:
+        raise failures[0]
