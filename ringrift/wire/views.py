@@ -23,6 +23,7 @@ ModelStatus = Literal["candidate", "generator", "champion", "rejected", "retired
 Readiness = Literal[
     "ready", "starting", "no_leader", "catching_up", "stopping", "duplicate", "diverged", "stalled"
 ]
+PeerRole = Literal["leader", "follower"]
 FeedbackName = Literal["velocity", "promotion", "regression", "quality", "growth"]
 
 
@@ -587,6 +588,47 @@ class NodeView(View, frozen=True):
     open_circuit_count: int | None = None
 
 
+class PeerView(View, frozen=True, omit_defaults=True):
+    """A node, with the field names of the previous system. New clients should read `nodes`.
+
+    Unknown values are omitted, because existing scripts compare them with numbers.
+
+    Attributes:
+        node_id: The node's ID.
+        name: The node's name.
+        role: `leader`, or `follower` for every other node, including non-voters.
+        selfplay_jobs: The number of self-play items that it has claimed.
+        training_jobs: The number of training items that it has claimed.
+        host: The host of its first advertised address.
+        last_heartbeat: In Unix seconds, the current time if it is alive, or else when this node
+            last received gossip from it.
+        nat_blocked: Whether it is reachable only through relays.
+        cpu_percent: CPU utilization.
+        memory_percent: Memory utilization.
+        disk_percent: Disk utilization.
+        disk_free_gb: Free disk space in GiB.
+        has_gpu: Whether it has a usable GPU.
+        gpu_name: The GPU's model name.
+        gpu_percent: The mean utilization of its GPUs.
+    """
+
+    node_id: str
+    name: str
+    role: PeerRole
+    selfplay_jobs: int
+    training_jobs: int
+    host: str | None = None
+    last_heartbeat: int | None = None
+    nat_blocked: bool | None = None
+    cpu_percent: float | None = None
+    memory_percent: float | None = None
+    disk_percent: float | None = None
+    disk_free_gb: float | None = None
+    has_gpu: bool | None = None
+    gpu_name: str | None = None
+    gpu_percent: float | None = None
+
+
 class MemberView(View, frozen=True):
     """A current or former member: a node, operator or viewer.
 
@@ -774,6 +816,12 @@ class StatusView(View, frozen=True):
         replicas: The replica counts of required files.
         backups: The latest backup of each node that has backups configured.
         election_s: Seconds without a leader before the latest election that this node observed.
+        role: `leader`, or `follower` for every other node, including non-voters.
+        is_leader: Whether this node is the leader.
+        voters_alive: The number of voters known to be alive.
+        voter_quorum_size: The number of voters that form a majority.
+        self: This node, in the format of `peers`.
+        peers: The other current nodes by ID, for monitoring scripts of the previous system.
     """
 
     at: float
@@ -822,6 +870,12 @@ class StatusView(View, frozen=True):
     replicas: ReplicasView | None = None
     backups: tuple[BackupAgeView, ...] | None = None
     election_s: float | None = None
+    role: PeerRole | None = None
+    is_leader: bool | None = None
+    voters_alive: int | None = None
+    voter_quorum_size: int | None = None
+    self: PeerView | None = None
+    peers: dict[str, PeerView] | None = None
 
 
 class ModelsView(View, frozen=True):

@@ -8,6 +8,7 @@ from typing import TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from ringrift.node.api.peer_views import build_peer_view, get_role
 from ringrift.node.api.work_views import build_work_view, select_work_items
 from ringrift.node.health.loop_failures import find_ignored_loops
 from ringrift.node.health.observed import Observation
@@ -216,6 +217,15 @@ def build_status_view(
     stages = compute_stage_ages(state, observed, running)
     waiting = QueueExplainer(state, observed, running).explain_pending()
     throughput = measure_throughput(state, observed, running)
+    nodes = tuple(
+        _build_node_view(state, row, observed, running, throughput.nodes.get(row.id))
+        for row in state.members.nodes()
+    )
+    peers = {
+        node.id: build_peer_view(node, state.members.rows[node.id], observed, running)
+        for node in nodes
+    }
+    voters = observed.current_voters(state)
     status = StatusView(
         **asdict(process),
         at=observed.now_ms / 1000,
@@ -223,7 +233,7 @@ def build_status_view(
         leader_id=observed.leader_id,
         term=observed.term,
         voter_quorum_ok=has_quorum(state, observed),
-        voters=observed.current_voters(state),
+        voters=voters,
         alive_peers=sum(
             row.id != process.node_id and observed.is_alive(row.id) is True
             for row in state.members.nodes()
@@ -237,10 +247,7 @@ def build_status_view(
         stages=build_stage_views(state, observed, running, waiting, throughput.total),
         loops=observed.loops,
         members=_build_member_views(state, observed),
-        nodes=tuple(
-            _build_node_view(state, row, observed, running, throughput.nodes.get(row.id))
-            for row in state.members.nodes()
-        ),
+        nodes=nodes,
         configs=tuple(
             _build_config_view(state, row, ratings, observed, stages, throughput.configs[row.name])
             for row in state.configs.rows.values()
@@ -263,6 +270,12 @@ def build_status_view(
         games_per_s=throughput.total,
         replicas=observed.replicas,
         backups=_list_backups(state, observed),
+        role=get_role(process.node_id, observed),
+        is_leader=observed.leader_id == process.node_id,
+        voters_alive=sum(observed.is_alive(voter) is True for voter in voters) if voters else None,
+        voter_quorum_size=len(voters) // 2 + 1 if voters else None,
+        self=peers.get(process.node_id),
+        peers={node: peer for node, peer in peers.items() if node != process.node_id},
     )
     own = state.members.rows.get(process.node_id)
     if own is not None and own.ephemeral:  # Set by its join token, whatever its profile says.
