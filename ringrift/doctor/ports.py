@@ -9,8 +9,8 @@ import psutil
 from ringrift.client import Client, ClientError, NotRunningError
 from ringrift.doctor.check import Finding, failed, not_applicable, ok, skipped, warning
 from ringrift.doctor.context import Context
+from ringrift.node.runtime.listen import LOOPBACK, is_local_address, list_listen_addresses
 
-LOOPBACK = "127.0.0.1"
 RECENT_RESTART_S = 300.0
 
 
@@ -37,8 +37,16 @@ def _is_foreign_port(port: int, data: Path) -> bool:
 
 
 def check_status_port(context: Context) -> Finding:
-    """Check the loopback port that serves the node's status and metrics."""
-    return _check_port(context, LOOPBACK, context.require_settings().http.port)
+    """Check the port that serves the node's status and metrics, and report if it is exposed."""
+    http = context.require_settings().http
+    findings = [
+        _check_port(context, host, http.port, "http.listen")
+        for host in list_listen_addresses(http.listen)
+    ]
+    finding = next((each for each in findings if each.state != "ok"), findings[0])
+    if finding.state != "ok" or is_local_address(http.listen):
+        return finding
+    return ok(f"{finding.value}; exposed on {http.listen} without authentication")
 
 
 def check_sentinel_port(context: Context) -> Finding:
@@ -54,10 +62,10 @@ def check_peer_port(context: Context) -> Finding:
         return not_applicable("operators and viewers do not listen")
     if peers.inbound is False:
         return not_applicable("peers.inbound is false")
-    return _check_port(context, peers.listen, peers.port)
+    return _check_port(context, peers.listen, peers.port, "peers.listen")
 
 
-def _check_port(context: Context, host: str, base_port: int) -> Finding:
+def _check_port(context: Context, host: str, base_port: int, setting: str = "") -> Finding:
     """Check that a port is free or in use by this data directory's node."""
     port = base_port + context.port_offset
     try:
@@ -65,7 +73,7 @@ def _check_port(context: Context, host: str, base_port: int) -> Finding:
     except (OSError, OverflowError) as error:
         if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
             return _check_port_owner(port, context.data)
-        fix = "correct the port, --port-offset or peers.listen"
+        fix = f"correct the port{f', {setting}' if setting else ''} or --port-offset"
         return failed(f"cannot listen on port {port} of {host}", cause=str(error), fix=fix)
     return ok(f"{port} is free")
 

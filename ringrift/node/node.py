@@ -19,6 +19,7 @@ from ringrift.node.api import routes
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.details import build_access_route, build_detail_routes
+from ringrift.node.api.exposure import build_http_loops
 from ringrift.node.api.probes import build_probe_app, build_probe_routes
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.api.tokens import build_tokens_route
@@ -46,7 +47,7 @@ from ringrift.node.log_service import LogService
 from ringrift.node.monitoring import Monitoring
 from ringrift.node.net.certificates import root_fingerprint
 from ringrift.node.net.leader_api import LeaderApi
-from ringrift.node.net.server import Bind, bind_loopback, bind_unix, build_server_loop
+from ringrift.node.net.server import Bind, bind_unix, build_server_loop
 from ringrift.node.net.server import bind as bind_address
 from ringrift.node.node_reports import NodeReports
 from ringrift.node.pipeline import shared
@@ -295,9 +296,8 @@ class Node:
     def _build_api_loops(
         self, read_routes: Sequence[Route], member_routes: Sequence[Route]
     ) -> list[Loop]:
-        """Return the background loops that serve the local HTTP port and the Unix socket."""
+        """Return the background loops that serve the read-only port and the Unix socket."""
         options, settings = self.base.options, self.base.settings
-        bind_http = partial(bind_loopback, settings.http.port + options.port_offset)
         bind_socket = partial(bind_unix, self.base.paths.socket)
         snapshot = routes.build_snapshot_route(self.replica.snapshot)
         self.requests.track([snapshot])
@@ -311,7 +311,7 @@ class Node:
             *self.games.loops,
             *self.monitoring.loops,
             *self._build_probe_loops(),
-            Loop("http", self._build_server([*read_routes, access], bind_http)),
+            *build_http_loops([*read_routes, access], settings.http, options.port_offset),
             Loop("operators", self._build_server([*member_routes, snapshot], bind_socket)),
         ]
 

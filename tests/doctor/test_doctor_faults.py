@@ -589,6 +589,15 @@ def test_healthy_cluster_passes(site: Site) -> None:
     assert not_passed == dict.fromkeys(("raft-log", "proxy", "model-size"), "not applicable")
 
 
+def test_exposed_status_port_is_mentioned(site: Site) -> None:
+    site.patch.setattr("ringrift.doctor.ports._try_binding", lambda host, port: None)
+    assert "exposed" not in site.diagnose("status-port")["status-port"].value
+    site.patch.setenv("RINGRIFT_HTTP_LISTEN", "127.0.0.2")
+    results = site.diagnose("status-port")
+    assert not list_flagged(results)
+    assert "exposed on 127.0.0.2" in results["status-port"].value
+
+
 def test_stopped_member_passes(site: Site) -> None:
     site.stop_node()
     results = site.diagnose()

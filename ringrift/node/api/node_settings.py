@@ -11,6 +11,8 @@ PUBLIC_TEXT_SETTINGS = frozenset(
     {
         "discovery.interfaces",
         "discovery.seeds",
+        "http.allowed_hosts",
+        "http.listen",
         "http.probe_listen",
         "node.instance_id",
         "node.log_level",

@@ -27,7 +27,7 @@ from ringrift.node.membership.addresses import InvalidSeedError
 from ringrift.node.net import credentials as own
 from ringrift.node.net.certificates import CertificateError, is_node_certificate
 from ringrift.node.net.peers import NodeAddress, Peers
-from ringrift.node.net.server import BindError, bind, bind_loopback
+from ringrift.node.net.server import BindError, bind
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS
@@ -45,6 +45,7 @@ from ringrift.node.runtime.directory import (
 from ringrift.node.runtime.guarded_disk import GuardedDisk
 from ringrift.node.runtime.known_secrets import find_node_secrets
 from ringrift.node.runtime.limits import raise_open_file_limit
+from ringrift.node.runtime.listen import is_local_address, list_listen_addresses
 from ringrift.node.runtime.lock import DirectoryLock
 from ringrift.node.runtime.reporting import logging_to
 from ringrift.node.runtime.settings import Settings, SettingsError
@@ -127,7 +128,15 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     )
     # Report a port conflict before changing anything. The server binds the port again later.
     if not options.embedded:
-        bind_loopback(settings.http.port + options.port_offset).close()
+        http_port = settings.http.port + options.port_offset
+        for host in list_listen_addresses(settings.http.listen):
+            bind(host, http_port).close()
+        if not is_local_address(settings.http.listen):
+            log.warning(
+                "monitoring routes are exposed without authentication",
+                listen=settings.http.listen,
+                port=http_port,
+            )
         if settings.http.probe_port:
             bind(settings.http.probe_listen, settings.http.probe_port + options.port_offset).close()
     credentials = own.read(paths.tls)

@@ -15,6 +15,7 @@ import os
 import socket
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import cached_property
 from pathlib import Path
 from typing import cast
 
@@ -29,6 +30,7 @@ from hypercorn.typing import ASGIFramework
 from starlette.types import ASGIApp
 
 from ringrift.node.runtime.limits import get_open_file_limit
+from ringrift.node.runtime.listen import LOOPBACK, is_local_address
 from ringrift.node.runtime.loops import Body, LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
 
@@ -38,6 +40,11 @@ FILE_LIMIT_DIVISOR = 8
 """Each port may use the open-file limit divided by this number.
 
 The remainder is reserved for other ports, peer links, the Raft log and job processes.
+"""
+MAX_EXPOSED_CONNECTIONS = 64
+"""The limit on plain HTTP connections to addresses other than `localhost`, for each port.
+
+They are counted separately, so that remote clients cannot block the sentinel's probes.
 """
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("http")
@@ -77,11 +84,12 @@ class ConnectionLimiter:
 
 
 class ServerConfig(Config):
-    """A hypercorn configuration with the limiter shared by a port's connections."""
+    """A hypercorn configuration with the limiters shared by a port's connections."""
 
     def __init__(self) -> None:
         super().__init__()
         self.limiter = ConnectionLimiter(get_open_file_limit() // FILE_LIMIT_DIVISOR)
+        self.exposed_limiter = ConnectionLimiter(MAX_EXPOSED_CONNECTIONS)
 
 
 class SafeTCPServer(TCPServer):
@@ -101,9 +109,11 @@ class SafeTCPServer(TCPServer):
             with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await trio.aclose_forcefully(self.stream)
 
-    @property
+    @cached_property
     def _limiter(self) -> ConnectionLimiter:
         assert isinstance(self.config, ServerConfig)
+        if _is_exposed_connection(self.stream):
+            return self.config.exposed_limiter
         return self.config.limiter
 
     async def _read_data(self) -> None:
@@ -115,6 +125,13 @@ class SafeTCPServer(TCPServer):
         if not self._disconnected:  # Finishing a response restarts the idle timer.
             with self._limiter.idle(self.stream):
                 await super()._idle_timeout()
+
+
+def _is_exposed_connection(stream: object) -> bool:
+    """Return whether a stream is plain TCP to an address other than `localhost`."""
+    if not isinstance(stream, trio.SocketStream) or stream.socket.family == socket.AF_UNIX:
+        return False
+    return not is_local_address(stream.socket.getsockname()[0])
 
 
 def build_server_config() -> Config:
@@ -179,7 +196,7 @@ class BindError(OSError):
 
 def bind_loopback(port: int) -> socket.socket:
     """Listen on 127.0.0.1; see `bind`."""
-    return bind("127.0.0.1", port)
+    return bind(LOOPBACK, port)
 
 
 def bind(host: str, port: int) -> socket.socket:
@@ -193,7 +210,12 @@ def bind(host: str, port: int) -> socket.socket:
     if host == "::" and not socket.has_dualstack_ipv6():
         host = "0.0.0.0"
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    listener = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        listener = socket.socket(family, socket.SOCK_STREAM)
+    except OSError as error:
+        if error.errno != errno.EAFNOSUPPORT:
+            raise
+        raise BindError(f"Cannot listen on port {port} of {host}: IPv6 is unavailable") from error
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     if host == "::":
         listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
@@ -201,6 +223,11 @@ def bind(host: str, port: int) -> socket.socket:
         listener.bind((host, port))
     except OSError as error:
         listener.close()
+        if error.errno == errno.EADDRNOTAVAIL:
+            raise BindError(
+                f"Cannot listen on port {port} of {host}: this machine does not have that address. "
+                "Correct the listen setting, or bring up the network interface"
+            ) from error
         if error.errno != errno.EADDRINUSE:
             raise BindError(f"Cannot listen on port {port} of {host}: {error.strerror}") from error
         raise BindError(
@@ -235,7 +262,7 @@ def bind_unix(path: Path) -> socket.socket:
 def _describe_port_owner(port: int) -> str:
     """Describe the process listening on a port, if the current user can see it."""
     try:
-        connections = psutil.net_connections("tcp4")
+        connections = psutil.net_connections("tcp")
     except (psutil.Error, OSError):
         return ""
     for connection in connections:

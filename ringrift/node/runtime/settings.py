@@ -4,6 +4,7 @@ The settings reference is generated from these types. Field names are in the rep
 must not change; `ringrift.wire.setting_names` gives some fields a different name for users.
 """
 
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ import msgspec
 from msgspec import Meta
 
 from ringrift.engine.config import CONFIGS
+from ringrift.node.runtime.listen import is_listen_address
 from ringrift.wire.address import parse_address
 from ringrift.wire.job import ConfigName, Preset, Teacher
 from ringrift.wire.proxy import parse_proxy
@@ -28,6 +30,7 @@ Count = Annotated[int, Meta(ge=1, le=10_000_000)]
 MAX_SIMULATIONS = 4096
 Budget = Annotated[int, Meta(ge=2, le=MAX_SIMULATIONS)]
 REDACTED = "***"
+_DOMAIN_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,253}")
 
 
 class SettingsError(ValueError):
@@ -365,9 +368,23 @@ class PromotionSettings(Section, frozen=True):
 class HttpSettings(Section, frozen=True):
     """The read-only HTTP ports, and request limits that also apply to the operator socket."""
 
-    port: Annotated[
-        int, Meta(ge=1, le=65_535, description="read-only status port on 127.0.0.1")
-    ] = 8770
+    port: Annotated[int, Meta(ge=1, le=65_535, description="read-only status port")] = 8770
+    listen: Annotated[
+        str,
+        Meta(
+            max_length=64,
+            description="IP address on which the status port also serves the monitoring routes, "
+            "without authentication; :: means all addresses and 0.0.0.0 all IPv4 addresses",
+        ),
+    ] = "127.0.0.1"
+    allowed_hosts: Annotated[
+        tuple[str, ...],
+        Meta(
+            max_length=32,
+            description="domain names that clients may use to reach http.listen; IP addresses and "
+            "names without a dot are always allowed",
+        ),
+    ] = ()
     sentinel_port: Annotated[
         int, Meta(ge=1, le=65_535, description="sentinel status port on 127.0.0.1")
     ] = 8790
@@ -577,6 +594,21 @@ def _check_peers(peers: PeersSettings, origin: Callable[..., str]) -> None:
         raise SettingsError(f"{origin('peers', 'proxy')}: [peers] proxy: {error}") from error
 
 
+def _check_http(http: HttpSettings, origin: Callable[..., str]) -> None:
+    if not is_listen_address(http.listen):
+        raise SettingsError(
+            f"{origin('http', 'listen')}: [http] listen: invalid address {http.listen!r}: expected "
+            "an IP address of this machine without a port, or :: or 0.0.0.0 for all addresses"
+        )
+    for name in http.allowed_hosts:
+        if not _DOMAIN_NAME.fullmatch(name):
+            raise SettingsError(
+                f"{origin('http', 'allowed_hosts')}: [http] allowed_hosts: invalid name "
+                f"{name[:80]!r}: expected a name such as gpu-1.example.com, without a port or "
+                "wildcards"
+            )
+
+
 def _is_http_url(text: str) -> bool:
     if not (text.isascii() and text.isprintable()) or " " in text:
         return False
@@ -617,6 +649,7 @@ def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
     if settings.peers.port in (settings.http.port, settings.http.sentinel_port):
         where = origin("peers", "port")
         raise SettingsError(f"{where}: [peers] port: must differ from the [http] ports")
+    _check_http(http, origin)
     _check_peers(settings.peers, origin)
     _check_alerts(settings.alerts, origin)
     pipeline = settings.pipeline

@@ -25,8 +25,7 @@ RELEASED = Path(__file__).parents[2] / "released" / "laptop"
 
 @pytest.fixture(autouse=True)
 def no_ports(monkeypatch):
-    for name in ("bind", "bind_loopback"):
-        monkeypatch.setattr(f"ringrift.node.lifecycle.bootstrap.{name}", lambda *_: ExitStack())
+    monkeypatch.setattr("ringrift.node.lifecycle.bootstrap.bind", lambda *_: ExitStack())
 
 
 @pytest.fixture
