@@ -187,7 +187,15 @@ COMMAND_GROUPS: Final = {
             "optimizer state if that is imported with it. Exits 2 if a file is unusable and 1 if "
             "retrying may help; the other files are still imported.",
         ),
-        Command("games", "games:app", "Drop games from training, or undo a drop."),
+        Command(
+            "models",
+            "models:app",
+            "List, inspect and export trained models.",
+            "Every command names a model in the same way: champion, latest, a generation (12, or "
+            "gen1234 from four digits), a hash prefix of at least four digits, or a file. To "
+            "select a game configuration, write hex8_2p:champion.",
+        ),
+        Command("games", "games:app", "List and export games, or drop them from training."),
         Command("backup", "backup:app", "Run, monitor, list and verify backups."),
         Command(
             "restore",

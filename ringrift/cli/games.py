@@ -1,20 +1,112 @@
-"""`ringrift games`: exclude games from training, or restore excluded games."""
+"""`ringrift games`: list and export games, exclude them from training, or restore them."""
 
 from dataclasses import dataclass
-from typing import Annotated
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
+from ringrift.cli.export_file import Force
+from ringrift.cli.model_file import MODEL_HELP, open_registry, resolve_hash_prefix
 from ringrift.cli.submit import (
     parse_config_name,
     parse_hash_prefix,
     require_upgraded_node,
     submit_action,
 )
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag
+from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, number, print_json
 from ringrift.wire.actions import DropGames
 
+if TYPE_CHECKING:
+    from ringrift.registry import ModelRegistry
+    from ringrift.registry.games import SelectedShard
+
+LISTED_SHARDS = 20
+"""The number of shards that `games list` shows by default."""
+
 app = App(name="games")
+
+GamesModel = Annotated[str | None, Parameter(help=f"Games played by this model: {MODEL_HELP}.")]
+GamesConfig = Annotated[str | None, Parameter(help="Only games of this configuration.")]
+
+
+@Parameter(name="*")
+@dataclass(frozen=True, slots=True)
+class Filters:
+    """Filters for listing and exporting games."""
+
+    config: GamesConfig = None
+    model: GamesModel = None
+    newest: Annotated[int | None, number("Only this many of the newest matching games.", 1)] = None
+
+    def select(self, registry: "ModelRegistry") -> "list[SelectedShard]":
+        """Return the shards with the matching games, newest first."""
+        from ringrift.registry.games import select_games
+
+        config = None if self.config is None else parse_config_name(self.config)
+        return select_games(registry, config, self.model, self.newest)
+
+
+ALL_GAMES = Filters()
+
+
+@app.command(name="list")
+def list_games(
+    *,
+    filters: Filters = ALL_GAMES,
+    show_all: Annotated[bool, flag("Include older shards. --json always does.", "--all")] = False,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
+    """List the stored games by shard, newest first. Dropped and retired games are not listed."""
+    from ringrift.cli.game_report import format_games
+    from ringrift.node.runtime.clock import SystemClock
+
+    with open_registry(target) as registry:
+        selected = filters.select(registry)
+        if as_json:
+            games = sum(each.games for each in selected)
+            print_json({"games": games, "shards": [each.shard for each in selected]})
+            return
+        models = registry.list_models().models
+    limit = len(selected) if show_all else LISTED_SHARDS
+    print(*format_games(selected, models, SystemClock().wall_ms() / 1000, limit), sep="\n")
+
+
+@app.command
+def export(
+    out: Annotated[
+        Path,
+        Parameter(help="Output file: .jsonl or .jsonl.gz for game records, or .npz for arrays."),
+    ],
+    *,
+    filters: Filters = ALL_GAMES,
+    skip_missing: Annotated[
+        bool, flag("Skip shards that no reachable node has, instead of failing.")
+    ] = False,
+    force: Force = False,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
+    """Save games as records or NumPy arrays, newest first.
+
+    Works through any node, which fetches the files if needed. Requires the node's Unix socket or
+    the operator role. If the local node is a stopped voter, reads its data directory.
+    """
+    from ringrift.bounded import format_size
+    from ringrift.cli.game_exporter import check_export_path, export_games
+
+    check_export_path(out, force=force)
+    with open_registry(target) as registry:
+        result = export_games(
+            registry, filters.select(registry), out, force=force, skip_missing=skip_missing
+        )
+    if as_json:
+        print_json(result)
+        return
+    skipped = f" Skipped {result.skipped:,} unavailable games." if result.skipped else ""
+    noun = "game" if result.games == 1 else "games"
+    print(f"Exported {result.games:,} {noun} to {out} ({format_size(result.bytes)}).{skipped}")
 
 
 @Parameter(name="*")
@@ -28,8 +120,8 @@ class Selection:
         str | None,
         Parameter(name="--import", help="Games from this source, as `ringrift import` printed it."),
     ] = None
-    model: Annotated[str | None, Parameter(help="Games played by this model (hash prefix).")] = None
-    config: Annotated[str | None, Parameter(help="Only games of this configuration.")] = None
+    model: GamesModel = None
+    config: GamesConfig = None
 
 
 NO_FILTERS = Selection()
@@ -48,7 +140,7 @@ def drop(
 
     The games are kept for pipeline.undo_grace_s (one day by default), then removed permanently.
     """
-    request = _build_drop_request(selection, undo=False, dry_run=dry_run)
+    request = _build_drop_request(target, selection, undo=False, dry_run=dry_run)
     require_upgraded_node(target)
     submit_action(target, request, as_json=as_json)
 
@@ -62,21 +154,24 @@ def undrop(
     as_json: AsJson = False,
 ) -> None:
     """Return dropped games to training, if their grace period has not ended."""
-    request = _build_drop_request(selection, undo=True, dry_run=dry_run)
+    request = _build_drop_request(target, selection, undo=True, dry_run=dry_run)
     require_upgraded_node(target)
     submit_action(target, request, as_json=as_json)
 
 
-def _build_drop_request(selection: Selection, *, undo: bool, dry_run: bool) -> DropGames:
-    run, model, config = selection.run, selection.model, selection.config
+def _build_drop_request(
+    target: Target, selection: Selection, *, undo: bool, dry_run: bool
+) -> DropGames:
+    run, model = selection.run, selection.model
+    config = None if selection.config is None else parse_config_name(selection.config)
     if not (selection.node or run or selection.source or model):
         fail("Select games with --node, --run, --import or --model", 2)
     return DropGames(
         node=selection.node,
         run=None if run is None else parse_hash_prefix(run, "run ID"),
         source=selection.source,
-        model=None if model is None else parse_hash_prefix(model),
-        config=None if config is None else parse_config_name(config),
+        model=None if model is None else resolve_hash_prefix(target, model, config),
+        config=config,
         undo=undo,
         dry_run=dry_run,
     )

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift.cli.json_result import json_result
-from ringrift.cli.model_file import validate_model_file
-from ringrift.cli.target import AsJson, fail, print_json
+from ringrift.cli.model_file import MODEL_HELP, load_model
+from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, print_json
 from ringrift.wire.job import EvaluationDone, Weights
 from ringrift.wire.text import printable
 
@@ -39,11 +39,13 @@ class _Score:
 
 def match(
     *,
-    model: Annotated[Path, Parameter(help="Model to evaluate (.safetensors file).")],
+    model: Annotated[str, Parameter(help=f"Model to evaluate: {MODEL_HELP}.")],
     against: Annotated[
-        list[str], Parameter(help="Opponent: a baseline name or a .safetensors file. Repeatable.")
+        list[str], Parameter(help="Opponent: a baseline, or a model as for --model. Repeatable.")
     ],
-    config: Annotated[str, Parameter(help="Game configuration.")] = "hex8_2p",
+    config: Annotated[
+        str | None, Parameter(help="Game configuration. Default: the model's.")
+    ] = None,
     openings: Annotated[
         int, Parameter(help="Number of openings, each played in every seat rotation.")
     ] = 100,
@@ -52,7 +54,7 @@ def match(
     ] = 64,
     seed: Annotated[str, Parameter(help="Random seed for the openings.")] = "1",
     judge: Annotated[
-        Path | None, Parameter(help="Model file used to filter out unbalanced openings.")
+        str | None, Parameter(help="Model used to filter out unbalanced openings.")
     ] = None,
     out: Annotated[
         Path | None, Parameter(help="Append raw results to matches.jsonl in this directory.")
@@ -60,6 +62,7 @@ def match(
     cores: Annotated[
         int | None, Parameter(help="Number of CPU cores to use. Default: all available.")
     ] = None,
+    target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
     """Play matches and print each score with a 95% confidence interval over openings."""
@@ -73,19 +76,19 @@ def match(
         fail(f"--cores must be at least 1, got {cores}.", 2)
     _validate_options(openings, simulations, seed, against)
     try:
-        board = Config.parse(config.lower())
+        config = None if config is None else Config.parse(config.lower()).name
     except EngineError as error:
         fail(f"--config: {error}", 2)
     if out is not None:
         _require_writable(out)
-    candidate = validate_model_file("--model", model, board.name)
-    opening_filter = None if judge is None else validate_model_file("--judge", judge, board.name)
+    candidate, config = load_model("--model", model, config, target)
+    opening_filter = None if judge is None else load_model("--judge", judge, config, target)[0]
     plans: list[MatchPlan] = []
     names: list[str] = []
     for name in against:
-        opponent = _resolve_opponent(name, candidate, board.name)
+        opponent = _resolve_opponent(name, candidate, config, target)
         seatings = expand_seatings(
-            MatchPlan(board.name, candidate, opponent, openings, simulations, seed, opening_filter)
+            MatchPlan(config, candidate, opponent, openings, simulations, seed, opening_filter)
         )
         plans += seatings
         names += [f"{name} alone" if each.reverse else name for each in seatings]
@@ -117,13 +120,15 @@ def match(
             ),
             plans,
         )
-        summary.update(config=board.name, matches=[scores[number] for number in sorted(scores)])
+        summary.update(config=config, matches=[scores[number] for number in sorted(scores)])
 
 
-def _resolve_opponent(name: str, candidate: Weights, config: str) -> Weights | str:
-    if not name.endswith(".safetensors"):
+def _resolve_opponent(name: str, candidate: Weights, config: str, target: Target) -> Weights | str:
+    from ringrift.registry import is_model_reference
+
+    if not is_model_reference(name):
         return name
-    opponent = validate_model_file("--against", Path(name), config)
+    opponent, _ = load_model("--against", name, config, target)
     if opponent.sha256 == candidate.sha256:
         fail("--against: a model cannot be evaluated against itself.", 2)
     return opponent
@@ -150,6 +155,7 @@ def _run_matches(matches: "MatchRunner", plans: "list[MatchPlan]") -> None:
 def _validate_options(openings: int, simulations: int, seed: str, against: list[str]) -> None:
     """Exit with code 2 for arguments that a job would reject, before any game starts."""
     from ringrift.engine.config import EngineError
+    from ringrift.registry import is_model_reference
     from ringrift.train.games.player import check_baseline
 
     if openings < 20:
@@ -160,7 +166,7 @@ def _validate_options(openings: int, simulations: int, seed: str, against: list[
         fail(f"--seed must be at most {_MAX_SEED_CHARS} characters, got {len(seed)}.", 2)
     try:
         for name in against:
-            if not name.endswith(".safetensors"):
+            if not is_model_reference(name):
                 check_baseline(name)
     except EngineError as error:
         fail(f"--against: {error}", 2)

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ringrift.cli.target import LOCAL_NODE, Target, fail, renew_if_due, resolve_addresses
+from ringrift.cli.target import Target, fail, renew_if_due, resolve_addresses
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
@@ -58,18 +58,19 @@ def resolve_hash_prefix(target: Target, text: str, config: str | None, option: s
         reference = parse_reference(text, config)
         if reference.kind == "hash" and reference.config == config:
             return reference.value
-        return registry.find(reference).sha256
+        return registry.find(reference, live_only=True).sha256
 
 
-def load_model(
-    option: str, text: str, config: str | None, target: Target = LOCAL_NODE
-) -> "tuple[Weights, str]":
+def load_model(option: str, text: str, config: str | None, target: Target) -> "tuple[Weights, str]":
     """Resolve a reference, check that the model runs, and return its file and configuration.
 
     An existing file takes precedence over other meanings of `text`. Exits on failure.
     """
+    is_file = os.access(text, os.F_OK) and Path(text).is_file()  # Tolerates invalid names.
     with open_registry(target, option) as registry:
-        model = registry.resolve(Path(text) if os.path.isfile(text) else text, config)
+        model = registry.resolve(Path(text) if is_file else text, config)
+    if model.generation is not None:
+        print(f"{option}: using {model.label}.", file=sys.stderr)
 
     # Import PyTorch last, so that an invalid reference is rejected quickly.
     from ringrift.cli.engine import announce_compilation
@@ -84,7 +85,3 @@ def load_model(
     except WeightsError as error:
         fail(f"{option}: {error}", 2)
     return Weights(model.sha256, str(model.path)), model.config
-
-
-def validate_model_file(option: str, path: Path, config: str) -> "Weights":
-    return load_model(option, str(path), config)[0]

@@ -1,34 +1,172 @@
-"""`ringrift promote` and `ringrift rollback`: change the champion manually."""
+"""`ringrift models`, `promote` and `rollback`: inspect and export models, and set the champion."""
 
+import os
+from collections import Counter
+from pathlib import Path
 from typing import Annotated
 
-from cyclopts import Parameter
+from cyclopts import App, Parameter
 
-from ringrift.cli.submit import ConfigName, parse_config_name, parse_hash_prefix, submit
+from ringrift.cli.export_file import Force, create_output_file
+from ringrift.cli.model_file import MODEL_HELP, open_registry, resolve_hash_prefix
+from ringrift.cli.submit import ConfigName, parse_config_name, submit
 from ringrift.cli.target import (
     LOCAL_NODE,
     AsJson,
     Target,
+    fail,
+    flag,
     open_client,
+    print_json,
     warn,
 )
 from ringrift.wire import actions
+from ringrift.wire.views import ModelView
+
+RECENT_MODELS = 5
+"""The number of recent models that `models list` shows for each configuration by default."""
+
+app = App(name="models")
+
+Model = Annotated[str, Parameter(help=f"Model: {MODEL_HELP}.")]
+ModelConfig = Annotated[
+    str | None, Parameter(help="Game configuration. Required only if several models match.")
+]
+
+
+@app.command(name="list")
+def list_models(
+    *,
+    config: Annotated[str | None, Parameter(help="Only models of this configuration.")] = None,
+    show_all: Annotated[bool, flag("Include older models. --json always does.", "--all")] = False,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
+    """List each configuration's champion, self-play model and newest models."""
+    from ringrift.cli.model_report import format_model_table
+
+    name = None if config is None else parse_config_name(config)
+    with open_registry(target) as registry:
+        models = [model for model in registry.list_models().models if name in (None, model.config)]
+    if as_json:
+        print_json(models)
+        return
+    if not models:
+        print("No models yet. A model appears when a training job finishes.")
+        return
+    models.sort(key=lambda model: (model.config, -model.generation))
+    seen: Counter[str] = Counter()
+    shown = list[ModelView]()
+    for model in models:
+        seen[model.config] += 1
+        is_recent = seen[model.config] <= RECENT_MODELS
+        if show_all or is_recent or model.status in ("champion", "generator"):
+            shown.append(model)
+    print(*format_model_table(shown), sep="\n")
+    if len(shown) < len(models):
+        print(f"Showing {len(shown):,} of {len(models):,} models. Use --all to list them all.")
+
+
+@app.command
+def show(
+    model: Model = "champion",
+    /,
+    *,
+    config: ModelConfig = None,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
+    """Show a model's lineage, rating, matches and verdict. A file is read without a node."""
+    import msgspec
+
+    from ringrift.cli.model_report import format_model, format_model_file
+    from ringrift.registry import parse_reference
+    from ringrift.registry.lineage import build_export_metadata
+    from ringrift.registry.references import select_model
+    from ringrift.registry.registry import read_model_file
+
+    with open_registry(target) as registry:
+        reference = parse_reference(model, config)
+        if reference.kind == "path":
+            file = read_model_file(reference)
+            result = {"path": str(file.path), "sha256": file.sha256, "config": file.config}
+            result |= {"parent": file.parent, **msgspec.to_builtins(file.export or {})}
+            lines = format_model_file(file)
+        else:
+            view = registry.list_models()
+            found = select_model(reference, view.models)
+            metadata = build_export_metadata(found, view)
+            result = {**msgspec.to_builtins(found), "lineage": metadata.lineage}
+            lines = format_model(found, metadata, view)
+    if as_json:
+        print_json(result)
+    else:
+        print(*lines, sep="\n")
+
+
+@app.command
+def export(
+    model: Model = "champion",
+    /,
+    out: Annotated[
+        Path | None,
+        Parameter(help="Output file or directory. Default: CONFIG-genN.safetensors."),
+    ] = None,
+    *,
+    config: ModelConfig = None,
+    force: Force = False,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
+    """Save a model as a safetensors file, with its configuration, lineage and rating.
+
+    Works through any node, which fetches the file if needed. Requires the node's Unix socket or
+    the operator role. If the local node is stopped, reads its data directory.
+    """
+    import msgspec
+
+    from ringrift.bounded import format_size
+    from ringrift.registry.lineage import build_export_metadata
+    from ringrift.train.base.header import HeaderError
+    from ringrift.train.base.model_export import stream_export
+
+    with open_registry(target) as registry:
+        found = registry.find(model, config)
+        metadata = build_export_metadata(found, registry.list_models())
+        path = _choose_output_path(out, f"{parse_config_name(found.config)}-gen{found.generation}")
+        with create_output_file(path, force=force) as file:
+            try:
+                file.writelines(stream_export(registry.read_file(found.sha256), metadata))
+            except HeaderError as error:
+                fail(f"Model {found.sha256[:12]} is not a ringrift weights file ({error})", 1)
+            size = file.tell()
+    if as_json:
+        print_json({"path": str(path.absolute()), "bytes": size, **msgspec.to_builtins(metadata)})
+    else:
+        print(
+            f"Exported {found.config} generation {found.generation} ({found.sha256[:8]}) to "
+            f"{path} ({format_size(size)})."
+        )
+
+
+def _choose_output_path(out: Path | None, stem: str) -> Path:
+    if out is None or (os.access(out, os.F_OK) and out.is_dir()):
+        return (out or Path()) / f"{stem}.safetensors"
+    return out
 
 
 def promote(
     config: ConfigName,
-    model: Annotated[str, Parameter(help="Model hash, or a prefix of at least 4 digits.")],
+    model: Model,
     /,
     *,
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
     """Make a model the champion without evaluating it."""
-    _change_champion(
-        target,
-        actions.SetChampion(config=parse_config_name(config), model=parse_hash_prefix(model)),
-        as_json,
-    )
+    name = parse_config_name(config)
+    request = actions.SetChampion(config=name, model=resolve_hash_prefix(target, model, name))
+    _change_champion(target, request, as_json)
 
 
 def rollback(

@@ -17,8 +17,8 @@ import msgspec
 from cyclopts import Parameter
 
 from ringrift.bounded import UnsuitableFileError, read_bounded
-from ringrift.cli.model_file import validate_model_file
-from ringrift.cli.target import AsJson, fail, print_json
+from ringrift.cli.model_file import MODEL_HELP, load_model
+from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, print_json
 from ringrift.train.base.context import JobContext, StopFlag
 from ringrift.tui import text
 from ringrift.wire.decoding import convert
@@ -39,11 +39,14 @@ _PROGRESS_INTERVAL_S = 10.0
 def selfplay(
     *,
     out: Annotated[Path, Parameter(help="Directory for shards and unfinished games.")],
-    config: Annotated[str, Parameter(help="Game configuration.")] = "hex8_2p",
+    config: Annotated[
+        str | None,
+        Parameter(help="Game configuration. Default: the model's, or hex8_2p without --model."),
+    ] = None,
     games: Annotated[int | None, Parameter(help="Number of games to complete.")] = None,
     minutes: Annotated[float | None, Parameter(help="Time limit, instead of --games.")] = None,
     model: Annotated[
-        Path | None, Parameter(help="Model file (.safetensors). Default: an untrained model.")
+        str | None, Parameter(help=f"Model: {MODEL_HELP}. Default: an untrained model.")
     ] = None,
     seed: Annotated[int | None, Parameter(help="Random seed.")] = None,
     parallel: Annotated[int, Parameter(help="Number of concurrent games.")] = 64,
@@ -60,6 +63,7 @@ def selfplay(
     opponent_share: Annotated[
         float, Parameter(help="Fraction of games that include --opponent.")
     ] = 0.1,
+    target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
     """Generate games, showing progress on stderr, and print a summary."""
@@ -81,8 +85,10 @@ def selfplay(
         "opponent": opponent,
         "opponent_share": 0.0 if opponent is None else opponent_share,
     }
-    config = config.lower()
-    weights = None if model is None else validate_model_file("--model", model, config)
+    if model is None:
+        weights, config = None, "hex8_2p" if config is None else config.lower()
+    else:
+        weights, config = load_model("--model", model, config, target)
     job = _build_job(config, out, weights, seed, options)
     view = ProgressDisplay(job, sys.stderr, time.monotonic, live=sys.stderr.isatty())
     with _stop_on_signals() as stop:

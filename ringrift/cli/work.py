@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import App, Parameter
 
 from ringrift.cli.identifiers import parse_work_ids
+from ringrift.cli.model_file import MODEL_HELP, resolve_hash_prefix
 from ringrift.cli.submit import (
     ConfigName,
     parse_config_name,
-    parse_hash_prefix,
     submit_action,
     submit_all,
 )
@@ -114,10 +114,12 @@ def add(
     ] = None,
     against: Annotated[
         str | None,
-        Parameter(help="Evaluation opponent: a baseline or a model hash. Default: heuristic-3."),
+        Parameter(
+            help="Evaluation opponent: a baseline, or a model as for --model. Default: heuristic-3."
+        ),
     ] = None,
     model: Annotated[
-        str | None, Parameter(help="Hash of the model to evaluate. Default: the champion.")
+        str | None, Parameter(help=f"Model to evaluate: {MODEL_HELP}. Default: champion.")
     ] = None,
     openings: Annotated[
         int | None,
@@ -158,24 +160,29 @@ def add(
         case "evaluation":
             request = actions.AddEvaluation(
                 config=name,
-                opponent=_parse_opponent(against or "heuristic-3"),
+                opponent=_resolve_opponent(target, against or "heuristic-3", name),
                 openings=openings,
-                model=None if model is None else parse_hash_prefix(model),
+                model=None if model is None else resolve_hash_prefix(target, model, name),
                 priority=priority,
                 node=node,
             )
     submit_action(target, request, as_json=as_json)
 
 
-def _parse_opponent(value: str) -> str:
-    """Validate a baseline name or model hash prefix, or exit with code 2."""
+def _resolve_opponent(target: Target, value: str, config: str) -> str:
+    """Return a baseline name or model hash prefix, or exit."""
     from ringrift.engine.baselines import BASELINES
+    from ringrift.registry import is_model_reference
 
-    return (
-        value
-        if value in BASELINES
-        else parse_hash_prefix(value, "opponent", f", or one of {', '.join(BASELINES)}")
-    )
+    if value in BASELINES:
+        return value
+    if not is_model_reference(value):
+        fail(
+            f"Invalid opponent {value!r}: expected a model ({MODEL_HELP}), or one of "
+            f"{', '.join(BASELINES)}",
+            2,
+        )
+    return resolve_hash_prefix(target, value, config)
 
 
 @work.command

@@ -30,6 +30,7 @@ from ringrift.node.data.history import Recorder
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.data.stranded import StrandedData
 from ringrift.node.data.timeseries import SAMPLE_INTERVAL_S, TimeSeries
+from ringrift.node.export_service import ExportService
 from ringrift.node.game_service import GameService
 from ringrift.node.health.machine import HostMonitor
 from ringrift.node.health.settings_check import build_settings_check_loop
@@ -65,6 +66,7 @@ from ringrift.node.runtime.loops import (
     Supervisor,
     Wakeup,
 )
+from ringrift.node.runtime.model_list import save_model_list
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.services import ClusterServices, StandaloneServices
 from ringrift.node.state.commands import JoinMember
@@ -162,6 +164,7 @@ class Node:
             clock=clock,
             blocking=base.blocking,
             interval_s=settings.node.view_interval_s,
+            save=None if identity.votes else partial(save_model_list, base.paths),
         )
         self.reports = NodeReports(self)
         self.views = ViewCache(
@@ -177,6 +180,7 @@ class Node:
         self.day = TimeSeries(lambda: self.views.status, self.recorder, clock)
         self.logs = LogService(base, self.cluster, self.recorder, self.recorded_events)
         self.games = GameService(base, self.cluster, self.views)
+        self.exports = self._build_export_service()
         self.monitoring = Monitoring(base, self.cluster, self.views)
         self.actions = ActionHandler(
             state=self._state,
@@ -242,6 +246,7 @@ class Node:
             *build_detail_routes(self.views, self.cluster.queries, self.recorder.list_attempts),
             *self.day.routes,
             *self.games.routes,
+            self.exports.build_shards_route(),
             *self.monitoring.routes,
             self.backups.status_route,
             *build_probe_routes(self.views),
@@ -251,6 +256,7 @@ class Node:
             routes.build_actions_route(self.environment.guard(self.actions.act)),
             self.backups.request_route,
             *self.logs.routes,
+            self.exports.build_files_route(),
             build_access_route(self._state, privileged=True),
             build_tokens_route(self._state, self.clock),
         ]
@@ -309,6 +315,7 @@ class Node:
             Loop("day", self.day.run, SAMPLE_INTERVAL_S),
             Loop("identity", self._build_duplicate_check().run),
             *self.games.loops,
+            *([] if self.base.peers is None else [Loop("exports", self.exports.run)]),
             *self.monitoring.loops,
             *self._build_probe_loops(),
             *build_http_loops([*read_routes, access], settings.http, options.port_offset),
@@ -338,6 +345,19 @@ class Node:
             witness=cluster.witness,
             clock=self.clock,
             blocking=base.blocking,
+        )
+
+    def _build_export_service(self) -> ExportService:
+        return ExportService(
+            me=self.base.identity.node_id,
+            state=self._state,
+            blobs=self.base.blobs,
+            obtain=self.local.obtain_file,
+            upload=self.cluster.upload,
+            full_disks=self.local.find_full_disks,
+            queries=self.cluster.queries,
+            clock=self.clock,
+            blocking=self.base.blocking,
         )
 
     def _build_controller_loop(self, controller: Controller) -> Loop:

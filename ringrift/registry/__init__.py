@@ -4,6 +4,7 @@
 - `registry`: `ModelRegistry`, which resolves a reference to a verified local file.
 - `sources`: running nodes and the data directory of a stopped node.
 - `cache`: the size-limited download cache.
+- `lineage`, `games`: the metadata of exported models, and the selection of games to export.
 """
 
 from ringrift.registry.errors import ModelError, ModelReferenceError, ModelUnavailableError

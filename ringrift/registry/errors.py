@@ -11,3 +11,7 @@ class ModelReferenceError(ModelError, ValueError):
 
 class ModelUnavailableError(ModelError):
     """The list of models or a file cannot be obtained. A later attempt may succeed."""
+
+
+class FileUnavailableError(ModelUnavailableError):
+    """One file is missing. Other files may still be available."""

@@ -125,7 +125,7 @@ def _explain_no_match(
         hint = "`ringrift models list` lists the models"
         if reference.value.isdigit():
             hint = f"for generation {int(reference.value)}, write gen{int(reference.value)}"
-        return f"Unknown {reference.config or 'cluster'} model {reference.value}; {hint}."
+        return f"{owner} has no model with the hash prefix {reference.value}; {hint}."
     if not eligible:
         trained = _join(dict.fromkeys(model.config for model in models))
         hint = f"There are models for {trained}" if trained else "Wait for a training job to finish"

@@ -101,21 +101,28 @@ class ModelRegistry:
 
     def list_models(self) -> ModelsView:
         """Return all models, oldest first within each game configuration."""
-        return self._source.list_models()
+        return self._source.list_models(live_only=False)
 
     def list_shards(self, query: ShardQuery) -> ShardsView:
         """Return one page of the shards that match a query, newest first."""
         return self._source.list_shards(query)
 
     def find(
-        self, reference: str | os.PathLike[str] | ModelReference, config: str | None = None
+        self,
+        reference: str | os.PathLike[str] | ModelReference,
+        config: str | None = None,
+        *,
+        live_only: bool = False,
     ) -> ModelView:
-        """Look up a model in the cluster without downloading it. A file is matched by its hash."""
+        """Look up a model in the cluster without downloading it. A file is matched by its hash.
+
+        With `live_only`, a stopped node raises `ModelUnavailableError`.
+        """
         parsed = _to_reference(reference, config)
         if parsed.kind != "path":
-            return select_model(parsed, self.list_models().models)
+            return select_model(parsed, self._source.list_models(live_only=live_only).models)
         sha256 = read_model_file(parsed).sha256
-        for model in self.list_models().models:
+        for model in self._source.list_models(live_only=live_only).models:
             if model.sha256 == sha256:
                 return model
         raise ModelReferenceError(

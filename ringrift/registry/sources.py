@@ -19,8 +19,12 @@ from ringrift.client import (
 )
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
-from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
-from ringrift.wire.files import ShardQuery, ShardsView
+from ringrift.registry.errors import (
+    FileUnavailableError,
+    ModelReferenceError,
+    ModelUnavailableError,
+)
+from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery, ShardsView
 from ringrift.wire.views import ModelsView
 
 T = TypeVar("T")
@@ -72,9 +76,9 @@ class NodeSource:
             self._client.close()
             self._client = None
 
-    def list_models(self) -> ModelsView:
-        """Return all models with their ratings."""
-        return self._query(Client.models, lambda node: node.models)
+    def list_models(self, *, live_only: bool) -> ModelsView:
+        """Return all models with their ratings. With `live_only`, never read a data directory."""
+        return self._query(Client.models, None if live_only else lambda node: node.models)
 
     def list_shards(self, query: ShardQuery) -> ShardsView:
         """Return one page of shards, newest first."""
@@ -93,7 +97,7 @@ class NodeSource:
     def download(self, sha256: str) -> Iterator[bytes]:
         """Yield a file in chunks from the node that answered the latest query, and verify it."""
         if self.stopped is not None:
-            raise ModelUnavailableError(
+            raise FileUnavailableError(
                 f"The node in {self.stopped.data} is stopped and has no intact copy of file "
                 f"{sha256[:12]}. Start it with `ringrift up`, or use another node."
             )
@@ -107,7 +111,9 @@ class NodeSource:
             self._client = Client(self._addresses[0])
         return self._client
 
-    def _query(self, online: Callable[[Client], T], offline: Callable[["StoppedNode"], T]) -> T:
+    def _query(
+        self, online: Callable[[Client], T], offline: Callable[["StoppedNode"], T] | None
+    ) -> T:
         failure: ClientError = NotRunningError(
             "No node address is known. Set one with `ringrift remote set https://HOST:8775`."
         )
@@ -122,7 +128,7 @@ class NodeSource:
             self.stopped = None
             return result
         sockets = [address for address in self._addresses if isinstance(address, Path)]
-        if sockets and isinstance(failure, NotRunningError):
+        if offline is not None and sockets and isinstance(failure, NotRunningError):
             if self.stopped is None:
                 self.stopped = read_stopped_node(sockets[0].parent)
                 self._on_stopped(self.stopped.data)
@@ -131,9 +137,18 @@ class NodeSource:
 
 
 def _convert_error(error: ClientError) -> ModelReferenceError | ModelUnavailableError:
-    if isinstance(error, AddressError) or (isinstance(error, RefusedError) and error.status == 400):
-        return ModelReferenceError(str(error))
-    return ModelUnavailableError(str(error))
+    match error:
+        case AddressError() | RefusedError(status=400):
+            return ModelReferenceError(str(error))
+        case RefusedError(code=code) if code in (UNKNOWN_FILE, FILE_UNAVAILABLE):
+            return FileUnavailableError(str(error))
+        case RefusedError(status=404):
+            return ModelUnavailableError(
+                "The node runs an earlier release that cannot export models or games. Upgrade it, "
+                "or use another node."
+            )
+        case _:
+            return ModelUnavailableError(str(error))
 
 
 @dataclass(frozen=True, slots=True)

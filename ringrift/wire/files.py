@@ -1,10 +1,14 @@
-"""The query and response of `GET /shards`, which lists the files that hold a cluster's games."""
+"""The messages of `GET /shards` and `GET /files`, which list and serve a cluster's files."""
 
 from typing import Final
 
 from ringrift.wire.views import View
 
 MAX_LISTED_SHARDS: Final = 1_000
+UNKNOWN_FILE: Final = "unknown_file"
+"""The error code for a hash that is not a current model or shard."""
+FILE_UNAVAILABLE: Final = "file_unavailable"
+"""The error code for a file that no reachable node provided."""
 
 
 class ShardQuery(View, frozen=True):

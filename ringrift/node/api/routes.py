@@ -21,6 +21,7 @@ from ringrift.engine.config import CONFIGS
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.metrics import serve_metrics
 from ringrift.node.net.access import (
+    FILES_PREFIX,
     LOGS_PATH,
     RequestError,
     RequestGuard,
@@ -315,5 +316,12 @@ async def _handle_http_error(request: Request, error: Exception) -> Response:
         messages[404] = (
             f"{target} is not available on this port; read logs on the Unix socket in the node's "
             "data directory, or on the peer port as an operator"
+        )
+    is_served = any(path.startswith(FILES_PREFIX) for path in paths)
+    if request.url.path.startswith(FILES_PREFIX) and error.status_code == 404 and not is_served:
+        return error_response(
+            403,
+            "Models and games cannot be downloaded on this port; use the Unix socket in the node's "
+            "data directory (omit --url), or the peer port as an operator",
         )
     return error_response(error.status_code, messages.get(error.status_code, str(error.detail)))

@@ -10,6 +10,7 @@ from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.files import MAX_LISTED_SHARDS, ShardQuery, ShardsView, ShardView
 
+MODEL_PATTERN = re.compile(r"[0-9a-f]{4,64}")
 CURSOR_PATTERN = re.compile(r"[0-9]{1,18}-[0-9a-f]{64}")
 
 

@@ -102,7 +102,9 @@ class BlobServer:
         try:
             file.seek(offset)
             await send(start)
-            transfer = Transfer(file, size - offset, request.state.hang_up)
+            # The Unix socket has no `hang_up`. Its clients are trusted to finish or disconnect.
+            disconnect = getattr(request.state, "hang_up", trio.lowlevel.checkpoint)
+            transfer = Transfer(file, size - offset, disconnect)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_cancel_on_disconnect, receive, nursery.cancel_scope)
                 nursery.start_soon(self._disconnect_if_stalled, transfer)

@@ -2,8 +2,9 @@
 
 `RequestGuard` wraps every route. On the peer port, `AccessControl` also checks the caller's role:
 clients without a certificate may only join, members may read and renew their certificates, nodes
-may transfer blobs, and operators may submit actions and read logs. Membership is checked before
-each request and every second while it runs, so revocation also ends event streams and downloads.
+may transfer blobs, and operators may submit actions, read logs and export files. Membership is
+checked before each request and every second while it runs, so revocation also ends event streams
+and downloads.
 
 The leader calls `authorize_proposal` for every command from a peer. A node may only modify its own
 sessions, boots and claims. It forwards actions from its Unix socket under its own ID, and actions
@@ -37,7 +38,7 @@ from ringrift.wire.views import ErrorView
 T = TypeVar("T")
 LOCAL_HOSTS = frozenset({"127.0.0.1", "localhost"})
 JOIN_PATH, RENEW_PATH, BLOBS_PREFIX = "/join", "/renew", "/blobs/"
-LOGS_PATH = "/logs"
+LOGS_PATH, FILES_PREFIX = "/logs", "/files/"
 READ_METHODS = ("GET", "HEAD")
 MAX_REQUESTS_PER_MEMBER = 32
 """The limit on concurrent requests from one member, including event streams."""
@@ -195,10 +196,12 @@ def authorize_request(
         if role in NODE_ROLES:
             return None
         return RequestError(403, f"Only nodes may transfer files; {subject.node} has role {role}")
-    if role != "operator" and (path == LOGS_PATH or path.startswith(f"{LOGS_PATH}/")):
+    is_logs = path == LOGS_PATH or path.startswith(f"{LOGS_PATH}/")
+    if role != "operator" and (is_logs or path.startswith(FILES_PREFIX)):
+        activity = "Reading logs" if is_logs else "Downloading models and games"
         return RequestError(
             403,
-            f"Reading logs requires the operator role; {subject.node} is a {role}. Use an "
+            f"{activity} requires the operator role; {subject.node} is a {role}. Use an "
             "operator's credentials, or run the command on a node without --url",
         )
     if method in READ_METHODS or path == RENEW_PATH or role == "operator":

@@ -1,0 +1,114 @@
+"""Format the output of `ringrift models list` and `ringrift models show`."""
+
+from collections.abc import Sequence
+
+from ringrift.cli.table import format_fields, format_table
+from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile
+from ringrift.tui import text
+from ringrift.wire.views import ModelsView, ModelView, RatingView
+
+MAX_SHOWN_ANCESTORS = 8
+
+
+def format_status(status: str) -> str:
+    """Return the display name of a model's status."""
+    return "self-play" if status == "generator" else status
+
+
+def format_model_table(models: Sequence[ModelView]) -> list[str]:
+    """Format one row for each model."""
+    header = ("CONFIG", "GEN", "HASH", "STATUS", "ELO", "RATED GAMES", "TRAINING GAMES", "AGE")
+    rows = [
+        (
+            model.config,
+            str(model.generation),
+            model.sha256[:12],
+            format_status(model.status),
+            _format_elo(model.rating),
+            f"{model.rating.games:,}",
+            "imported" if model.origin else f"{model.games_seen:,}",
+            text.age(model.age_s),
+        )
+        for model in models
+    ]
+    return format_table(header, rows, right=("GEN", *header[4:]))
+
+
+def format_model(model: ModelView, metadata: ExportMetadata, view: ModelsView) -> list[str]:
+    """Describe one of the cluster's models, with its matches and promotion checks."""
+    fields = _list_export_fields(metadata)
+    fields.append(("Age", text.age(model.age_s)))
+    if model.origin is not None:
+        fields.append(("Origin", model.origin))
+    else:
+        fields.append(("Training games", f"{model.games_seen:,}"))
+    if model.verdict is not None:
+        parts = (model.verdict.decision, model.verdict.reason)
+        fields.append(("Verdict", ": ".join(filter(None, parts))))
+    lines = format_fields(fields)
+    if model.matches:
+        names = {other.sha256: f"generation {other.generation}" for other in view.models}
+        rows = [
+            (
+                names.get(match.opponent, match.opponent[:12]),
+                f"{match.games:,}",
+                f"{match.score:.1%}",
+                f"{match.low:.1%} to {match.high:.1%}",
+            )
+            for match in model.matches
+        ]
+        header = ("OPPONENT", "GAMES", "SCORE", "95% INTERVAL")
+        lines += ["", *format_table(header, rows, right=("GAMES", "SCORE"))]
+    if model.verdict is not None and model.verdict.checks:
+        results = {True: "passed", False: "failed", None: "inconclusive"}
+        checks = [
+            (it.name, results[it.passed], it.actual, it.required) for it in model.verdict.checks
+        ]
+        lines += ["", *format_table(("CHECK", "RESULT", "ACTUAL", "REQUIRED"), checks)]
+    return lines
+
+
+def format_model_file(file: ModelFile) -> list[str]:
+    """Describe a model file. The status and rating of an export are those at its creation."""
+    if file.export is not None:
+        return format_fields([("File", str(file.path)), *_list_export_fields(file.export)])
+    return format_fields(
+        [
+            ("File", str(file.path)),
+            ("Hash", file.sha256),
+            ("Configuration", file.config),
+            ("Parent", file.parent or "none"),
+        ]
+    )
+
+
+def _list_export_fields(metadata: ExportMetadata) -> list[tuple[str, str]]:
+    rating = "unrated"
+    if metadata.rating is not None:
+        rating = (
+            f"{_format_elo(metadata.rating)} Elo from {metadata.rating.games:,} games "
+            f"({metadata.anchor} = {metadata.anchor_elo:.0f})"
+        )
+    return [
+        ("Hash", metadata.sha256),
+        ("Configuration", metadata.config),
+        ("Generation", str(metadata.generation)),
+        ("Status", format_status(metadata.status)),
+        ("Rating", rating),
+        ("Ancestors", _format_lineage(metadata.lineage)),
+    ]
+
+
+def _format_lineage(lineage: Sequence[Ancestor]) -> str:
+    names = [
+        ancestor.sha256[:12] if ancestor.generation is None else f"gen{ancestor.generation}"
+        for ancestor in lineage[:MAX_SHOWN_ANCESTORS]
+    ]
+    return ", ".join([*names, *(["…"] if len(lineage) > len(names) else [])]) or "none"
+
+
+def _format_elo(rating: RatingView) -> str:
+    if rating.elo is None:
+        return text.UNKNOWN
+    error = "" if rating.standard_error is None else f" ± {rating.standard_error:.0f}"
+    return f"{rating.elo:.0f}{error}"
