@@ -42,6 +42,14 @@ COMMAND_GROUPS: Final = {
             "Without a terminal, reads commands line by line. Enter ? to list them.",
         ),
         Command(
+            "serve",
+            "serve:serve",
+            "Serve a model's moves over HTTP for game servers.",
+            "Follows promotions and rollbacks without a restart, and keeps serving while the node "
+            "is down. Listens on loopback unless --host is set, which requires a token. Ctrl-C or "
+            "SIGTERM finishes accepted requests first.",
+        ),
+        Command(
             "doctor",
             "doctor:doctor",
             "Diagnose a machine and its cluster, and suggest fixes.",

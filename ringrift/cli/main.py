@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 DESCRIPTION: Final = (
     "AlphaZero-style training for the RingRift board game. Get started with `ringrift up`."
 )
-PYTORCH_COMMANDS: Final = ("import", "learn", "match", "play", "selfplay")
+PYTORCH_COMMANDS: Final = ("import", "learn", "match", "play", "selfplay", "serve")
 """Commands that may load PyTorch, whose MKL library aborts without a working directory."""
 
 

@@ -90,7 +90,7 @@ def test_every_command_and_option_has_help() -> None:
         (("status", "--jsno"), "--jsno"),
         (("pause",), "requires an argument"),
         (("pause", "hex9_2p"), "'hex9_2p'"),
-        (("promote", "hex8_2p", "best"), "Invalid model hash 'best'"),
+        (("promote", "hex8_2p", "best"), "Invalid model 'best'"),
         (("config", "set", "pipeline.batchsize=3"), "did you mean pipeline.batch_size?"),
         (("config", "set", "pipeline.batch_size=0"), "pipeline.batch_size: Expected int >= 1"),
         (("games", "drop", "--config", "hex8_2p"), "--import"),

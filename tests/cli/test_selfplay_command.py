@@ -127,7 +127,8 @@ def test_model_for_another_board_is_rejected(
         config=config.name, architecture=network.architecture, parent=None, run_id="0" * 32
     )
     model = save_weights(tmp_path, network, info).path
-    assert "square8_2p" in expect_error(capsys, out=tmp_path / "out", games=1, model=model, **SMALL)
+    options = {"out": tmp_path / "out", "games": 1, "config": "hex8_2p", **SMALL}
+    assert "square8_2p" in expect_error(capsys, model=str(model), **options)
     assert not (tmp_path / "out").exists()
 
 
