@@ -277,8 +277,8 @@ def _summarize_fix(problem: ProblemView, status: StatusView) -> str:
     """Return as many whole steps as fit, because a truncated command is unsafe to paste."""
     for count in range(len(problem.fix), 0, -1):
         shortened = replace(status, problems=(replace(problem, fix=problem.fix[:count]),))
-        (resolved,) = resolve_fixes(shortened).problems or ()
-        text = resolved.cure if count == len(problem.fix) else f"{resolved.cure} {SEE_HEALTH}"
+        steps = "".join(each.cure for each in resolve_fixes(shortened).problems or ())
+        text = steps if count == len(problem.fix) else f"{steps} {SEE_HEALTH}"
         if len(text.encode(errors="replace")) <= MAX_DETAIL_BYTES:
             return clip_text(text, MAX_DETAIL_BYTES)
     return SEE_HEALTH if problem.fix else ""
