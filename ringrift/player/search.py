@@ -13,11 +13,11 @@ from numpy.typing import NDArray
 from ringrift.engine.rng import Rng
 from ringrift.engine.state import WINNER, Row, Tables
 from ringrift.train.games.player import match_budget
-from ringrift.train.inference.evaluator import utilities
 from ringrift.train.network import Network
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.search.search import Budget, Search
+from ringrift.train.search.tree import WIN_SHARE
 
 Floats = NDArray[np.float32]
 
@@ -26,13 +26,15 @@ class WinEvaluator:
     """A float32 CPU evaluator that keeps the win head's output, which `Evaluator` discards.
 
     Attributes:
-        win_logits: The win logits [B, players] of the latest batch, starting with the mover.
+        wins: The win probabilities [B, players] of the latest batch, starting with the mover.
     """
 
     def __init__(self, network: Network) -> None:
         self._network = fold_batch_norm(network)
         self._fused = FusedNetwork(self._network) if can_fuse(network.architecture) else None
-        self.win_logits = np.zeros((0, network.architecture.players), np.float32)
+        players = network.architecture.players
+        self._rank_values = np.linspace(1 - WIN_SHARE, 0, players, dtype=np.float32)
+        self.wins = np.zeros((0, players), np.float32)
 
     def evaluate(self, planes: Floats) -> tuple[Floats, Floats]:
         return self.evaluate_wanted(planes, None)
@@ -45,8 +47,17 @@ class WinEvaluator:
         else:
             with torch.inference_mode():
                 outputs = self._network(torch.as_tensor(planes))
-        self.win_logits = outputs.wins.numpy()
-        return outputs.policy.numpy(), utilities(outputs).numpy()
+        # This is `evaluator.utilities` in NumPy. PyTorch would start its thread pool for every
+        # leaf, which is many times slower than the network itself on a busy machine.
+        utilities = self.wins = _softmax(outputs.wins.numpy())
+        if outputs.ranks is not None:
+            utilities = WIN_SHARE * self.wins + _softmax(outputs.ranks.numpy()) @ self._rank_values
+        return outputs.policy.numpy(), utilities
+
+
+def _softmax(logits: Floats) -> Floats:
+    odds = np.exp(logits - logits.max(axis=-1, keepdims=True))
+    return odds / odds.sum(axis=-1, keepdims=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,12 +80,12 @@ class PositionSearch(Search):
         super().__init__(tables, evaluator, slots=1, simulations=capacity)
         self.capacity = capacity
         self._win_evaluator = evaluator
-        self._win_logits = np.zeros(self._forest.own.shape[1:])  # by node, starting with its mover
+        self._wins = np.zeros(self._forest.own.shape[1:])  # by node, starting with its mover
 
     def rank(self, row: Row, simulations: int, rng: Rng | None) -> list[RankedChoice]:
         """Search a position with at least two choices and return the searched ones, best first."""
         budget = match_budget(simulations) if simulations > 1 else None
-        self._reusable[0] = False  # Reuse would renumber the nodes of `_win_logits`.
+        self._reusable[0] = False  # Reuse would renumber the nodes of `_wins`.
         self.begin(0, row, budget or Budget(1, 1), rng)
         while not self.step():
             pass
@@ -94,7 +105,7 @@ class PositionSearch(Search):
 
     def _apply_evaluations(self, group: int, slots: NDArray[np.int64]) -> None:
         super()._apply_evaluations(group, slots)
-        self._win_logits[self._forest.leaf[0]] = self._win_evaluator.win_logits[0]
+        self._wins[self._forest.leaf[0]] = self._win_evaluator.wins[0]
 
     def _sum_wins(self) -> NDArray[np.float64]:
         """Return each node's win probabilities [nodes, players], summed over its visits."""
@@ -102,10 +113,9 @@ class PositionSearch(Search):
         if players == 2:
             return f.total[0]  # This includes proven results.
         count = int(f.nodes[0])
-        logits, seats = self._win_logits[:count], f.seat[0, :count]
-        odds = np.exp(logits - logits.max(axis=1, keepdims=True))
+        seats = f.seat[0, :count]
         relative = (np.arange(players) - seats[:, None]) % players
-        totals = np.take_along_axis(odds / odds.sum(axis=1, keepdims=True), relative, axis=1)
+        totals = np.take_along_axis(self._wins[:count], relative, axis=1)
         for node in range(count - 1, 0, -1):  # A node always comes after its parent.
             if seats[node] < 0:
                 totals[node] = 0

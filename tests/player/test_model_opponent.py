@@ -1,0 +1,137 @@
+"""Models and shards in `ringrift play`."""
+
+import io
+import select
+import threading
+from pathlib import Path
+
+import pytest
+from player_support import save_model
+
+from ringrift import EngineError, read_shard
+from ringrift.cli.engine import play
+from ringrift.cli.target import Target
+from ringrift.engine.terminal.advisors import Advice
+from ringrift.engine.terminal.board import to_plain_text
+from ringrift.engine.terminal.screen import View
+from ringrift.engine.terminal.session import Session
+from ringrift.engine.terminal.trace import load, new_start
+
+SHARD = Path(__file__).parents[1] / "train" / "data" / "version-2-hex8_2p.shard"
+
+
+class SlowAdvisor:
+    """Plays the last legal move once `release` is set, or raises `error`."""
+
+    label, is_loaded, error = "gen 7", True, None
+
+    def __init__(self):
+        self.release, self.budgets = threading.Event(), []
+
+    def advise(self, game, simulations, seed):
+        assert self.release.wait(60)
+        if self.error:
+            raise self.error
+        self.budgets.append(simulations)
+        return Advice(game.legal()[-1], (0.75, 0.25))
+
+
+def open_view(advisor, *seats):
+    session = Session(new_start("hex8_2p", False), (), seats, 1, {"champion": advisor})
+    session.is_async = True
+    return View(session)
+
+
+def read_screen(view):
+    return "\n".join(map(to_plain_text, view.render(100, 30)))
+
+
+@pytest.fixture
+def run(monkeypatch, capsys):
+    """Run `play` in line mode, and return its output."""
+
+    def run_play(text="", **options):
+        stdin = io.TextIOWrapper(io.BufferedReader(io.BytesIO(text.encode())))
+        monkeypatch.setattr("sys.stdin", stdin)
+        play(**options)
+        return capsys.readouterr().out
+
+    return run_play
+
+
+def test_keys_work_while_the_model_thinks_and_stale_answers_are_dropped():
+    advisor = SlowAdvisor()
+    view = open_view(advisor, "champion", "human")
+    task = view.start_thinking()
+    view.handle_key(">")
+    assert "(gen 7) is thinking" in read_screen(view)
+    assert view.key_timeout is None and not select.select([task], [], [], 0)[0]
+    advisor.release.set()
+    while view.start_thinking():
+        view.finish_thinking()
+    view.tick()
+    assert (advisor.budgets, len(view.session.played)) == ([64, 256], 1)
+    assert "75%" in read_screen(view)
+    view.handle_key("w")
+    assert "75%" not in read_screen(view)
+
+
+def test_hint_appears_when_the_model_has_answered():
+    advisor = SlowAdvisor()
+    view = open_view(advisor, "human", "champion")
+    view.start_thinking()
+    view.handle_key("h")
+    assert not view.session.hinted
+    advisor.release.set()
+    view.finish_thinking()
+    assert view.message == f"Hint: {view.session.legal[-1]}"
+    assert view.cursor == view.session.hinted.split()[1]
+
+
+def test_model_failure_is_shown_and_not_retried():
+    advisor = SlowAdvisor()
+    advisor.error = EngineError("Damaged file.")
+    advisor.release.set()
+    view = open_view(advisor, "champion", "human")
+    view.start_thinking()
+    view.finish_thinking()
+    assert "Damaged file." in read_screen(view)
+    assert (view.start_thinking(), view.key_timeout) == (None, None)
+
+
+def test_model_file_sets_the_configuration_and_is_saved_with_the_game(run, tmp_path):
+    model, saved = save_model(tmp_path / "Models", "square8_3p"), tmp_path / "game.jsonl"
+    output = run(f"h\n<\n1\n1\ns {saved}\n", seats=f"human,{model},random", simulations=4, seed=1)
+    for expected in ("Win estimate: seat 1", "Hint: place_ring", "per move: 1", "seat 2: place"):
+        assert expected in output
+    assert load(saved).seats == f"human,{model},random"
+    assert f"model {model.stem[:8]}" in run("w\n", load=saved, simulations=1)
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "message"),
+    [
+        ({"seats": "human,champoin"}, 2, "Unknown player 'champoin'"),
+        ({"seats": "human,./absent"}, 2, "absent cannot be read"),
+        ({"seats": "recorded,recorded"}, 2, "requires --load"),
+        ({"game": 2}, 2, "requires --load"),
+        ({"load": SHARD, "game": 999}, 2, "Game 999 does not exist"),
+    ],
+)
+def test_invalid_options_are_reported(run, tmp_path, capsys, options, code, message):
+    with pytest.raises(SystemExit, match=str(code)):
+        run(**options, target=Target(data=tmp_path))
+    assert message in capsys.readouterr().err
+
+
+def test_shard_game_is_replayed_and_never_overwritten(run, tmp_path):
+    shard, record = tmp_path / "games", read_shard(SHARD)[1][-1]
+    shard.write_bytes(SHARD.read_bytes())
+    number = len(read_shard(SHARD)[1])
+    assert tuple(run(load=shard, game=number, moves=True).splitlines()) == record.moves
+    output = run(f"s {shard}\ns {tmp_path}/one.jsonl\n", load=shard, game=number)
+    assert f"Seat {record.winner + 1} (recorded) won" in output and "already exists" in output
+    (tmp_path / "two.jsonl").write_text("{}\n" + (tmp_path / "one.jsonl").read_text())
+    assert load(tmp_path / "two.jsonl", 2).moves == record.moves
+    with pytest.raises(EngineError, match="expected 1 to 2"):
+        load(tmp_path / "two.jsonl", 3)
