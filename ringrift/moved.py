@@ -63,6 +63,8 @@ class _AliasingLoader(SourceFileLoader):
                 methods.setdefault(class_name, {})[attribute] = new
             else:
                 setattr(module, old, getattr(module, new))
+                if new in vars(module).get("__all__", ()):
+                    vars(module)["__all__"].append(old)
         for class_name, renames in methods.items():
             _alias_methods(getattr(module, class_name), renames)
         if relocated:

@@ -13,7 +13,7 @@ import httpx
 import pytest
 from msgspec.structs import replace
 
-from ringrift import client
+from ringrift.client import transport
 from ringrift.doctor import context, discovery, engine, machine, network
 from ringrift.doctor.catalog import CHECKS
 from ringrift.node.net import certificates
@@ -414,7 +414,7 @@ def node_refuses_the_request(site: Site) -> None:
 def node_is_hung(site: Site) -> None:
     site.stop_node()
     site.stack.enter_context(socket.create_server(str(site.paths.socket), family=socket.AF_UNIX))
-    site.patch.setattr(client, "_TIMEOUT", httpx.Timeout(0.2))
+    site.patch.setattr(transport, "_TIMEOUT", httpx.Timeout(0.2))
 
 
 @fault("health", "warning", "blocked for 900 ms")

@@ -1,0 +1,327 @@
+"""The asynchronous client for one node."""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, TypeVar
+from urllib.parse import quote
+
+import httpx
+import msgspec
+
+from ringrift.client.addresses import Address, validate_address
+from ringrift.client.responses import (
+    NOT_MODIFIED,
+    DownloadVerifier,
+    EventParser,
+    append_limited,
+    decode_response,
+    parse_error_response,
+    resolve_remote_fixes,
+)
+from ringrift.client.transport import (
+    DOWNLOAD_TIMEOUT,
+    STREAM_ENDS,
+    STREAM_TIMEOUT,
+    build_client_options,
+    check_peer,
+    create_async_transport,
+    map_transport_error,
+    omit_none,
+)
+from ringrift.wire.actions import ActionReply, ActionRequest
+from ringrift.wire.backup import BackupRequest, BackupView
+from ringrift.wire.details import AccessView, NodeDetailView, WorkDetailView, WorkListView
+from ringrift.wire.files import ShardQuery, ShardsView
+from ringrift.wire.games import GameSummaryView, GamesView, GameView
+from ringrift.wire.logs import LogLevel, LogsView
+from ringrift.wire.tokens import TokensView, TokenView
+from ringrift.wire.views import (
+    AuditLineView,
+    AuditView,
+    DayView,
+    EventsView,
+    EventView,
+    ModelsView,
+    SentinelView,
+    SettingsView,
+    StatusView,
+    WorkView,
+)
+
+T = TypeVar("T")
+
+
+class AsyncClient:
+    """An asynchronous `Client` for asyncio and trio. Use `async with` or call `aclose`.
+
+    Its methods raise the same errors as those of `Client`.
+
+    Args:
+        address: The `Path` of a Unix socket, a loopback URL or a `Remote`.
+
+    Raises:
+        AddressError: The URL is invalid or the socket path is too long.
+        CredentialsError: The credentials of a `Remote` are missing or unreadable.
+    """
+
+    def __init__(self, address: Address) -> None:
+        self.address = validate_address(address)
+        self._models: tuple[str, ModelsView] | None = None
+        transport = create_async_transport(address)
+        self._http = httpx.AsyncClient(transport=transport, **build_client_options(address))
+
+    async def __aenter__(self) -> "AsyncClient":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def aclose(self) -> None:
+        """Close the client's connections."""
+        await self._http.aclose()
+
+    async def status(self) -> StatusView:
+        """Return the status of the node and its cluster.
+
+        Raises:
+            RefusedError: The node is still starting (status 503).
+        """
+        return resolve_remote_fixes(await self._call("GET", "/status", StatusView), self.address)
+
+    async def models(self) -> ModelsView:
+        """Return all models, reusing the previous response if they have not changed."""
+        headers = {} if self._models is None else {"if-none-match": self._models[0]}
+        async with self._request("GET", "/models", headers=headers) as response:
+            if response.status_code != NOT_MODIFIED or self._models is None:
+                view = decode_response(await self._read_body(response), ModelsView)
+                self._models = (response.headers.get("etag", ""), view)
+            return self._models[1]
+
+    async def recent_events(
+        self,
+        limit: int = 100,
+        after: int | None = None,
+        match: str = "",
+        names: Sequence[str] = (),
+    ) -> tuple[EventView, ...]:
+        """Return recorded events.
+
+        Args:
+            limit: The maximum number of events, from 1 to 1000.
+            after: Return the first events after this sequence number instead of the latest.
+            match: Words that must all occur in an event. Older nodes ignore this filter.
+            names: Event types to select, such as `MODEL_PROMOTED`. Older nodes ignore this filter.
+
+        Returns:
+            The matching events, oldest first.
+        """
+        params = omit_none(
+            limit=limit, after=after, match=match or None, names=",".join(names) or None
+        )
+        return (await self._call("GET", "/events/recent", EventsView, params=params)).events
+
+    async def settings(self) -> SettingsView:
+        """Return the effective cluster settings and their history."""
+        return await self._call("GET", "/settings", SettingsView)
+
+    async def day(self) -> DayView:
+        """Return games, CPU load and cluster health for the last 24 hours.
+
+        Raises:
+            RefusedError: The node's version does not have this route (status 404).
+        """
+        return await self._call("GET", "/day", DayView)
+
+    async def hour(self) -> DayView:
+        """Return the same metrics as `day` for the last hour, in shorter intervals."""
+        return await self._call("GET", "/hour", DayView)
+
+    async def work(self) -> tuple[WorkView, ...]:
+        """Return all work items: claimed, then pending, then finished."""
+        return (await self._call("GET", "/work", WorkListView)).items
+
+    async def work_item(self, item: int) -> WorkDetailView:
+        """Return a work item with its attempts and the nodes that could run it.
+
+        Args:
+            item: The work item's ID.
+        """
+        return await self._call("GET", f"/work/{item}", WorkDetailView)
+
+    async def node(self, node: str) -> NodeDetailView:
+        """Return the details of any node in the cluster.
+
+        Args:
+            node: The node's ID or name.
+        """
+        return await self._call("GET", f"/nodes/{quote(node, safe='')}", NodeDetailView)
+
+    async def logs(
+        self,
+        node: str | None = None,
+        *,
+        job: int | None = None,
+        limit: int = 200,
+        after: str | None = None,
+        level: LogLevel | None = None,
+    ) -> LogsView:
+        """Return lines of a node log or job log. Not available to viewers or on loopback.
+
+        Args:
+            node: The ID or name of any node. Defaults to the node that ran the job's latest attempt
+                or, without `job`, to the connected node.
+            job: A work item's ID, to read its log instead of the node log.
+            limit: The maximum number of lines, from 1 to 1000.
+            after: The `cursor` of an earlier response. By default, the last lines are returned.
+            level: The lowest severity to return.
+
+        Returns:
+            The lines, oldest first, and the cursor that follows them.
+        """
+        params = omit_none(node=node, job=job, limit=limit, after=after, level=level)
+        return await self._call("GET", "/logs", LogsView, params=params)
+
+    async def games(self) -> tuple[GameSummaryView, ...]:
+        """Return a sample of the cluster's recent self-play games, newest first."""
+        return (await self._call("GET", "/games", GamesView)).games
+
+    async def game(self, game: str) -> GameView:
+        """Return a recent self-play game with its moves and win estimates.
+
+        Args:
+            game: An ID returned by `games`.
+        """
+        return await self._call("GET", f"/games/{quote(game, safe='')}", GameView)
+
+    async def shards(self, query: ShardQuery) -> ShardsView:
+        """Return one page of the files that hold the cluster's games, newest first.
+
+        Args:
+            query: The filters, and the cursor of the previous page.
+        """
+        params = omit_none(config=query.config, model=query.model, before=query.before)
+        return await self._call("GET", "/shards", ShardsView, params=params)
+
+    async def download(self, sha256: str) -> AsyncIterator[bytes]:
+        """Download a model or shard from any node. Requires the socket or the operator role.
+
+        Args:
+            sha256: The file's full hash.
+
+        Yields:
+            Consecutive chunks of the file. Discard them if an error follows.
+
+        Raises:
+            InvalidResponseError: The content does not match the hash.
+            NotRunningError: The download was interrupted.
+        """
+        path, verifier = f"/files/{quote(sha256, safe='')}", DownloadVerifier(sha256)
+        async with self._request("GET", path, timeout=DOWNLOAD_TIMEOUT) as response:
+            with verifier:
+                async for chunk in response.aiter_raw():
+                    yield verifier.add(chunk)
+
+    async def access(self) -> AccessView:
+        """Return the caller's role and permissions."""
+        return await self._call("GET", "/access", AccessView)
+
+    async def act(self, request: ActionRequest) -> ActionReply:
+        """Submit an action and wait for its commit. Requires the socket or the operator role.
+
+        Args:
+            request: An action from `ringrift.wire.actions`.
+
+        Returns:
+            The action's Raft log index and result.
+
+        Raises:
+            RefusedError: The action failed. With status 503, it may still be applied.
+            OutcomeUnknownError: The action was sent, but no response arrived.
+        """
+        content = msgspec.json.encode(request)
+        return await self._call("POST", "/actions", ActionReply, content=content)
+
+    async def audit(self, limit: int = 100) -> tuple[AuditLineView, ...]:
+        """Return the latest audit log entries.
+
+        Args:
+            limit: The maximum number of entries, from 1 to 1000.
+
+        Returns:
+            The entries, oldest first.
+        """
+        return (await self._call("GET", "/audit", AuditView, params={"limit": limit})).lines
+
+    async def tokens(self) -> tuple[TokenView, ...]:
+        """Return the unexpired join tokens, without secrets. Not available on loopback."""
+        return (await self._call("GET", "/tokens", TokensView)).tokens
+
+    async def backup(self) -> BackupView:
+        """Return the node's backup status."""
+        return await self._call("GET", "/backup", BackupView)
+
+    async def start_backup(self, request: BackupRequest) -> BackupView:
+        """Start a backup without waiting for it. Requires the socket or the operator role.
+
+        Args:
+            request: The backup options.
+
+        Returns:
+            The backup status. The backup has finished when `backup().served` reaches the returned
+                `requested` value.
+        """
+        return await self._call("POST", "/backup", BackupView, content=msgspec.json.encode(request))
+
+    async def snapshot(self) -> AsyncIterator[bytes]:
+        """Download a snapshot of the cluster state. Requires the Unix socket.
+
+        Yields:
+            Consecutive chunks of the snapshot file.
+
+        Raises:
+            NotRunningError: The download was interrupted.
+        """
+        async with self._request("GET", "/snapshot", timeout=STREAM_TIMEOUT) as response:
+            async for chunk in response.aiter_raw():
+                yield chunk
+
+    async def sentinel(self) -> SentinelView:
+        """Return the sentinel's status. The client's address must be the sentinel's URL."""
+        return await self._call("GET", "/status", SentinelView)
+
+    async def events(self) -> AsyncIterator[EventView]:
+        """Yield new events until the node disconnects or sends nothing for 60 seconds."""
+        parser = EventParser()
+        async with self._request("GET", "/events", timeout=STREAM_TIMEOUT) as response:
+            try:
+                async for chunk in response.aiter_raw():
+                    for event in parser.feed(chunk):
+                        yield event
+            except STREAM_ENDS:
+                return
+
+    async def _call(self, method: str, path: str, kind: type[T], **options: Any) -> T:
+        async with self._request(method, path, **options) as response:
+            return decode_response(await self._read_body(response), kind)
+
+    @asynccontextmanager
+    async def _request(
+        self, method: str, path: str, **options: Any
+    ) -> AsyncGenerator[httpx.Response]:
+        """Send a request, verify the server and status code, and yield the response."""
+        try:
+            async with self._http.stream(method, path, **options) as response:
+                check_peer(response, self.address)
+                if response.status_code >= 400:
+                    raise parse_error_response(
+                        response.status_code, await self._read_body(response)
+                    )
+                yield response
+        except httpx.TransportError as error:
+            raise map_transport_error(error, self.address, path) from error
+
+    async def _read_body(self, response: httpx.Response) -> bytearray:
+        body = bytearray()
+        async for chunk in response.aiter_raw():
+            append_limited(body, chunk)
+        return body

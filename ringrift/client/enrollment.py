@@ -1,0 +1,112 @@
+"""Join a cluster and renew a certificate, trying several nodes in turn."""
+
+import ssl
+from collections.abc import Sequence
+from typing import TypeVar
+
+import httpx
+import msgspec
+
+from ringrift.client.addresses import Remote, peer_url, tls_context
+from ringrift.client.errors import CredentialsError, NotRunningError
+from ringrift.client.responses import decode_response, parse_error_response
+from ringrift.client.transport import HEADERS
+from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
+from ringrift.wire.proxy import Proxy
+
+_JOIN_TIMEOUT = httpx.Timeout(15.0, connect=3.0)
+_RETRYABLE = (408, 429)
+_CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
+
+T = TypeVar("T")
+
+
+def request_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) -> JoinReply:
+    """Join a cluster, trying each address in the token until a voter responds.
+
+    Args:
+        token: The decoded join token.
+        wish: The join request, including the certificate signing request.
+        proxy: The proxy to connect through, if any.
+
+    Returns:
+        The new member's ID, role and certificate chain.
+
+    Raises:
+        RefusedError: The cluster rejected the request.
+        CredentialsError: Every server belongs to another cluster.
+        NotRunningError: No voter could handle the request.
+    """
+    context = tls_context()
+    context.load_verify_locations(cadata=token.root)
+    urls = [peer_url(place) for place in token.places]
+    return _post_with_failover(context, urls, "/join", msgspec.json.encode(wish), JoinReply, proxy)
+
+
+def request_renewal(remote: Remote, places: Sequence[Place], wish: RenewRequest) -> RenewReply:
+    """Renew a member's certificate.
+
+    Args:
+        remote: The first node to try, and the current credentials.
+        places: Fallback addresses.
+        wish: The certificate signing request.
+
+    Returns:
+        The new certificate chain.
+
+    Raises:
+        ClientError: No node renewed the certificate.
+    """
+    urls = [remote.url, *map(peer_url, places)]
+    return _post_with_failover(
+        remote.context(), urls, "/renew", msgspec.json.encode(wish), RenewReply, remote.proxy
+    )
+
+
+def _post_with_failover(
+    context: ssl.SSLContext,
+    urls: Sequence[str],
+    path: str,
+    body: bytes,
+    kind: type[T],
+    proxy: Proxy | None,
+) -> T:
+    from ringrift.wire.tunnel import Transport
+
+    problems: list[str] = []
+    foreign_servers = 0
+    with httpx.Client(
+        transport=Transport(context, proxy),
+        timeout=_JOIN_TIMEOUT,
+        headers=HEADERS,
+        trust_env=False,
+    ) as http:
+        for url in urls:
+            try:
+                response = http.post(f"{url}{path}", content=body)
+            except httpx.TransportError as error:
+                problems.append(f"{url} ({error})")
+                foreign_servers += _is_foreign_certificate(error)
+                continue
+            if response.status_code in _RETRYABLE or response.is_server_error:
+                problems.append(
+                    f"{url} ({parse_error_response(response.status_code, response.content)})"
+                )
+                continue
+            if response.status_code >= 400:
+                raise parse_error_response(response.status_code, response.content)
+            return decode_response(response.content, kind)
+    if urls and foreign_servers == len(urls):
+        raise CredentialsError(
+            f"No server at {', '.join(urls)} has a certificate from this cluster. "
+            "If the cluster was replaced or moved, join with a new token."
+        )
+    raise NotRunningError(f"No voter could handle the request. Tried {'; '.join(problems)}.")
+
+
+def _is_foreign_certificate(error: BaseException | None) -> bool:
+    while error is not None:
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return error.verify_code not in _CERTIFICATE_TIME_ERRORS
+        error = error.__cause__ or error.__context__
+    return False

@@ -1,0 +1,321 @@
+"""The synchronous client for one node."""
+
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, TypeVar
+from urllib.parse import quote
+
+import httpx
+import msgspec
+
+from ringrift.client.addresses import Address, validate_address
+from ringrift.client.responses import (
+    NOT_MODIFIED,
+    DownloadVerifier,
+    EventParser,
+    append_limited,
+    decode_response,
+    parse_error_response,
+    resolve_remote_fixes,
+)
+from ringrift.client.transport import (
+    DOWNLOAD_TIMEOUT,
+    STREAM_ENDS,
+    STREAM_TIMEOUT,
+    build_client_options,
+    check_peer,
+    create_transport,
+    map_transport_error,
+    omit_none,
+)
+from ringrift.wire.actions import ActionReply, ActionRequest
+from ringrift.wire.backup import BackupRequest, BackupView
+from ringrift.wire.details import AccessView, NodeDetailView, WorkDetailView, WorkListView
+from ringrift.wire.files import ShardQuery, ShardsView
+from ringrift.wire.games import GameSummaryView, GamesView, GameView
+from ringrift.wire.logs import LogLevel, LogsView
+from ringrift.wire.tokens import TokensView, TokenView
+from ringrift.wire.views import (
+    AuditLineView,
+    AuditView,
+    DayView,
+    EventsView,
+    EventView,
+    ModelsView,
+    SentinelView,
+    SettingsView,
+    StatusView,
+    WorkView,
+)
+
+T = TypeVar("T")
+
+
+class Client:
+    """A synchronous client for one node. Use it as a context manager or call `close`.
+
+    Every request can raise `NotRunningError` if the node is unreachable, `RefusedError` for an HTTP
+    error, or `InvalidResponseError` for an undecodable response. Catch `ClientError` to handle
+    these and TLS failures.
+
+    Args:
+        address: The `Path` of a Unix socket, a loopback URL or a `Remote`.
+
+    Raises:
+        AddressError: The URL is invalid or the socket path is too long.
+        CredentialsError: The credentials of a `Remote` are missing or unreadable.
+    """
+
+    def __init__(self, address: Address) -> None:
+        self.address = validate_address(address)
+        self._models: tuple[str, ModelsView] | None = None
+        transport = create_transport(address)
+        self._http = httpx.Client(transport=transport, **build_client_options(address))
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the client's connections."""
+        self._http.close()
+
+    def status(self) -> StatusView:
+        """Return the status of the node and its cluster.
+
+        Raises:
+            RefusedError: The node is still starting (status 503).
+        """
+        return resolve_remote_fixes(self._call("GET", "/status", StatusView), self.address)
+
+    def models(self) -> ModelsView:
+        """Return all models with their ratings and promotion verdicts."""
+        headers = {} if self._models is None else {"if-none-match": self._models[0]}
+        with self._request("GET", "/models", headers=headers) as response:
+            body = self._read_body(response)  # Reading an empty body keeps the connection open.
+            if response.status_code != NOT_MODIFIED or self._models is None:
+                self._models = (response.headers.get("etag", ""), decode_response(body, ModelsView))
+            return self._models[1]
+
+    def recent_events(
+        self,
+        limit: int = 100,
+        after: int | None = None,
+        match: str = "",
+        names: Sequence[str] = (),
+    ) -> tuple[EventView, ...]:
+        """Return recorded events.
+
+        Args:
+            limit: The maximum number of events, from 1 to 1000.
+            after: Return the first events after this sequence number instead of the latest.
+            match: Words that must all occur in an event. Older nodes ignore this filter.
+            names: Event types to select, such as `MODEL_PROMOTED`. Older nodes ignore this filter.
+
+        Returns:
+            The matching events, oldest first.
+        """
+        params = omit_none(
+            limit=limit, after=after, match=match or None, names=",".join(names) or None
+        )
+        return self._call("GET", "/events/recent", EventsView, params=params).events
+
+    def audit(self, limit: int = 100) -> tuple[AuditLineView, ...]:
+        """Return the latest audit log entries.
+
+        Args:
+            limit: The maximum number of entries, from 1 to 1000.
+
+        Returns:
+            The entries, oldest first.
+        """
+        return self._call("GET", "/audit", AuditView, params={"limit": limit}).lines
+
+    def tokens(self) -> tuple[TokenView, ...]:
+        """Return the unexpired join tokens, without secrets. Not available on loopback."""
+        return self._call("GET", "/tokens", TokensView).tokens
+
+    def settings(self) -> SettingsView:
+        """Return the effective cluster settings and their history."""
+        return self._call("GET", "/settings", SettingsView)
+
+    def day(self) -> DayView:
+        """Return games, CPU load and cluster health for the last 24 hours.
+
+        Raises:
+            RefusedError: The node's version does not have this route (status 404).
+        """
+        return self._call("GET", "/day", DayView)
+
+    def hour(self) -> DayView:
+        """Return the same metrics as `day` for the last hour, in shorter intervals."""
+        return self._call("GET", "/hour", DayView)
+
+    def work(self) -> tuple[WorkView, ...]:
+        """Return all work items: claimed, then pending, then finished."""
+        return self._call("GET", "/work", WorkListView).items
+
+    def work_item(self, item: int) -> WorkDetailView:
+        """Return a work item with its attempts and the nodes that could run it.
+
+        Args:
+            item: The work item's ID.
+        """
+        return self._call("GET", f"/work/{item}", WorkDetailView)
+
+    def node(self, node: str) -> NodeDetailView:
+        """Return the details of any node in the cluster.
+
+        Args:
+            node: The node's ID or name.
+        """
+        return self._call("GET", f"/nodes/{quote(node, safe='')}", NodeDetailView)
+
+    def logs(
+        self,
+        node: str | None = None,
+        *,
+        job: int | None = None,
+        limit: int = 200,
+        after: str | None = None,
+        level: LogLevel | None = None,
+    ) -> LogsView:
+        """Return lines of a node log or job log. Not available to viewers or on loopback.
+
+        Args:
+            node: The ID or name of any node. Defaults to the node that ran the job's latest attempt
+                or, without `job`, to the connected node.
+            job: A work item's ID, to read its log instead of the node log.
+            limit: The maximum number of lines, from 1 to 1000.
+            after: The `cursor` of an earlier response. By default, the last lines are returned.
+            level: The lowest severity to return.
+
+        Returns:
+            The lines, oldest first, and the cursor that follows them.
+        """
+        params = omit_none(node=node, job=job, limit=limit, after=after, level=level)
+        return self._call("GET", "/logs", LogsView, params=params)
+
+    def games(self) -> tuple[GameSummaryView, ...]:
+        """Return a sample of the cluster's recent self-play games, newest first."""
+        return self._call("GET", "/games", GamesView).games
+
+    def game(self, game: str) -> GameView:
+        """Return a recent self-play game with its moves and win estimates.
+
+        Args:
+            game: An ID returned by `games`.
+        """
+        return self._call("GET", f"/games/{quote(game, safe='')}", GameView)
+
+    def shards(self, query: ShardQuery) -> ShardsView:
+        """Return one page of the files that hold the cluster's games, newest first.
+
+        Args:
+            query: The filters, and the cursor of the previous page.
+        """
+        params = omit_none(config=query.config, model=query.model, before=query.before)
+        return self._call("GET", "/shards", ShardsView, params=params)
+
+    def download(self, sha256: str) -> Iterator[bytes]:
+        """Download a model or shard from any node. Requires the socket or the operator role.
+
+        Args:
+            sha256: The file's full hash.
+
+        Yields:
+            Consecutive chunks of the file. Discard them if an error follows.
+
+        Raises:
+            InvalidResponseError: The content does not match the hash.
+            NotRunningError: The download was interrupted.
+        """
+        path, verifier = f"/files/{quote(sha256, safe='')}", DownloadVerifier(sha256)
+        with self._request("GET", path, timeout=DOWNLOAD_TIMEOUT) as response, verifier:
+            for chunk in response.iter_raw():
+                yield verifier.add(chunk)
+
+    def access(self) -> AccessView:
+        """Return the caller's role and permissions."""
+        return self._call("GET", "/access", AccessView)
+
+    def act(self, request: ActionRequest) -> ActionReply:
+        """Submit an action and wait for its commit. Requires the socket or the operator role.
+
+        Args:
+            request: An action from `ringrift.wire.actions`.
+
+        Returns:
+            The action's Raft log index and result.
+
+        Raises:
+            RefusedError: The action failed. With status 503, it may still be applied.
+            OutcomeUnknownError: The action was sent, but no response arrived.
+        """
+        return self._call("POST", "/actions", ActionReply, content=msgspec.json.encode(request))
+
+    def backup(self) -> BackupView:
+        """Return the node's backup status."""
+        return self._call("GET", "/backup", BackupView)
+
+    def start_backup(self, request: BackupRequest) -> BackupView:
+        """Start a backup without waiting for it. Requires the socket or the operator role.
+
+        Args:
+            request: The backup options.
+
+        Returns:
+            The backup status. The backup has finished when `backup().served` reaches the returned
+                `requested` value.
+        """
+        return self._call("POST", "/backup", BackupView, content=msgspec.json.encode(request))
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Download a snapshot of the cluster state. Requires the Unix socket.
+
+        Yields:
+            Consecutive chunks of the snapshot file.
+
+        Raises:
+            NotRunningError: The download was interrupted.
+        """
+        with self._request("GET", "/snapshot", timeout=STREAM_TIMEOUT) as response:
+            yield from response.iter_raw()
+
+    def sentinel(self) -> SentinelView:
+        """Return the sentinel's status. The client's address must be the sentinel's URL."""
+        return self._call("GET", "/status", SentinelView)
+
+    def events(self) -> Iterator[EventView]:
+        """Yield new events until the node disconnects or sends nothing for 60 seconds."""
+        parser = EventParser()
+        with self._request("GET", "/events", timeout=STREAM_TIMEOUT) as response:
+            try:
+                for chunk in response.iter_raw():
+                    yield from parser.feed(chunk)
+            except STREAM_ENDS:
+                return
+
+    def _call(self, method: str, path: str, kind: type[T], **options: Any) -> T:
+        with self._request(method, path, **options) as response:
+            return decode_response(self._read_body(response), kind)
+
+    @contextmanager
+    def _request(self, method: str, path: str, **options: Any) -> Generator[httpx.Response]:
+        """Send a request, verify the server and status code, and yield the response."""
+        try:
+            with self._http.stream(method, path, **options) as response:
+                check_peer(response, self.address)
+                if response.status_code >= 400:
+                    raise parse_error_response(response.status_code, self._read_body(response))
+                yield response
+        except httpx.TransportError as error:
+            raise map_transport_error(error, self.address, path) from error
+
+    def _read_body(self, response: httpx.Response) -> bytearray:
+        body = bytearray()
+        for chunk in response.iter_raw():
+            append_limited(body, chunk)
+        return body

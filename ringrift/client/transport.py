@@ -1,0 +1,82 @@
+"""Connection setup and transport errors, shared by `Client` and `AsyncClient`."""
+
+from pathlib import Path
+from typing import Any, Final
+
+import httpx
+
+from ringrift.client.addresses import Address, Remote
+from ringrift.client.errors import ClientError, NotRunningError, OutcomeUnknownError
+
+STREAM_IDLE_TIMEOUT_S: Final = 60.0
+_TIMEOUT = httpx.Timeout(5.0, connect=2.0)
+STREAM_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=STREAM_IDLE_TIMEOUT_S)
+DOWNLOAD_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=300.0)  # The node may have to fetch.
+HEADERS = {"accept-encoding": "identity"}  # Compression would defeat the size limit.
+STREAM_ENDS = (httpx.ReadTimeout, httpx.RemoteProtocolError, httpx.ReadError)
+_NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
+
+
+def build_client_options(address: Address) -> dict[str, Any]:
+    url = "http://localhost" if isinstance(address, Path) else str(address)
+    return {"base_url": url, "timeout": _TIMEOUT, "headers": HEADERS, "trust_env": False}
+
+
+def create_transport(address: Address) -> httpx.HTTPTransport:
+    from ringrift.wire.tunnel import Transport  # Deferred, because it imports trio.
+
+    if isinstance(address, Remote):
+        return Transport(address.context(), address.proxy)
+    return httpx.HTTPTransport(**_build_transport_options(address))
+
+
+def create_async_transport(address: Address) -> httpx.AsyncHTTPTransport:
+    from ringrift.wire.tunnel import AsyncTransport
+
+    if isinstance(address, Remote):
+        return AsyncTransport(address.context(), address.proxy)
+    return httpx.AsyncHTTPTransport(**_build_transport_options(address))
+
+
+def _build_transport_options(address: Address) -> dict[str, Any]:
+    uds = str(address) if isinstance(address, Path) else None
+    # Ignore the environment, so that a stale SSL_CERT_FILE cannot break local connections.
+    return {"uds": uds, "trust_env": False}
+
+
+def omit_none(**params: int | str | None) -> dict[str, int | str]:
+    return {name: value for name, value in params.items() if value is not None}
+
+
+def check_peer(response: httpx.Response, address: Address) -> None:
+    if isinstance(address, Remote):
+        address.check_certificate(
+            response.extensions["network_stream"].get_extra_info("ssl_object")
+        )
+
+
+def map_transport_error(error: httpx.TransportError, address: Address, path: str) -> ClientError:
+    if path == "/actions" and not isinstance(error, _NOT_SENT):
+        return _build_outcome_error(error, address)
+    if isinstance(error, httpx.ProxyError):
+        return NotRunningError(f"Cannot connect to {address} through {error}.")
+    if isinstance(error, httpx.ReadTimeout | httpx.WriteTimeout):
+        return NotRunningError(f"The node at {address} did not respond within 5 s.")
+    if isinstance(address, Remote):
+        if explanation := address.explain_tls_error(error):
+            return ClientError(explanation)
+        if not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout):
+            return ClientError(address.explain_disconnect())
+        return NotRunningError(
+            f"Cannot connect to a node at {address}; `ringrift members` lists node addresses."
+        )
+    return NotRunningError(f"No node is running at {address}; start one with `ringrift up`.")
+
+
+def _build_outcome_error(error: httpx.TransportError, address: Address) -> OutcomeUnknownError:
+    timed_out = isinstance(error, httpx.TimeoutException)
+    cause = "did not respond in time" if timed_out else "closed the connection without responding"
+    return OutcomeUnknownError(
+        f"Outcome unknown: the node at {address} {cause}. The action may still have been "
+        "applied; check `ringrift audit` before retrying."
+    )
