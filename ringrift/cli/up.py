@@ -378,9 +378,8 @@ def _require_settings(profile: str, reason: str = "") -> None:
     try:
         load_settings(profile, os.environ)
     except SettingsError as error:
-        fail(
-            f"{error} {reason and f'{reason.capitalize()}; use --profile to override.'}".rstrip(), 2
-        )
+        hint = reason and f"\n{reason[0].upper()}{reason[1:]}; use --profile to override."
+        fail(f"{error}{hint}", 2)
 
 
 def _is_running(client: "Client") -> bool:
