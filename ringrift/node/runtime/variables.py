@@ -1,13 +1,15 @@
-"""Classify ``RINGRIFT_*`` environment variables as settings, misspellings or unrelated names.
+"""Classify ``RINGRIFT_*`` environment variables as settings, old names, misspellings or unknown.
 
-Other software uses the prefix too, so only a likely misspelling is an error. Messages never include
-the value of an unknown variable, which may be a secret.
+The previous system and other software use the prefix too, so only a likely misspelling is an error.
+Messages never include the value of an unknown variable, which may be a secret.
 """
 
 import difflib
 import re
+from collections import defaultdict
 from collections.abc import Mapping
 
+from ringrift.node.runtime.legacy_variables import find_replacement
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
 from ringrift.wire.setting_names import DuplicateSettingError, display_field
 from ringrift.wire.text import printable
@@ -46,6 +48,8 @@ def find_setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]
         SettingsError: A variable is a likely misspelling, or a setting is set under both names.
     """
     for name in _find_unknown_names(env):
+        if find_replacement(name.removeprefix(ENV_PREFIX)) is not None:
+            continue
         closest = min(PUBLIC, key=lambda known, name=name: _compute_name_distance(name, known))
         if _compute_name_distance(name, closest) <= (
             2 if len(_normalize_name(closest)) >= LONG_NAME_LETTERS else 1
@@ -62,9 +66,16 @@ def find_setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]
 
 def list_variable_warnings(env: Mapping[str, str]) -> list[str]:
     """Return warnings that name the ``RINGRIFT_*`` variables that have no effect."""
-    warnings = [
-        f"Ignoring unknown variable {name}; {_suggest_fix(name)}"
-        for name in _find_unknown_names(env)
+    warnings: list[str] = []
+    legacy_names = defaultdict[str, list[str]](list)
+    for name in _find_unknown_names(env):
+        if (advice := find_replacement(name.removeprefix(ENV_PREFIX))) is not None:
+            legacy_names[advice].append(name)
+        else:
+            warnings.append(f"Ignoring unknown variable {name}; {_suggest_fix(name)}")
+    warnings += [
+        f"Ignoring {', '.join(names)} from the previous system. {advice}"
+        for advice, names in legacy_names.items()
     ]
     if links := [name for name in sorted(env) if _is_service_link(name, env[name])]:
         warnings.append(f"Ignoring Kubernetes service variables: {', '.join(links)}.")
@@ -91,7 +102,9 @@ def _is_service_link(name: str, value: str) -> bool:
 def _suggest_fix(name: str) -> str:
     matches = [known for known in PUBLIC if known.endswith(f"_{name.removeprefix(ENV_PREFIX)}")]
     matches = matches or difflib.get_close_matches(name, PUBLIC, n=1, cutoff=0.85)
-    return f"did you mean {' or '.join(matches)}?" if matches else "see docs/reference/settings.md."
+    if matches:
+        return f"did you mean {' or '.join(matches)}?"
+    return "it is not a setting. See docs/reference/settings.md."
 
 
 def _normalize_name(name: str) -> str:
