@@ -1,12 +1,16 @@
 """The `tui` command."""
 
+import os
 import re
+import shutil
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
+from ringrift.cli.proxy import resolve_proxy
+from ringrift.cli.status import print_status
 from ringrift.cli.target import (
     LOCAL_NODE,
     Target,
@@ -14,12 +18,14 @@ from ringrift.cli.target import (
     flag,
     open_client,
     print_json,
-    resolve_address,
+    resolve_addresses,
 )
-from ringrift.tui.frame import ScreenName
+from ringrift.tui.screen_names import ScreenName
 
 if TYPE_CHECKING:
-    pass
+    from ringrift.client import Address, Client, Remote
+
+REPORT_WIDTH_WITHOUT_TERMINAL = 160
 
 
 def tui(
@@ -45,24 +51,60 @@ def tui(
 
     if as_json and not once:
         fail("--json requires --once.", 2)
-    if once:
-        with open_client(target) as client:
-            if as_json:
-                print_json(run.facts(client, screen))
-            else:
-                sys.stdout.write(run.once(client, screen))
-        return
-    if screenshot is None and not (sys.stdin.isatty() and sys.stdout.isatty()):
+    dimensions = _parse_size(size)
+    is_interactive = not once and screenshot is None
+    is_dumb = os.environ.get("TERM") == "dumb"
+    if is_interactive and not is_dumb and not (sys.stdin.isatty() and sys.stdout.isatty()):
         fail("The dashboard needs a terminal; use --once for one frame of text.", 2)
-    columns, lines = _parse_size(size)
+    if screenshot is not None and not screenshot.parent.is_dir():
+        fail(f"--screenshot {screenshot}: directory {screenshot.parent} does not exist.", 2)
     with open_client(target) as client:
-        client.status()  # Fail before opening the dashboard if the node is down.
-        address = resolve_address(target)
-        if screenshot is not None:
-            _require_parent_directory(screenshot)
-            asyncio.run(run.picture(address, screenshot, size=(columns, lines), screen=screen))
+        if as_json:
+            print_json(run.collect_responses(client, screen))
+        elif is_interactive and is_dumb and screen == "overview":
+            print_status(client)
+        elif once or (is_interactive and is_dumb):
+            sys.stdout.write(asyncio.run(_render_text(client.address, screen)))
+        elif screenshot is not None:
+            client.status()  # Fail if the node is down, instead of saving an error message.
+            asyncio.run(
+                run.save_screenshot(client.address, screenshot, size=dimensions, screen=screen)
+            )
         else:
-            asyncio.run(run.attach(address, readonly=readonly, screen=screen))
+            asyncio.run(_attach(client, target, screen, readonly=readonly))
+
+
+async def _render_text(address: "Address", screen: ScreenName) -> str:
+    from ringrift.client import AsyncClient
+    from ringrift.tui.run import render_text
+
+    width = shutil.get_terminal_size((REPORT_WIDTH_WITHOUT_TERMINAL, 24)).columns
+    async with AsyncClient(address) as client:
+        return await render_text(client, screen, width)
+
+
+async def _attach(client: "Client", target: Target, screen: ScreenName, *, readonly: bool) -> None:
+    from ringrift.tui.run import attach
+
+    client.status()  # Fail before opening the dashboard if no node is reachable.
+    await attach(
+        client.address,
+        readonly=readonly,
+        screen=screen,
+        fallbacks=resolve_addresses(target),
+        credentials=_find_credentials(client.address, target),
+    )
+
+
+def _find_credentials(address: "Address", target: Target) -> "Remote | None":
+    """Return the credentials for failing over. A node's own certificate grants read access."""
+    from ringrift.client import Remote
+
+    if isinstance(address, Remote):
+        return address
+    if isinstance(address, Path) and (address.parent / "tls").is_dir():
+        return Remote("", address.parent, resolve_proxy(target.profile))
+    return None
 
 
 def _parse_size(text: str) -> tuple[int, int]:
@@ -70,8 +112,3 @@ def _parse_size(text: str) -> tuple[int, int]:
     if found is None:
         fail(f"Invalid --size {text!r}: expected COLUMNSxROWS, such as 200x60.", 2)
     return int(found[1]), int(found[2])
-
-
-def _require_parent_directory(path: Path) -> None:
-    if not path.parent.is_dir():
-        fail(f"--screenshot {path}: directory {path.parent} does not exist.", 2)

@@ -1,8 +1,5 @@
-"""The dashboard: a terminal application attached to one node through `ringrift.client`.
+"""The terminal dashboard.
 
-`app` asks the node every second and keeps its views in `seen`. `rows`, `cluster` and `settings`
-turn them into listings (`columns`), `text` turns single figures into words. `listing` draws them as
-widgets on the `screens`, `frame` as plain text. `actions` is the table of what an operator can do:
-keys, help, palette and confirmations (`dialogs`) come from it; `targets` finds what each is about.
-`run` has the ways to start all this.
+Screens are pure functions from cluster data to styled lines. Only `app`, `terminal` and `widgets`
+import Textual, so text output does not load it.
 """

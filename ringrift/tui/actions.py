@@ -1,373 +1,310 @@
-"""Everything an operator can do in the dashboard, as one table.
+"""The actions that change the cluster. Keys, the footer, help and the palette use this table."""
 
-Keys, footer, help, palette, confirmations and read-only mode all come from `ACTIONS`; a test walks
-it. An action with `request` changes desired state through the node's log; the others only move the
-view, by a method `do_<verb>` of the app.
-"""
-
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Final
 
-from ringrift.wire.actions import (
-    ActionRequest,
-    AddTraining,
-    CancelWork,
-    ChangeRole,
-    ResetCircuits,
-    RestartNode,
-    RetryWork,
-    RevokeMember,
-    SetChampion,
-    SetConfigMode,
-    SetNodeMode,
-    ShareSettings,
-    TransferLeadership,
-)
-from ringrift.wire.decoding import json_decoder
-from ringrift.wire.views import FEEDBACK_SETTING
+from ringrift.tui import plans
+from ringrift.tui.plans import Plan
+from ringrift.tui.state import ClusterData
 
-Target = Literal[
-    "none",
-    "node",
-    "voter",
-    "member",
-    "config",
-    "work",
-    "network",
-    "measured",
-    "champion",
-    "setting",
-    "changed",
-    "problem",
-    "circuit",
-    "circuits",
-    "loop",
-]
-
-
-@dataclass(frozen=True, slots=True)
-class Subject:
-    """What an action is about, by key and by name.
-
-    `value` is what it gets: a configuration its champion, a setting its JSON. `note` says what else
-    is touched. `also` has the keys of other nodes to which the same is done.
-    """
-
-    key: str
-    name: str
-    value: str = ""
-    note: str = ""
-    also: tuple[str, ...] = ()
+Condition = Callable[[ClusterData, str], bool]
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """One verb. `{target}` in `confirm` stands for the name of what is selected.
+    """An action on one or more objects.
 
-    A target "voter" may also be whoever can, with the key "". "Measured" is a network that meets
-    another, a "champion" a configuration whose champion gives way, "changed" a setting that had
-    another value, a "circuit" one of a node, or all that it has, "circuits" those of all nodes.
-    With `typed` the operator confirms by typing the target's name, and is told what would be lost
-    with it: what cannot be made good again is not done by a single key. With `valued` the new value
-    is asked for. `footer` is its rank at the bottom of the screen (1 stays longest where it is
-    narrow, 0: not).
+    Attributes:
+        verb: The name in the command palette.
+        key: The key on the pages that offer the action.
+        label: The footer text.
+        description: The help text.
+        subject: The kind of object that it applies to, or an empty string for the whole cluster.
+        applies: Whether it can be applied to an object.
+        plan: Builds the requests. None if the action opens the setting editor instead.
+        dangerous: Whether it interrupts work or is hard to reverse.
+        optional_subject: Whether it is also available without an applicable object.
     """
 
     verb: str
     key: str
-    title: str
+    label: str
     description: str
-    target: Target = "none"
-    danger: bool = False
-    typed: bool = False
-    valued: bool = False
-    confirm: str = ""
-    footer: int = 0
-    request: Callable[[Subject], ActionRequest] | None = None
+    subject: str
+    applies: Condition
+    plan: Callable[[ClusterData, Sequence[str]], Plan] | None
+    dangerous: bool = False
+    optional_subject: bool = False
 
 
-ACTIONS: tuple[Action, ...] = (
-    Action("help", "question_mark", "help", "List every action; enter runs it.", footer=1),
-    Action("command", "colon", "command", "Type an action's name, e.g. `drain`.", footer=3),
-    Action("overview", "1", "overview", "Stages, work, configurations, nodes, loops."),
-    Action("models", "2", "models", "Every network: Elo, matches, verdict."),
-    Action("events", "3", "events", "What happened, newest last."),
-    Action("members", "4", "members", "Leader, quorum, who belongs, who votes."),
-    Action("settings", "5", "settings", "What the whole cluster goes by, and who changed it."),
-    Action("health", "6", "health", "How well the cluster is, what is wrong, what rests."),
-    Action("learning", "7", "learning", "Stages by age, shares of selfplay, feedback, fits."),
+def _is_node(data: ClusterData, node: str) -> bool:
+    return node in data.nodes
+
+
+def _has_node_mode(*modes: str) -> Condition:
+    return lambda data, node: node in data.nodes and data.nodes[node].mode in modes
+
+
+def _is_follower(data: ClusterData, node: str) -> bool:
+    return node in data.status.voters and node != data.status.leader_id
+
+
+def _has_role(*roles: str) -> Condition:
+    return lambda data, member: any(
+        m.id == member and m.role in roles and not (m.revoked or m.left)
+        for m in data.status.members
+    )
+
+
+def _has_config_mode(mode: str) -> Condition:
+    return lambda data, config: config in data.configs and data.configs[config].mode == mode
+
+
+def _has_champion(data: ClusterData, config: str) -> bool:
+    return config in data.configs and data.configs[config].champion is not None
+
+
+def _has_work_state(*states: str) -> Condition:
+    return lambda data, item: item in data.work and data.work[item].state in states
+
+
+def _has_remedy(data: ClusterData, key: str) -> bool:
+    return key in data.problems and data.problems[key].remedy is not None
+
+
+def _has_verdict(data: ClusterData, sha256: str) -> bool:
+    model = data.models.by_hash.get(sha256)
+    return model is not None and model.verdict is not None
+
+
+def _is_promotable(data: ClusterData, sha256: str) -> bool:
+    model = data.models.by_hash.get(sha256)
+    return model is not None and model.config in data.configs and model.status != "champion"
+
+
+def _was_changed(data: ClusterData, name: str) -> bool:
+    setting = plans.find_setting(data, name)
+    return setting is not None and setting.before is not None
+
+
+ACTIONS: Final = (
     Action(
-        "worst", "exclamation_mark", "worst", "Go to the worst problem, then to the next.", footer=4
-    ),
-    Action(
-        "mend",
+        "fix",
         "a",
-        "mend",
-        "Do what mends the selected problem.",
-        target="problem",
-        confirm="Have this done: {target}?",
-        footer=5,
-        request=lambda it: json_decoder(ActionRequest).decode(it.value),
+        "fix",
+        "Apply the suggested fix for a problem.",
+        "problem",
+        _has_remedy,
+        plans.plan_fix,
     ),
-    Action("filter", "slash", "filter", "Show only events that contain these words.", footer=5),
-    Action("clear", "escape", "clear", "Back from a cause; drop filter, faults-only view."),
-    Action("faults", "f", "faults", "Show only what is failing, or all again.", footer=9),
-    Action("describe", "enter", "describe", "Every figure of a line; of a problem, its cause."),
-    Action("before", "h", "before", "Select the configuration before this one."),
-    Action("after", "l", "after", "Select the configuration after this one."),
     Action(
         "drain",
         "d",
         "drain",
-        "Claim no more; children hand in what they have.",
-        target="node",
-        danger=True,
-        confirm="Drain {target}? Its children hand in what they have and it claims nothing more "
-        "until it is undrained.",
-        footer=4,
-        request=lambda it: SetNodeMode(node=it.key, mode="draining"),
+        "Stop a node's jobs and prevent it from claiming work.",
+        "node",
+        _has_node_mode("active"),
+        plans.plan_drain,
+        dangerous=True,
     ),
     Action(
         "undrain",
         "u",
         "undrain",
-        "Let the node claim work again.",
-        target="node",
-        confirm="Undrain {target}? It claims work again.",
-        footer=7,
-        request=lambda it: SetNodeMode(node=it.key, mode="active"),
+        "Allow a drained node to claim work again.",
+        "node",
+        _has_node_mode("draining", "drained"),
+        plans.plan_undrain,
     ),
     Action(
         "restart",
         "r",
         "restart",
-        "End it cleanly; its sentinel starts it anew.",
-        target="node",
-        danger=True,
-        confirm="Restart {target}? Its children hand in what they have, the process ends and its "
-        "sentinel starts it anew; this view reconnects.",
-        footer=6,
-        request=lambda it: RestartNode(node=it.key),
-    ),
-    Action(
-        "pause",
-        "p",
-        "pause",
-        "No new work for the selected configuration.",
-        target="config",
-        danger=True,
-        confirm="Pause {target}? Running items finish; no new work is made for it.",
-        footer=8,
-        request=lambda it: SetConfigMode(config=it.key, mode="paused"),
-    ),
-    Action(
-        "resume",
-        "c",
-        "resume",
-        "Make work for the selected configuration again.",
-        target="config",
-        confirm="Resume {target}? Work is made for it again.",
-        footer=10,
-        request=lambda it: SetConfigMode(config=it.key, mode="active"),
-    ),
-    Action(
-        "cancel",
-        "x",
-        "cancel work",
-        "Cancel the selected work item.",
-        target="work",
-        danger=True,
-        confirm="Cancel work item #{target}? If a child works on it, the child is stopped.",
-        request=lambda it: CancelWork(item=int(it.key)),
-    ),
-    Action(
-        "retry",
-        "t",
-        "retry work",
-        "Queue the selected failed or cancelled item anew.",
-        target="work",
-        confirm="Try work item #{target} again? It is queued anew, under a number of its own.",
-        request=lambda it: RetryWork(item=int(it.key)),
-    ),
-    Action(
-        "reset",
-        "o",
-        "reset circuits",
-        "Have the node try again at once what failed.",
-        target="circuit",
-        confirm="Reset {target}? What is not done now because it failed is tried at once.",
-        footer=20,
-        request=lambda it: ResetCircuits(node=it.key, circuit=it.value or None),
-    ),
-    Action(
-        "reset-all",
-        "O",
-        "reset all",
-        "Have every node try again at once what failed.",
-        target="circuits",
-        confirm="Reset {target}? What is not done now because it failed is tried at once.",
-        footer=21,
-        request=lambda it: ResetCircuits(node=it.key),
+        "Restart a node gracefully.",
+        "node",
+        _is_node,
+        plans.plan_restart,
+        dangerous=True,
     ),
     Action(
         "elect",
         "e",
         "elect",
-        "Have the selected voter lead, or any that can.",
-        target="voter",
-        danger=True,
-        confirm="Force an election? The leader hands over to {target}; nothing is decided for the "
-        "moment that it takes.",
-        footer=11,
-        request=lambda it: TransferLeadership(to=it.key or None),
+        "Force an election, won by the selected voter or by any voter.",
+        "node",
+        _is_follower,
+        plans.plan_election,
+        dangerous=True,
+        optional_subject=True,
+    ),
+    Action(
+        "reset",
+        "o",
+        "reset breaker",
+        "Reset a circuit breaker, or all of a node's circuit breakers.",
+        "circuit",
+        lambda data, circuit: circuit.partition("/")[0] in data.nodes,
+        plans.plan_circuit_reset,
+    ),
+    Action(
+        "reset-all",
+        "O",
+        "reset all",
+        "Reset the circuit breakers of every node.",
+        "",
+        _is_node,
+        plans.plan_reset_everywhere,
+        optional_subject=True,
     ),
     Action(
         "voter",
         "v",
-        "let vote",
-        "Make the selected node voter-eligible.",
-        target="member",
-        confirm="Let {target} vote? It starts anew, and votes once the leader has a stream to it.",
-        footer=12,
-        request=lambda it: ChangeRole(member=it.key, role="voter"),
+        "add voter",
+        "Give a node the voter role.",
+        "member",
+        _has_role("node"),
+        plans.plan_add_voter,
     ),
     Action(
-        "node",
+        "non-voter",
         "n",
-        "plain node",
-        "Take its vote from the selected node.",
-        target="member",
-        danger=True,
-        confirm="Make {target} a non-voter? It restarts and keeps working, but no longer votes or "
-        "leads.",
-        footer=13,
-        request=lambda it: ChangeRole(member=it.key, role="node"),
+        "remove voter",
+        "Remove the voter role from a node.",
+        "member",
+        _has_role("voter"),
+        plans.plan_remove_voter,
+        dangerous=True,
     ),
     Action(
         "revoke",
         "R",
         "revoke",
-        "Turn the selected member away for good.",
-        target="member",
-        danger=True,
-        typed=True,
-        confirm="Turn {target} away for good? Its key is never let in again; its work goes back to "
-        "the queue. One that votes must be made a plain node first.",
-        footer=14,
-        request=lambda it: RevokeMember(member=it.key),
+        "Permanently revoke a member that is not a voter.",
+        "member",
+        _has_role("node", "operator", "viewer"),
+        plans.plan_revoke,
+        dangerous=True,
+    ),
+    Action(
+        "cancel",
+        "x",
+        "cancel",
+        "Cancel a pending or running work item.",
+        "work",
+        _has_work_state("pending", "claimed"),
+        plans.plan_cancel,
+        dangerous=True,
+    ),
+    Action(
+        "retry",
+        "t",
+        "retry",
+        "Queue a failed or cancelled work item again.",
+        "work",
+        _has_work_state("failed", "cancelled"),
+        plans.plan_retry,
+    ),
+    Action(
+        "pause",
+        "p",
+        "pause",
+        "Stop queueing work for a game configuration.",
+        "config",
+        _has_config_mode("active"),
+        plans.plan_pause,
+        dangerous=True,
+    ),
+    Action(
+        "resume",
+        "c",
+        "resume",
+        "Resume a paused game configuration.",
+        "config",
+        _has_config_mode("paused"),
+        plans.plan_resume,
     ),
     Action(
         "train",
         "T",
-        "train",
-        "Train the selected configuration now.",
-        target="config",
-        confirm="Train {target} now, though it may not be due? A fit is queued, for any node that "
-        "can do it; nothing that runs is ended.",
-        footer=22,
-        request=lambda it: AddTraining(config=it.key),
+        "train now",
+        "Queue a training job for a game configuration.",
+        "config",
+        _has_config_mode("active"),
+        plans.plan_training,
     ),
     Action(
-        "measure",
+        "toggle",
+        "o",
+        "enable/disable",
+        "Enable or disable a feedback loop.",
+        "feedback",
+        lambda data, loop: any(view.name == loop for view in data.status.feedback or ()),
+        plans.plan_feedback_toggle,
+    ),
+    Action(
+        "evaluate",
         "V",
-        "measure",
-        "Have the selected network play one that it has not met.",
-        target="measured",
-        confirm="Measure {target} now, in one more match?",
-        footer=23,
-        request=lambda it: json_decoder(ActionRequest).decode(it.value),
+        "evaluate",
+        "Queue a match against a model that this model has not played.",
+        "model",
+        _has_verdict,
+        plans.plan_evaluation,
     ),
     Action(
         "promote",
         "P",
         "promote",
-        "Make the selected network champion, without a test.",
-        target="network",
-        danger=True,
-        confirm="Make {target} champion without a test?",
-        footer=15,
-        request=lambda it: SetChampion(config=it.key, model=it.value),
+        "Promote a model without evaluating it.",
+        "model",
+        _is_promotable,
+        plans.plan_promotion,
+        dangerous=True,
     ),
     Action(
         "rollback",
         "B",
         "roll back",
-        "Undo the latest promotion and reject that model.",
-        target="champion",
-        danger=True,
-        confirm="Roll back the latest promotion of {target}?",
-        footer=16,
-        request=lambda it: SetChampion(config=it.key),
+        "Undo a game configuration's latest promotion.",
+        "config",
+        _has_champion,
+        plans.plan_rollback,
+        dangerous=True,
     ),
     Action(
         "set",
-        "s",
-        "set",
-        "Give the selected setting another value.",
-        target="setting",
-        valued=True,
-        confirm="{target} for the whole cluster, from now on and whoever leads",
-        footer=17,
-        request=lambda it: ShareSettings(values=((it.key, it.value),)),
+        "e",
+        "edit",
+        "Change a cluster setting.",
+        "setting",
+        lambda data, name: plans.find_setting(data, name) is not None,
+        None,
     ),
     Action(
         "undo",
-        "z",
+        "u",
         "undo",
-        "Give the selected setting the value that it had before.",
-        target="changed",
-        confirm="Set {target} back?",
-        footer=18,
-        request=lambda it: ShareSettings(values=((it.key, it.value),)),
+        "Restore a setting's previous value.",
+        "setting",
+        _was_changed,
+        plans.plan_setting_undo,
     ),
-    Action(
-        "switch",
-        "w",
-        "switch",
-        "Turn the selected loop of feedback on or off.",
-        target="loop",
-        confirm="Turn feedback by {target}, for the whole cluster?",
-        footer=19,
-        request=lambda it: ShareSettings(values=((FEEDBACK_SETTING.format(it.key), it.value),)),
-    ),
-    Action("quit", "q", "quit", "Leave the dashboard.", footer=2),
 )
-
-BY_VERB: dict[str, Action] = {action.verb: action for action in ACTIONS}
-KEY_NAMES = {
-    "question_mark": "?",
-    "exclamation_mark": "!",
-    "colon": ":",
-    "slash": "/",
-    "escape": "esc",
-}
+ACTIONS_BY_VERB: Final = {action.verb: action for action in ACTIONS}
 
 
-def key_name(action: Action) -> str:
-    """The key as it is written on a keyboard."""
-    return KEY_NAMES.get(action.key, action.key)
+VOTER_ONLY: Final = frozenset(
+    {"elect", "voter", "non-voter", "revoke", "toggle", "promote", "rollback", "set", "undo"}
+)
+"""The verbs of the actions that a non-voter refuses to forward."""
 
 
-def allowed(action: Action, *, readonly: bool) -> bool:
-    """Whether the action may be used at all: a read-only dashboard only looks."""
-    return not readonly or action.request is None
-
-
-def name_in(typed: str, action: Action) -> str:
-    """The name after an action in a typed command: `delta` in `drain delta` or `let vote delta`."""
-    words, title = typed.split(), action.title.split()
-    spelt_out = [word.lower() for word in words[: len(title)]] == title
-    return " ".join(words[len(title) if spelt_out else 1 :])
-
-
-def found(typed: str, *, readonly: bool) -> list[Action]:
-    """The actions that a typed command may mean: an exact verb first, then those containing it."""
-    word = typed.strip().lower().split(" ")[0]
-    usable = [action for action in ACTIONS if allowed(action, readonly=readonly)]
-    hits = [action for action in usable if word in action.verb or word in action.title]
-    titled = typed.strip().lower()  # "reset all" is not "reset" of something called "all"
-    return sorted(
-        hits,
-        key=lambda it: (it.title != titled, it.verb != word, not it.verb.startswith(word)),
-    )
+def is_available(action: Action, data: ClusterData, subjects: Sequence[str]) -> bool:
+    """Return whether the user may run an action on at least one of `subjects` now."""
+    if not data.access.actions or data.disconnected:
+        return False
+    if action.verb in VOTER_ONLY and data.status.node_id not in data.status.voters:
+        return False
+    if action.verb == "elect" and len(data.status.voters) < 2:
+        return False
+    return action.optional_subject or any(action.applies(data, key) for key in subjects)

@@ -1,26 +1,32 @@
-"""The ways to start the dashboard: on the terminal, as a picture, as one frame of text."""
+"""Start the dashboard in a terminal, or render one screen as an image, text or JSON."""
 
-import re
-import shutil
-from collections.abc import Mapping
+from collections.abc import Sequence
+from contextlib import aclosing
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
-from ringrift.client import Address, AsyncClient, Client
-from ringrift.tui import frame
-from ringrift.tui.frame import ScreenName
+from ringrift.client import Address, AsyncClient, Client, ClientError, Remote
+from ringrift.tui import queries
+from ringrift.tui.connection import Connection
+from ringrift.tui.draw.lines import fit, to_plain
+from ringrift.tui.screen_names import ScreenName
+from ringrift.tui.screens import PAGES
+from ringrift.tui.session import Session
+from ringrift.tui.state import ClusterData
+from ringrift.tui.summary import summarize_health
+from ringrift.tui.svg import position_text
+from ringrift.wire.details import AccessView
 
-TEXT_WIDTH_WITHOUT_TERMINAL = 160
-FRAME_EVENTS = 40
-DRAWN_FROM: Mapping[ScreenName, tuple[str, ...]] = {
-    "overview": ("status", "models", "day", "recent_events"),
-    "models": ("status", "models"),
-    "events": ("recent_events",),
-    "settings": ("status", "settings"),
-    "learning": ("status", "models"),
-}
-"""The answers of a node that a screen is drawn from; the others take its status."""
-CELL_WIDTH = 12.2  # of a character cell in Rich's SVG
+REPORT_HEIGHT: Final = 40
+JSON_EVENTS: Final = 40
+SCREENSHOT_TIMEOUT_S: Final = 15.0
+
+
+def create_session(screen: ScreenName) -> Session:
+    """Return a session that starts on a screen."""
+    session = Session("nodes" if screen == "members" else screen)
+    session.state.alternate = screen == "members"
+    return session
 
 
 async def attach(
@@ -29,76 +35,65 @@ async def attach(
     readonly: bool = False,
     owns_node: bool = False,
     screen: ScreenName = "overview",
+    fallbacks: Sequence[Address] = (),
+    credentials: Remote | None = None,
 ) -> None:
-    """Show the dashboard until the operator leaves it; ends the program when it fails."""
+    """Show the dashboard until the user quits. See `Connection` for the failover arguments."""
     from ringrift.tui.app import Dashboard
 
-    async with AsyncClient(address) as client:
-        app = Dashboard(client, readonly=readonly, owns_node=owns_node, first_screen=screen)
+    async with aclosing(Connection(address, fallbacks, credentials)) as connection:
+        session = create_session(screen)
+        app = Dashboard(connection, readonly=readonly, owns_node=owns_node, session=session)
         await app.run_async()
-    if app.return_code:  # it failed, and has said so
+    if app.return_code:  # Textual has already printed the error.
         raise SystemExit(app.return_code)
 
 
-_LEADING_BLANKS = re.compile(
-    r'x="([\d.]+)"( y="[\d.]+") textLength="([\d.]+)"([^>]*)>((?:&#160;)+)'
-)
-
-
-def without_leading_blanks(svg: str) -> str:
-    """Move texts that begin with blanks to where their first letter is.
-
-    librsvg drops such blanks, and every right-aligned figure would stand at the left.
-    """
-
-    def moved(match: re.Match[str]) -> str:
-        x, y, length, rest, blanks = match.groups()
-        shift = len(blanks) // len("&#160;") * CELL_WIDTH
-        return f'x="{float(x) + shift:g}"{y} textLength="{float(length) - shift:g}"{rest}>'
-
-    return _LEADING_BLANKS.sub(moved, svg)
-
-
-async def picture(
+async def save_screenshot(
     address: Address, target: Path, *, size: tuple[int, int], screen: ScreenName
 ) -> None:
-    """Write one look at the node as an SVG picture of `size` (columns, lines)."""
+    """Write a screen as an SVG image with `size` columns and lines."""
     from ringrift.tui.app import Dashboard
 
-    async with AsyncClient(address) as client:
-        app = Dashboard(client, first_screen=screen)
+    async with aclosing(Connection(address)) as connection:
+        app = Dashboard(connection, session=create_session(screen))
 
-        async def take(pilot: Any) -> None:
-            await app.settled.wait()
-            await pilot.pause(0.2)
-            target.write_text(without_leading_blanks(app.export_screenshot()), encoding="utf-8")
+        async def capture(pilot: Any) -> None:
+            await app.wait_until_loaded(SCREENSHOT_TIMEOUT_S)
+            await pilot.pause(0.1)
+            target.write_text(position_text(app.export_screenshot()), encoding="utf-8")
             app.exit()
 
-        await app.run_async(headless=True, size=size, auto_pilot=take)
+        await app.run_async(headless=True, size=size, auto_pilot=capture)
 
 
-def text_width() -> int:
-    """How long a line of text may be: as wide as the terminal, if there is one."""
-    return shutil.get_terminal_size((TEXT_WIDTH_WITHOUT_TERMINAL, 24)).columns
+async def render_text(client: AsyncClient, screen: ScreenName, width: int) -> str:
+    """Return a screen as plain text, with every row of its tables. Raises `ClientError`."""
+    status, session = await client.status(), create_session(screen)
+    access = AccessView(role="report", actions=False, logs=False)
+    results: dict[queries.Query[Any], Any] = {}
+    errors: dict[queries.Query[Any], str] = {}
+    while True:  # A page may need further queries once it has the results of its first ones.
+        data = ClusterData(status, access, results, errors)
+        lines = session.draw_page(data, width, REPORT_HEIGHT, plain=True)
+        missing = {queries.MODELS, *session.queries} - results.keys() - errors.keys()
+        if not missing:
+            break
+        for query in missing:
+            try:
+                results[query] = await query.fetch(client, None)
+            except ClientError as error:
+                errors[query] = str(error)
+    verdict = "  ".join(part.text for part in summarize_health(status))
+    heading = f"{verdict}  ringrift {status.version} on {status.name}"
+    body = "\n".join(to_plain(fit(line, width)).rstrip() for line in lines)
+    return f"{heading[:width]}\n\n{body.rstrip()}\n"
 
 
-def once(client: Client, screen: ScreenName) -> str:
-    """One text frame of a screen, as wide as the terminal; raises ClientError."""
-    width = text_width()
-    if screen == "models":
-        return frame.models(client.models(), width, client.status().architectures)
-    if screen == "events":
-        return frame.events(client.recent_events(FRAME_EVENTS), width)
-    if screen == "settings":
-        return frame.settings(client.settings(), client.status(), width)
-    pages = {"health": frame.health, "learning": frame.learning, "members": frame.members}
-    return pages.get(screen, frame.overview)(client.status(), width)
-
-
-def facts(client: Client, screen: ScreenName) -> dict[str, object]:
-    """All that a screen is drawn from, by the name of each answer; raises ClientError."""
-    found: dict[str, object] = {"screen": screen}
-    for name in DRAWN_FROM.get(screen, ("status",)):
-        ask = getattr(client, name)
-        found[name] = ask(FRAME_EVENTS) if name == "recent_events" else ask()
-    return found
+def collect_responses(client: Client, screen: ScreenName) -> dict[str, object]:
+    """Return the API responses that a screen is based on, by name. Raises `ClientError`."""
+    responses: dict[str, object] = {"screen": screen}
+    for name in PAGES["nodes" if screen == "members" else screen].json:
+        request = getattr(client, name)
+        responses[name] = request(JSON_EVENTS) if name == "recent_events" else request()
+    return responses

@@ -80,6 +80,10 @@ def format_progress(progress: ProgressView) -> str:
     parts = [f"{progress.done:,} of {progress.total:,} {unit}"]
     if progress.rate:
         parts.append(text.rate(progress.rate))
+    if kernels := progress.figures.get("kernels"):
+        parts.append(text.plural(int(kernels), "kernel"))
+    if (score := progress.figures.get("score")) is not None:
+        parts.append(f"score {text.percent(100 * score)}")
     policy, value = progress.figures.get("policy_loss"), progress.figures.get("value_loss")
     if policy is not None and value is not None:
         parts.append(f"loss {text.losses(policy, value)}")

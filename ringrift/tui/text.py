@@ -1,7 +1,4 @@
-"""Figures in words: every number a person reads is written by one of these functions.
-
-An unknown figure is "–", never 0.
-"""
+"""Format numbers, durations and names for display. An unknown value is "–", never 0."""
 
 import time
 from typing import Final
@@ -9,12 +6,11 @@ from typing import Final
 from ringrift.wire.views import MatchView, MetricValue, RatingView
 
 UNKNOWN: Final = "–"
-LEVELS: Final = "▁▂▃▄▅▆▇"
 _HEX = frozenset("0123456789abcdef")
 
 
 def age(seconds: float | None) -> str:
-    """A duration in its two leading units: "3 s", "4 min", "2 h 05 min", "3 d 4 h"."""
+    """Format a duration in up to two units, such as `4 min` or `2 h 05 min`."""
     if seconds is None:
         return UNKNOWN
     whole = int(seconds)
@@ -28,41 +24,59 @@ def age(seconds: float | None) -> str:
 
 
 def about(seconds: float | None) -> str:
-    """A duration in one unit: " 3 h", "52 min"; those below each other are aligned, and seldom
-    change."""
+    """Format a duration in one unit. The text changes at most once a minute."""
     if seconds is None:
         return UNKNOWN
     if seconds < 60:
         return "<1 min"
-    for size, unit in ((60, "min"), (3_600, "h")):
-        if seconds < 99.5 * size:
-            return f"{seconds / size:2.0f} {unit}"
-    return f"{seconds / 86_400:2.0f} d"
+    for unit_s, unit in ((60, "min"), (3_600, "h")):
+        if seconds < 99.5 * unit_s:
+            return f"{seconds / unit_s:.0f} {unit}"
+    return f"{seconds / 86_400:.0f} d"
 
 
 def count(number: int | None) -> str:
-    """A whole number with thousands separated."""
+    """Format an integer with thousands separators."""
     return UNKNOWN if number is None else f"{number:,}"
 
 
+def plural(number: int, noun: str) -> str:
+    """Format a count with a regular noun, such as `1 node` or `2 nodes`."""
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
+def abbreviate(number: float) -> str:
+    """Format a non-negative number in at most four characters, such as `141k`."""
+    for unit in ("", "k", "M"):
+        if number < 999.5:
+            return f"{number:.0f}{unit}" if number >= 9.95 or not unit else f"{number:.1f}{unit}"
+        number /= 1000
+    return f"{number:.0f}G"
+
+
 def rate(per_second: float | None, unit: str = "") -> str:
-    """A speed: three figures are enough."""
+    """Format a rate per second with at least three significant digits."""
     if per_second is None:
         return UNKNOWN
     digits = 2 if per_second < 10 else 1 if per_second < 100 else 0
     return f"{per_second:,.{digits}f}{unit}/s"
 
 
+def hourly(per_second: float | None) -> str:
+    """Convert a rate per second to a count per hour, rounded to three significant digits."""
+    return UNKNOWN if per_second is None else f"{float(f'{3600 * per_second:.3g}'):,.0f}"
+
+
 def percent(value: float | None) -> str:
-    """A value that already is in percent."""
+    """Format a percentage."""
     return UNKNOWN if value is None else f"{value:.0f} %"
 
 
-def size(count_of_bytes: int | None) -> str:
-    """Bytes in the decimal unit that leaves one to three digits."""
-    if count_of_bytes is None:
+def size(byte_count: int | None) -> str:
+    """Format a size in decimal units, such as `1.5 GB`."""
+    if byte_count is None:
         return UNKNOWN
-    value, unit = float(count_of_bytes), "B"
+    value, unit = float(byte_count), "B"
     for larger in ("kB", "MB", "GB", "TB"):
         if value < 1000:
             break
@@ -71,8 +85,7 @@ def size(count_of_bytes: int | None) -> str:
 
 
 def elo(rating: RatingView | None) -> str:
-    """A rating with its standard error, and whether it took a warm start; what is not known shows
-    as such."""
+    """Format a rating with its standard error, and mark warm-started models."""
     if rating is None or rating.elo is None:
         return UNKNOWN
     error = UNKNOWN if rating.standard_error is None else f"{rating.standard_error:.0f}"
@@ -80,26 +93,31 @@ def elo(rating: RatingView | None) -> str:
 
 
 def losses(policy: float | None, value: float | None) -> str:
-    """What a fit ended with: the loss of the policy, then that of the value."""
+    """Format the policy loss and the value loss."""
     return UNKNOWN if policy is None or value is None else f"{policy:.2f} / {value:.2f}"
 
 
 def player(name: str | None) -> str:
-    """A network by the first eight digits of its hash, a baseline by its name."""
+    """Format a model as the first eight digits of its hash, or a baseline as its name."""
     if name is None:
         return UNKNOWN
     return name[:8] if len(name) == 64 and _HEX.issuperset(name) else name
 
 
+def architecture(name: str | None) -> str:
+    """Format a stored architecture name, which uses the legacy term for lookahead features."""
+    return name.replace("outlook", "lookahead") if name else UNKNOWN
+
+
 def score(match: MatchView | None) -> str:
-    """A score with its 95 % bounds, in percent."""
+    """Format a match score with its 95% confidence interval."""
     if match is None:
         return UNKNOWN
     return f"{100 * match.score:.0f} % ({100 * match.low:.0f}–{100 * match.high:.0f})"
 
 
 def figure(value: MetricValue) -> str:
-    """A figure of unknown kind, e.g. of a loop."""
+    """Format a metric of any type."""
     if value is None:
         return UNKNOWN
     if isinstance(value, float):
@@ -108,26 +126,28 @@ def figure(value: MetricValue) -> str:
 
 
 def figures(values: dict[str, MetricValue]) -> str:
-    """Named figures on one line: "games 1,284 · shards 41"."""
+    """Format named metrics on one line, such as `games 1,284 · shards 41`."""
     return " · ".join(f"{name.replace('_', ' ')} {figure(v)}" for name, v in values.items())
 
 
 def bar(done: int, total: int, width: int) -> str:
-    """A progress bar that is legible without colour."""
+    """Draw a progress bar that is legible without color."""
     filled = 0 if total <= 0 else min(width, width * done // total)
     return "━" * filled + "╌" * (width - filled)
 
 
 def moment(at: float) -> str:
-    """The local date and time of day of a Unix time."""
+    """Format a Unix time as the local date and time."""
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at))
 
 
 def clock(at: float) -> str:
-    """The local time of day of a Unix time; the very first entry of a log has none."""
+    """Format a Unix time as the local time of day. The first Raft log entry has time 0."""
     return UNKNOWN if at <= 0 else time.strftime("%H:%M:%S", time.localtime(at))
 
 
-def plural(number: int, noun: str) -> str:
-    """Format a count with a regular noun, such as `1 node` or `2 nodes`."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+def recent_time(at: float, now: float) -> str:
+    """Format a Unix time as hours and minutes, or as a date if it is over a day old."""
+    if at <= 0:
+        return UNKNOWN
+    return time.strftime("%H:%M" if now - at < 86_400 else "%b %d", time.localtime(at))

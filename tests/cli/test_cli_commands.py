@@ -409,7 +409,7 @@ def test_dashboard_renders_text_and_screenshots(node: FakeNode, data: Path) -> N
     screenshot = data / "screen.svg"
     done = ringrift("tui", "--screenshot", screenshot, "--size", "80x24", "--data", data)
     assert done.returncode == 0, done.stderr
-    assert "selfplay" in screenshot.read_text(encoding="utf-8")
+    assert "hex8_2p" in screenshot.read_text(encoding="utf-8")
 
 
 def test_up_attaches_to_a_running_node_and_leaves_it_running(node: FakeNode, data: Path) -> None:

@@ -5,6 +5,7 @@ import random
 import sys
 import tempfile
 import unicodedata
+from contextlib import aclosing
 from pathlib import Path
 from typing import get_args
 
@@ -13,10 +14,11 @@ import pytest
 from fake_node import fake_node
 
 from ringrift.cli.main import main
-from ringrift.client import AsyncClient, Client, node_socket_path
+from ringrift.client import AsyncClient, node_socket_path
 from ringrift.tui.app import Dashboard
-from ringrift.tui.frame import ScreenName
-from ringrift.tui.run import once
+from ringrift.tui.connection import Connection
+from ringrift.tui.run import render_text
+from ringrift.tui.screen_names import ScreenName
 from ringrift.wire.text import printable, sanitize_json
 
 UNSAFE = "[/x]\x1b[2J\x1b]0;title\x07\x9b31m\r\u202e"
@@ -60,22 +62,23 @@ def test_filtering_json_equals_filtering_each_string():
             assert msgspec.json.decode(sanitize_json(document)) == {clean: clean}
 
 
-def test_text_screens_have_no_control_characters(socket):
-    with Client(socket) as client:
-        output = "".join(once(client, screen) for screen in get_args(ScreenName))
+@pytest.mark.asyncio
+async def test_text_screens_have_no_control_characters(socket):
+    async with AsyncClient(socket) as client:
+        output = "".join([await render_text(client, name, 160) for name in get_args(ScreenName)])
     assert "[/x]" in output
     assert not controls_in(output)
 
 
 @pytest.mark.asyncio
 async def test_dashboard_shows_markup_literally(socket):
-    async with AsyncClient(socket) as client:
-        app = Dashboard(client)
+    async with aclosing(Connection(socket)) as connection:
+        app = Dashboard(connection)
         async with app.run_test(size=(120, 40), notifications=True) as pilot:
-            await app.settled.wait()
+            await app.wait_until_loaded(60)
             await pilot.pause()
             assert "[/x]" in app.export_screenshot()
-            await pilot.press(":", *"[/x]", "enter")
+            await pilot.press(":", *"drain [/x]", "enter")
             await pilot.pause()
             assert not controls_in(app.export_screenshot())
 

@@ -150,6 +150,8 @@ def main() -> None:
         os.kill(os.getpid(), signal.SIGKILL)
     elif behaviour == "crash":
         raise SystemExit("simulated crash")
+    elif behaviour == "exception":
+        raise RuntimeError("[red]simulated[/] \x1b[2Jexception")
     elif behaviour == "refuse":
         emit(line="failed", reason="spec: games must be positive")
         sys.exit(2)

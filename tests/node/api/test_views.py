@@ -17,7 +17,9 @@ from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.pipeline.ratings import RegistrySnapshot, build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
-from ringrift.tui.screens import summary
+from ringrift.tui.draw.lines import to_plain
+from ringrift.tui.model_index import NO_MODELS
+from ringrift.tui.panels.models import describe_training
 from ringrift.wire.peer import Gpu, SoftState
 from ringrift.wire.views import GpuView, LoopView, ProgressView, StatusView
 from tests.node.api.view_support import make_observation, make_status
@@ -281,5 +283,5 @@ def test_imported_model_has_origin_but_no_training_statistics() -> None:
     (model,) = build_models_view(snapshot_registry(ledger.state, {}), 10_000).models
     assert model.origin == "imported from gpu-3, last winter by ada"
     assert (model.training, model.games_seen, model.status) == (None, 0, "candidate")
-    assert model.origin in summary(model) and "not known" in summary(model)
+    assert model.origin in to_plain(describe_training(NO_MODELS, model)[0])
     assert model.origin in format_new_model(model)

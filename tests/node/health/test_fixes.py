@@ -12,7 +12,7 @@ from msgspec.structs import replace
 import ringrift
 from ringrift.cli.main import build_parser
 from ringrift.node.state.members import Reach
-from ringrift.tui import frame
+from ringrift.tui.summary import format_problem
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import Place
 from ringrift.wire.views import Advice, FixStep, ProblemView
@@ -69,7 +69,8 @@ def test_lost_voter_is_demoted_before_it_is_revoked_through_a_voter() -> None:
         ("n", ["operator", "role", "a", "node", "--data", data_of("n")]),
         ("n", ["operator", "revoke", "a", "--data", data_of("n")]),
     ]
-    assert all(step.shell in frame.overview(status, 40) for step in steps)
+    printed = "\n".join(line for problem in status.problems for line in format_problem(problem))
+    assert all(step.shell in printed for step in steps)
     revoke = resolve_fixes(status, REMOTE).problems[0].fix[-1]
     assert not revoke.host and "--url https://n.example:8775" in revoke.shell
 

@@ -28,7 +28,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.work import EvaluationWork, Kind, Outcome, Payload
-from ringrift.tui.health import verdict
+from ringrift.tui.summary import summarize_health
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import HealthView, ProblemView
 from tests.node.health.health_support import observed
@@ -195,7 +195,7 @@ def get_verdict(found: Problems, health: HealthView) -> str:
     status = SimpleNamespace(
         problems=found, health=health, voter_quorum_ok=True, readiness="ready", healthy=True
     )
-    return verdict(status)[0].text  # type: ignore[arg-type]
+    return summarize_health(status)[0].text  # type: ignore[arg-type]
 
 
 def find_causes(found: Problems, title: str) -> list[str]:
@@ -219,7 +219,7 @@ def test_health_reports_match_the_oracle() -> None:
                 scenario.run_all_kinds()
             for later_s in (1.0, 200.0):
                 scenario.poll(later_s)
-            assert get_verdict(*scenario.poll(1.0, electing=True)) != "● all is well", seed
+            assert get_verdict(*scenario.poll(1.0, electing=True)) != "● Healthy", seed
             found, health = scenario.poll(1.0)
             down = [machine for machine in scenario.machines if not machine.alive]
             if not scenario.has_quorum:
@@ -258,5 +258,5 @@ def test_health_reports_match_the_oracle() -> None:
                     assert any(words in each for each in reasons) == named, (seed, kind, found)
                 assert health.level != "HEALTHY", seed
             seen_healthy += healthy
-            assert (get_verdict(found, health) == "● all is well") == healthy, (seed, found, health)
+            assert (get_verdict(found, health) == "● Healthy") == healthy, (seed, found, health)
     assert min(seen_healthy, seen_lost, seen_stuck, seen_failed, seen_silent) >= 10

@@ -16,8 +16,8 @@ from ringrift.node.state.legacy_messages import render
 from ringrift.node.state.members import Reach
 from ringrift.node.state.results import format_result_message
 from ringrift.node.state.state import ClusterState
-from ringrift.tui import learning
-from ringrift.tui.health import verdict
+from ringrift.tui.panels.configs import STAGES, get_stage_age
+from ringrift.tui.summary import summarize_health
 from ringrift.wire import actions
 from ringrift.wire.impact import action_warnings
 from ringrift.wire.views import StatusView
@@ -67,7 +67,7 @@ def test_quorum_loss_is_reported_without_committed_state(voters: tuple[str, ...]
 def test_unready_node_is_never_healthy(fields: dict[str, object], readiness: str) -> None:
     status = Monitor().run(**fields)
     assert (status.readiness, status.problems, exit_code(status)) == (readiness, (), 1)
-    assert not status.healthy and verdict(status)[0].tone != "good"
+    assert not status.healthy and summarize_health(status)[0].level != "good"
     assert "HEALTHY" not in (status.health.level, status.resilience.level)
 
 
@@ -199,8 +199,8 @@ def test_nodes_without_work_kinds_are_not_workers() -> None:
 def test_downtime_does_not_mark_stages_as_stalled(uptime_s: float, stalled: bool) -> None:
     (config,) = Monitor().run().configs
     stages = tuple(replace(stage, age_s=1e9, uptime_s=uptime_s) for stage in config.stages)
-    (row,) = learning.ages([replace(config, stages=stages)]).rows
-    assert any(cell.tone == "bad" for cell in row.cells) == stalled
+    symbols = {get_stage_age(replace(config, stages=stages), name).symbol.text for name in STAGES}
+    assert ("▲" in symbols) == stalled
 
 
 def test_cpu_usage_is_unknown_until_time_has_passed() -> None:

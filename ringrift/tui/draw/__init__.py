@@ -1,0 +1,1 @@
+"""Drawing primitives: styles, lines, charts and tables. They know nothing about the cluster."""

@@ -1,0 +1,94 @@
+"""Look up models, and measure how much stronger their champions have become."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from math import hypot
+from typing import Final
+
+from ringrift.tui.text import player
+from ringrift.wire.views import ModelsView, ModelView
+
+DAY_S: Final = 86_400
+STANDARD_ERRORS_95: Final = 1.96
+
+
+@dataclass(frozen=True, slots=True)
+class Gain:
+    """An Elo difference and its standard error."""
+
+    elo: float
+    error: float
+
+    @property
+    def is_significant(self) -> bool:
+        """Whether the 95% confidence interval excludes zero."""
+        return abs(self.elo) > STANDARD_ERRORS_95 * self.error
+
+
+def average_gains(gains: Sequence[Gain]) -> Gain:
+    """Return the mean of one or more independent gains."""
+    count = len(gains)
+    return Gain(sum(g.elo for g in gains) / count, hypot(*(g.error for g in gains)) / count)
+
+
+def was_champion(model: ModelView) -> bool:
+    """Return whether a model is or has been champion."""
+    promoted = model.verdict is not None and model.verdict.decision == "promoted"
+    return promoted or model.status == "champion"
+
+
+class ModelIndex:
+    """Models by hash and by game configuration, oldest first."""
+
+    def __init__(self, view: ModelsView) -> None:
+        self.view = view
+        self.by_hash = {model.sha256: model for model in view.models}
+        self.by_config: dict[str, list[ModelView]] = {}
+        for model in view.models:
+            self.by_config.setdefault(model.config, []).append(model)
+
+    def describe(self, name: str | None) -> str:
+        """Describe a model by generation and hash, or a baseline by name."""
+        model = self.by_hash.get(name or "")
+        return player(name) if model is None else f"generation {model.generation} ({player(name)})"
+
+    @cached_property
+    def recent_champions(self) -> dict[str, list[ModelView]]:
+        """Each configuration's rated champions, from the one of 24 hours ago to the current one."""
+        found = {config: _list_recent_champions(m) for config, m in self.by_config.items()}
+        return {config: champions for config, champions in found.items() if champions}
+
+    @cached_property
+    def gains(self) -> dict[str, Gain]:
+        """Each configuration's Elo gain in 24 hours, or since its first champion if that is newer.
+
+        A configuration without an earlier champion to compare with is omitted.
+        """
+        gains: dict[str, Gain] = {}
+        for config, champions in self.recent_champions.items():
+            then, now = champions[0].rating, champions[-1].rating
+            if champions[0] is not champions[-1]:
+                error = hypot(now.standard_error or 0.0, then.standard_error or 0.0)
+                gains[config] = Gain((now.elo or 0.0) - (then.elo or 0.0), error)
+            elif max(_list_promotion_ages(champions[0])) >= DAY_S:
+                gains[config] = Gain(0.0, 0.0)
+        return gains
+
+
+def _list_promotion_ages(model: ModelView) -> tuple[float, ...]:
+    """Return the seconds since each promotion, or since training if the node did not record any."""
+    return model.promoted_s or (model.age_s or 0.0,)
+
+
+def _list_recent_champions(models: Iterable[ModelView]) -> list[ModelView]:
+    rated = [model for model in models if was_champion(model) and model.rating.elo is not None]
+    promotions = [(age_s, model) for model in rated for age_s in _list_promotion_ages(model)]
+    promotions.sort(key=lambda promotion: -promotion[0])
+    start = max((n for n, (age_s, _) in enumerate(promotions) if age_s >= DAY_S), default=0)
+    champions = [model for _, model in promotions[start:]]
+    current = [model for model in rated if model.status == "champion"]
+    return champions if champions[-1:] == current else champions + current
+
+
+NO_MODELS: Final = ModelIndex(ModelsView(at=0, anchor="", anchor_elo=0, models=(), baselines={}))

@@ -1,0 +1,1 @@
+"""Panels and table cells that several screens share."""

@@ -1,0 +1,130 @@
+"""Describe a model's status, promotion verdict and training job."""
+
+from typing import Final
+
+from ringrift.tui import text
+from ringrift.tui.draw import theme
+from ringrift.tui.draw.lines import (
+    Content,
+    Line,
+    Span,
+    align,
+    bad,
+    dim,
+    good,
+    join,
+    measure,
+    strong,
+    wrap,
+)
+from ringrift.tui.model_index import ModelIndex, was_champion
+from ringrift.wire.views import CheckView, MatchView, ModelView
+
+MODEL_STATUSES: Final = {
+    "champion": Span("★ champion", theme.CHAMPION),
+    "generator": Span("▶ self-play", theme.FOCUS),
+    "candidate": Span("◌ candidate"),
+    "rejected": dim("✗ rejected"),
+    "retired": dim("● retired"),
+}
+CHECK_SYMBOLS: Final = {True: good("✓"), False: bad("✗"), None: dim("○")}
+
+
+def format_score(match: MatchView | None) -> Line:
+    """Format a match score with a dim confidence interval."""
+    score, bracket, interval = text.score(match).partition("(")
+    return join(score, dim(bracket + interval)) if bracket else join(dim(score))
+
+
+def explain_verdict(models: ModelIndex, model: ModelView) -> tuple[str, str]:
+    """Return a headline and an explanation of why a model is or is not the champion."""
+    verdict = model.verdict
+    if verdict is None and model.status != "champion":
+        opponents = ", ".join(models.describe(match.opponent) for match in model.matches)
+        return "Evaluation is in progress.", f"It has played {opponents or 'no matches yet'}."
+    match = next((m for m in model.matches if verdict and m.opponent == verdict.against), None)
+    result = verdict.reason if verdict is not None and not verdict.checks else ""
+    if match is not None and not result:
+        result = f"It won {match.wins} of {match.games} against {models.describe(match.opponent)}."
+    if model.status == "champion":
+        return "Current champion.", result
+    if was_champion(model):
+        current = (m for m in models.by_config[model.config] if m.status == "champion")
+        successor = next((models.describe(m.sha256) for m in current), None)
+        return (
+            f"Former champion, replaced by {successor}." if successor else "Former champion.",
+            result,
+        )
+    assert verdict is not None
+    if model.status == "generator":
+        result += " It still plays self-play games, because it was not shown to be weaker."
+    failed = [check.name for check in verdict.checks if check.passed is False]
+    if failed:
+        return f'Not promoted: it failed the check "{failed[0]}".', result.strip()
+    return "Not promoted.", result.strip() or verdict.decision
+
+
+def describe_verdict(models: ModelIndex, model: ModelView, width: int, *, full: bool) -> list[Line]:
+    """Explain the verdict and list its checks. Unless `full`, passed evidence checks are folded."""
+    headline, explanation = explain_verdict(models, model)
+    lines = wrap(headline, width, theme.STRONG) + wrap(explanation, width, theme.MUTED)
+    checks = sorted(
+        model.verdict.checks if model.verdict else (), key=lambda c: c.passed is not False
+    )
+    if not checks:
+        return lines
+    shown = [check for check in checks if full or not _is_passed_evidence(check)]
+    rows: list[list[Content]] = [[dim("CHECK"), dim("RESULT"), dim("REQUIRED")]]
+    for check in shown:
+        failed = check.passed is False
+        name = join(CHECK_SYMBOLS[check.passed], " ", strong(check.name) if failed else check.name)
+        rows.append([name, bad(check.actual) if failed else check.actual, dim(check.required)])
+    table = align(rows)
+    if max(map(measure, table)) > width:
+        table = list[Line]()
+        for check, (name, result, _) in zip(shown, rows[1:], strict=True):
+            required = dim(f"  required: {check.required}")
+            single = join(name, dim(": "), result, required)
+            if measure(single) <= width:
+                table.append(single)
+            else:
+                table += [join(name, required if full else ""), join("  ", result)]
+    if hidden := len(checks) - len(shown):
+        table.append(join(good("✓"), dim(f" {text.plural(hidden, 'sample size check')} passed")))
+    return [*lines, [], *table]
+
+
+def _is_passed_evidence(check: CheckView) -> bool:
+    return check.passed is True and check.required.startswith(">=")
+
+
+def describe_training(models: ModelIndex, model: ModelView) -> list[Line]:
+    """Describe a model's origin and the training job that produced it."""
+    parent = "random weights" if model.parent is None else models.describe(model.parent)
+    stats = model.training
+    if stats is None:
+        return align([[dim("origin"), model.origin or "unknown"]])
+    validation = text.losses(stats.holdout_policy_loss, stats.holdout_value_loss)
+    return align(
+        [
+            [
+                dim("parent"),
+                join(
+                    parent,
+                    dim(
+                        f" · {text.architecture(stats.architecture)}" if stats.architecture else ""
+                    ),
+                ),
+            ],
+            [dim("data"), join(f"{stats.rows:,} samples", dim(f" · reuse {stats.reuse:.1f}"))],
+            [dim("job"), f"{stats.steps:,} steps in {text.age(stats.seconds)}"],
+            [
+                dim("loss"),
+                join(
+                    text.losses(stats.policy_loss, stats.value_loss),
+                    dim(" · validation "),
+                    validation,
+                ),
+            ],
+        ]
+    )

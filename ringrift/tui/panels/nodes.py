@@ -1,0 +1,139 @@
+"""Format the state, load and voting role of nodes."""
+
+from ringrift.tui import text
+from ringrift.tui.draw import theme
+from ringrift.tui.draw.lines import Line, Span, accent, bad, dim, join, separate, strong, warn
+from ringrift.tui.panels.problems import get_problem_style
+from ringrift.tui.state import ClusterData
+from ringrift.wire.views import NodeView
+
+
+def is_unreachable(node: NodeView) -> bool:
+    """Return whether a node is down, other than for a planned restart."""
+    return (node.alive is False or node.silent) and not node.restarting
+
+
+def has_fault(data: ClusterData, node: NodeView) -> bool:
+    """Return whether a node needs attention."""
+    return is_unreachable(node) or node.id in data.worst_problems or bool(node.sick_loops)
+
+
+def sort_nodes(data: ClusterData) -> list[NodeView]:
+    """Return the nodes by name, with unreachable and unhealthy nodes first."""
+    return sorted(
+        data.status.nodes,
+        key=lambda node: (not is_unreachable(node), not has_fault(data, node), node.name, node.id),
+    )
+
+
+def list_node_subjects(node: NodeView) -> dict[str, str]:
+    return {"node": node.id, "member": node.id, "circuit": node.id}
+
+
+def format_node_name(data: ClusterData, node: NodeView) -> Span:
+    style = theme.BAD if is_unreachable(node) else theme.STRONG
+    return Span(data.get_name(node.id), style)
+
+
+def format_voter_symbol(data: ClusterData, node_id: str) -> Span:
+    """Return ★ for the leader, ● for a live voter and ✗ for an unreachable voter."""
+    node = data.nodes.get(node_id)
+    if node_id not in data.status.voters:
+        return Span(" ")
+    if node is not None and is_unreachable(node):
+        return bad("✗")
+    if node_id == data.status.leader_id:
+        return strong("★")
+    return Span("●") if node is not None and node.alive and not node.restarting else warn("◌")
+
+
+def count_live_voters(data: ClusterData) -> int:
+    voters = (data.nodes.get(voter) for voter in data.status.voters)
+    return sum(bool(v and v.alive and not (v.silent or v.restarting)) for v in voters)
+
+
+def describe_quorum(data: ClusterData) -> Span:
+    """Name the leader or, if voters are missing, state how many more failures are tolerated."""
+    status = data.status
+    spare = count_live_voters(data) - (len(status.voters) // 2 + 1)
+    if status.leader_id is None or not status.voter_quorum_ok:
+        return bad("no quorum" if spare < 0 else "no leader")
+    if count_live_voters(data) < len(status.voters):
+        return warn(f"tolerates {text.plural(spare, 'failure') if spare > 0 else 'no failures'}")
+    return Span(f"leader {data.get_name(status.leader_id)}")
+
+
+def format_node_state(data: ClusterData, node: NodeView) -> Span:
+    """Return the most important fact about a node's state."""
+    if node.restarting:
+        return accent("◌ restarting")
+    if is_unreachable(node):
+        since = "" if node.unreachable_s is None else f" {text.age(node.unreachable_s)}"
+        return bad(f"✗ unreachable{since}")
+    if node.alive is None:
+        return warn("? unknown")
+    if node.mode == "draining":
+        return warn(f"◐ draining, {node.items} left" if node.items else "◐ draining")
+    if node.mode == "drained":
+        return warn("‖ drained")
+    if node.memory_pressure_tier not in (None, "NORMAL"):
+        return warn(f"△ memory {text.percent(node.memory_percent)}")
+    if (problem := data.worst_problems.get(node.id)) is not None:
+        symbol = "▲" if problem.severity == "problem" else "△"
+        return Span(f"{symbol} {problem.kind.replace('_', ' ')}", get_problem_style(problem))
+    if node.items:
+        return dim("▶ active")
+    return dim("● no jobs enabled" if node.kinds == () else "● idle")
+
+
+def get_gpu_percent(node: NodeView) -> float | None:
+    """Return the mean utilization of a node's GPUs."""
+    busy = node.gpus_busy_percent
+    return sum(busy) / len(busy) if busy else None
+
+
+def get_load_percent(node: NodeView) -> float | None:
+    """Return a node's GPU utilization or, without GPUs, its CPU utilization."""
+    return get_gpu_percent(node) if node.gpus_busy_percent else node.cpu_percent
+
+
+def format_optional(value: str) -> Span:
+    """Dim a value if it is unknown."""
+    return dim(value) if value == text.UNKNOWN else Span(value)
+
+
+def describe_hardware(node: NodeView) -> str:
+    """List a node's GPUs, cores and memory, as far as they are known."""
+    parts = [
+        f"{len(node.cards)} × {node.cards[0].name}" if node.cards else "",
+        "" if node.cores is None else text.plural(node.cores, "core"),
+        "" if node.memory_bytes is None else text.size(node.memory_bytes),
+    ]
+    return " · ".join(filter(None, parts))
+
+
+def describe_role(data: ClusterData, node: NodeView) -> str:
+    """Describe a node's Raft role, connectivity and version."""
+    role = "voter" if node.votes else "non-voter"
+    parts = [
+        f"leader, term {data.status.term}" if node.id == data.status.leader_id else role,
+        "via relays" if node.inbound is False else "",
+        node.version or "",
+    ]
+    return " · ".join(filter(None, parts))
+
+
+def summarize_capacity(data: ClusterData) -> Line:
+    """Total the GPUs and slots of the live nodes."""
+    nodes = [node for node in data.status.nodes if node.alive]
+    gpus = [busy for node in nodes for busy in node.gpus_busy_percent]
+    slots = [node for node in nodes if node.slots]
+    busy, total = sum(n.slots_busy or 0 for n in slots), sum(n.slots or 0 for n in slots)
+    cores = sum(node.cores or 0 for node in nodes)
+    return separate(
+        [
+            join(f"{len(gpus)}", dim(f" GPUs at {sum(gpus) / len(gpus):.0f} %")) if gpus else "",
+            join(f"{cores:,}", dim(" cores")) if cores else "",
+            join(f"{busy:,}", dim(f" of {total:,} slots")) if slots else "",
+        ]
+    )

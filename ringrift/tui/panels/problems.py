@@ -1,0 +1,103 @@
+"""Show health problems, and find the page that shows each problem's cause."""
+
+from typing import Final
+
+from ringrift.tui import text
+from ringrift.tui.draw import theme
+from ringrift.tui.draw.lines import (
+    Content,
+    Line,
+    Span,
+    accent,
+    bad,
+    dim,
+    good,
+    join,
+    separate,
+    strong,
+    warn,
+    wrap,
+)
+from ringrift.tui.draw.table import Column, Table
+from ringrift.tui.page import Route
+from ringrift.tui.state import ClusterData, get_problem_key
+from ringrift.wire.actions import SetNodeMode
+from ringrift.wire.fixes import format_fix
+from ringrift.wire.views import ProblemView
+
+PROBLEM_TABLE: Final = "problems"
+
+
+def get_problem_style(problem: ProblemView | None, default: str = theme.STRONG) -> str:
+    """Return the style for something that a problem affects."""
+    if problem is None:
+        return default
+    return theme.BAD if problem.severity == "problem" else theme.WARN
+
+
+def format_problem_title(problem: ProblemView) -> Span:
+    return bad(f"▲ {problem.what}") if problem.severity == "problem" else warn(f"△ {problem.what}")
+
+
+def build_problem_table(data: ClusterData) -> Table[ProblemView]:
+    """List the problems in three lines each: title and effect, cause, and fix."""
+
+    def format_heading(problem: ProblemView) -> Line:
+        duration = strong(text.age(problem.since_s))
+        return separate([format_problem_title(problem), duration, dim(problem.so)], "  ")
+
+    def format_details(problem: ProblemView) -> list[Content]:
+        has_key = problem.remedy is not None and data.access.actions
+        key = join("press ", accent("a"), dim(" · ")) if has_key else ""
+        return [
+            join(dim("  cause  "), problem.because),
+            join(dim("  fix    "), key, Span(problem.cure or text.UNKNOWN, theme.MUTED)),
+        ]
+
+    def list_subjects(problem: ProblemView) -> dict[str, str]:
+        about = {problem.subject: problem.about} if problem.subject in ("node", "work") else {}
+        return {"problem": get_problem_key(problem), **about}
+
+    return Table(
+        name=PROBLEM_TABLE,
+        title="PROBLEMS",
+        columns=[Column("DURATION", format_heading, sort=lambda p: p.since_s, flex=20)],
+        rows=data.status.problems or (),
+        key=get_problem_key,
+        note=join(accent("!"), dim(" next  "), accent("enter"), dim(" cause")),
+        subjects=list_subjects,
+        details=format_details,
+        row_height=3,
+        headings=False,
+    )
+
+
+def describe_problem(problem: ProblemView, width: int) -> list[Line]:
+    """Describe a problem in full, wrapping long lines."""
+    lines = [join(format_problem_title(problem), "  ", strong(text.age(problem.since_s)))]
+    lines += wrap(problem.because, width, label="  cause  ")
+    for number, step in enumerate(format_fix(problem)):
+        lines += wrap(step, width, label=" " * 9 if number else "  fix    ")
+    return lines + wrap(problem.so, width, theme.MUTED, label="  effect ")
+
+
+def draw_problem_banner(data: ClusterData, key: str, width: int, height: int) -> list[Line]:
+    """Keep a problem visible above the page that shows its cause."""
+    if not key:
+        return []
+    problem = data.problems.get(key)
+    if problem is None:
+        return [join(" ", good("↺ Resolved: "), key.partition(": ")[2]), []]
+    return [join(" ", line) for line in describe_problem(problem, width - 2)[:height]] + [[]]
+
+
+def find_cause(data: ClusterData, problem: ProblemView) -> Route:
+    """Return the page that shows the subject of a problem."""
+    key = get_problem_key(problem)
+    if isinstance(problem.remedy, SetNodeMode):  # Work is pending because this node is drained.
+        return Route("node", problem.remedy.node, key)
+    if problem.subject == "work" and problem.about.isdecimal():
+        return Route("work-item", problem.about, key)
+    if problem.subject == "node" and problem.about in data.nodes:
+        return Route("node", problem.about, key)
+    return Route("learning" if problem.subject == "config" else "health", problem=key)

@@ -1,0 +1,80 @@
+"""The detail page of one model: its verdict, matches, training job and place on the Elo curve."""
+
+from typing import Final
+
+from ringrift.tui import text
+from ringrift.tui.draw.charts import draw_bar
+from ringrift.tui.draw.lines import (
+    Line,
+    beside,
+    dim,
+    join,
+    panel,
+    split_width,
+    spread,
+    stack,
+    strong,
+)
+from ringrift.tui.draw.table import Column, Table
+from ringrift.tui.model_index import ModelIndex
+from ringrift.tui.page import Frame, Page
+from ringrift.tui.panels.configs import format_rating
+from ringrift.tui.panels.curves import draw_elo_panel
+from ringrift.tui.panels.models import (
+    MODEL_STATUSES,
+    describe_training,
+    describe_verdict,
+    format_score,
+)
+from ringrift.wire.views import MatchView, ModelView
+
+
+def draw(frame: Frame) -> list[Line]:
+    models, width, gap = frame.data.models, frame.width, frame.gap
+    model = models.by_hash.get(frame.route.argument)
+    if model is None:
+        return [join(" ", dim(f"Model {text.player(frame.route.argument)} has been retired."))]
+    frame.subjects |= {"model": model.sha256, "config": model.config}
+    title = join(dim(" Models › "), strong(f"{model.config} generation {model.generation}"))
+    title += join(
+        "  ", MODEL_STATUSES[model.status], "  ", format_rating(model.rating), dim(" Elo")
+    )
+    heading = [spread(title, dim(f"{model.sha256[:16]} · {text.about(model.age_s)} old "), width)]
+    matches = frame.draw(frame.arrange(_build_match_table(models, model)), width, frame.height // 3)
+    left, right = split_width(width, 1, 1) if frame.is_wide else (width, width)
+    training = panel("TRAINING", describe_training(models, model), right)
+    height = frame.height - len(matches) - len(training) - 1 - 3 * gap
+    checks = describe_verdict(models, model, width - 2, full=frame.is_wide)
+    lines = stack(heading, panel("VERDICT", checks, width, height=height), matches, gap=gap)
+    if not frame.is_wide:
+        lines = stack(lines, training, gap=gap)
+        height = frame.height - len(lines) - gap
+        return stack(lines, draw_elo_panel(models, model.config, width, height, model), gap=gap)
+    chart = draw_elo_panel(models, model.config, left, frame.height - len(lines) - gap, model)
+    return stack(lines, beside((chart, left), (training, right)), gap=gap)
+
+
+def _build_match_table(models: ModelIndex, model: ModelView) -> Table[MatchView]:
+    return Table(
+        name="matches",
+        title="MATCHES",
+        columns=[
+            Column("OPPONENT", lambda match: strong(models.describe(match.opponent))),
+            Column("WON", lambda m: f"{m.wins:,} of {m.games:,}", lambda m: m.wins, right=True),
+            Column("SCORE (95 %)", format_score, lambda match: match.score),
+            Column("", lambda match: draw_bar(match.score, 20), drop=3),
+            Column(
+                "OPENINGS", lambda m: dim(f"{m.openings:,}"), lambda m: m.openings, True, drop=2
+            ),
+            Column("TEST", lambda m: dim("sequential" if m.early else "fixed length"), drop=1),
+        ],
+        rows=model.matches,
+        key=lambda match: match.opponent,
+        empty="No matches yet",
+        subjects=lambda m: {"opponent": m.opponent} if m.opponent in models.by_hash else {},
+    )
+
+
+PAGE: Final = Page(
+    "model", "Model", draw, actions=("promote", "rollback", "evaluate"), parent="models"
+)

@@ -1,0 +1,57 @@
+"""Adapt Textual's terminal handling to redirected streams, closed terminals and NO_COLOR."""
+
+import sys
+from collections.abc import Callable
+from typing import Any, TextIO
+
+from rich.segment import Segment
+from rich.style import Style
+from textual.app import App
+from textual.color import Color
+from textual.drivers.linux_driver import LinuxDriver
+from textual.filter import Monochrome
+
+
+class SafeMonochrome(Monochrome):
+    """The NO_COLOR filter, extended to segments without a style, on which Textual's fails."""
+
+    def apply(self, segments: list[Segment], background: Color) -> list[Segment]:
+        styled = [Segment(text, style or Style.null()) for text, style, _ in segments]
+        return super().apply(styled, background)
+
+
+class _TerminalOutput:
+    """A stream that discards output after a write error, and calls `on_closed` once.
+
+    Textual writes from a thread. An exception would end it and block all later writes.
+    """
+
+    def __init__(self, stream: TextIO, on_closed: Callable[[], object]) -> None:
+        self._stream, self._on_closed = stream, on_closed
+        self._is_open = True
+
+    def write(self, text: str) -> None:
+        self._try(lambda: self._stream.write(text))
+
+    def flush(self) -> None:
+        self._try(self._stream.flush)
+
+    def fileno(self) -> int:
+        return self._stream.fileno()
+
+    def _try(self, operation: Callable[[], object]) -> None:
+        if self._is_open:
+            try:
+                operation()
+            except OSError:
+                self._is_open = False
+                self._on_closed()
+
+
+class TerminalDriver(LinuxDriver):
+    """Draws on standard output instead of standard error, and exits if the terminal closes."""
+
+    def __init__(self, app: App[Any], **options: Any) -> None:
+        super().__init__(app, **options)  # pyright: ignore[reportUnknownMemberType]
+        assert sys.__stdout__ is not None
+        self._file: Any = _TerminalOutput(sys.__stdout__, lambda: app.call_later(app.exit))

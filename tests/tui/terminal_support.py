@@ -1,0 +1,64 @@
+"""Run a command in a pseudo-terminal and read its screen through a terminal emulator."""
+
+import fcntl
+import os
+import pty
+import re
+import select
+import struct
+import subprocess
+import termios
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+import pyte
+
+TIMEOUT_S = 240.0
+
+
+class Terminal:
+    """The user's side of a terminal."""
+
+    def __init__(self, descriptor: int, columns: int, lines: int) -> None:
+        self._descriptor = descriptor
+        self._screen = pyte.Screen(columns, lines)
+        self._stream = pyte.ByteStream(self._screen)
+
+    @property
+    def text(self) -> str:
+        return "\n".join(self._screen.display)
+
+    def type(self, keys: str) -> None:
+        os.write(self._descriptor, keys.encode())
+
+    def escape(self, until: str) -> None:
+        """Press escape alone, because a key right after it would be read as alt+key."""
+        self.type("\x1b")
+        self.wait_for(until)
+
+    def wait_for(self, pattern: str) -> re.Match[str]:
+        """Read output until the screen matches a regular expression."""
+        deadline = time.monotonic() + TIMEOUT_S
+        while (found := re.search(pattern, self.text)) is None:
+            assert time.monotonic() < deadline, f"no match for {pattern!r} in\n{self.text}"
+            timeout_s = 1.0
+            while select.select([self._descriptor], [], [], timeout_s)[0]:
+                self._stream.feed(os.read(self._descriptor, 1 << 16))
+                timeout_s = 0.02
+        return found
+
+
+@contextmanager
+def run_in_terminal(command: Sequence[str], columns: int, lines: int) -> Iterator[Terminal]:
+    master, slave = pty.openpty()
+    fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", lines, columns, 0, 0))
+    env = {name: value for name, value in os.environ.items() if name not in ("COLUMNS", "LINES")}
+    env |= {"TERM": "xterm-256color", "PYTHONUTF8": "1"}
+    with subprocess.Popen(command, stdin=slave, stdout=slave, stderr=slave, env=env) as process:
+        os.close(slave)
+        try:
+            yield Terminal(master, columns, lines)
+        finally:
+            process.kill()
+            os.close(master)

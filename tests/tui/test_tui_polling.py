@@ -1,0 +1,148 @@
+"""Polling, following logs and failing over."""
+
+import asyncio
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from synthetic_cluster import SyntheticCluster
+from tui_support import FakeClient
+
+from ringrift.client import NotRunningError, RefusedError, Remote
+from ringrift.tui import queries
+from ringrift.tui.changes import describe_changes
+from ringrift.tui.connection import RETURN_INTERVAL_S, Connection
+from ringrift.tui.poller import Poller
+
+CREDENTIALS = Remote("https://anvil.invalid:8775", Path("operator"))
+
+
+class Network:
+    """Fake clients by host name. Only the hosts in `up` respond."""
+
+    def __init__(self, cluster, *up):
+        self.cluster, self.up = cluster, set(up)
+
+    def connect(self, address):
+        network, host = self, address.url.removeprefix("https://").partition(".")[0]
+
+        class Client(FakeClient):
+            async def status(self):
+                if host not in network.up:
+                    raise NotRunningError(f"Cannot connect to {host}")
+                return replace(self.cluster.status(), name=host)
+
+        return Client(self.cluster, address)
+
+
+@pytest.mark.asyncio
+async def test_connection_fails_over_to_any_known_node_and_returns(cluster):
+    network = Network(cluster, "anvil")
+    connection = Connection(CREDENTIALS, (), CREDENTIALS, network.connect)
+    await connection.fetch_status(0)
+    network.up = {"quench"}
+    with pytest.raises(NotRunningError, match="anvil"):
+        await connection.fetch_status(1)  # The first attempts go to the voters.
+    assert (await connection.fetch_status(2)).name == "quench" and connection.failed_over
+    network.up.add("anvil")
+    assert (await connection.fetch_status(3)).name == "quench"
+    assert (await connection.fetch_status(3 + RETURN_INTERVAL_S)).name == "anvil"
+    assert not connection.failed_over
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize(("address", "may_act"), [(Path("node.sock"), True), ("http://x", False)])
+async def test_older_node_allows_actions_except_on_loopback(cluster, address, may_act):
+    client = FakeClient(cluster, address)
+    client.error = RefusedError("GET /access does not exist", 404)
+    access = await Connection(address, create_client=lambda _: client).fetch_access()
+    assert (access.actions, access.logs) == (may_act, False)
+
+
+@asynccontextmanager
+async def run_poller(client, clock):
+    connection = Connection("fake", create_client=lambda _: client)
+    poller = Poller(connection, lambda: None, readonly=False, clock=lambda: clock[0])
+    try:
+        yield poller
+    finally:
+        task = asyncio.create_task(poller.run())
+        await asyncio.sleep(0)
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+
+
+async def poll(poller):
+    await poller.poll()
+    for _ in range(5):
+        await asyncio.sleep(0)
+
+
+@pytest.mark.asyncio
+async def test_queries_run_only_while_wanted_and_less_often_when_idle(cluster):
+    client, clock = FakeClient(cluster), [0.0]
+    async with run_poller(client, clock) as poller:
+
+        async def count_requests(seconds, *, active):
+            client.calls.clear()
+            for _ in range(seconds):
+                clock[0] += 1
+                if active:
+                    poller.note_input()
+                await poll(poller)
+            return client.calls.count("work")
+
+        poller.want([queries.WORK])
+        assert await count_requests(100, active=True) == 100 / queries.WORK.interval_s
+        clock[0] += 1000
+        assert await count_requests(100, active=False) == 20 / queries.WORK.interval_s
+        poller.want([])
+        assert await count_requests(100, active=True) == 0
+        assert poller.data.get(queries.WORK) is None
+
+
+@pytest.mark.asyncio
+async def test_notable_event_is_fetched_immediately(cluster):
+    client = FakeClient(cluster)
+    async with run_poller(client, [0.0]) as poller:
+        poller.want([queries.NOTABLE])
+        await poll(poller)
+        for name, requests in (("WORK_QUEUED", 1), ("PROBLEM_ENDED", 2)):
+            client.stream.put_nowait(cluster.recent_events(names=[name])[-1])
+            await poll(poller)
+            await poll(poller)
+            assert client.calls.count("recent_events") == requests
+
+
+@pytest.mark.asyncio
+async def test_failed_query_does_not_disconnect_the_dashboard(cluster):
+    def refuse():
+        raise RefusedError("GET /games does not exist", 404)
+
+    cluster.games = refuse
+    async with run_poller(FakeClient(cluster), [0.0]) as poller:
+        poller.want([queries.GAMES])
+        await poll(poller)
+        assert "does not exist" in poller.data.explain_missing(queries.GAMES)
+        assert not poller.data.disconnected and not poller.is_loading
+
+
+@pytest.mark.asyncio
+async def test_followed_log_is_bounded(cluster):
+    page, query, buffer = cluster.logs(limit=1000), queries.query_log("anvil"), None
+    cluster.logs = lambda *_, **__: page
+    for _ in range(5):
+        buffer = await query.fetch(FakeClient(cluster), buffer)
+    assert len(buffer.view.lines) == queries.MAX_LOG_LINES
+    assert buffer.dropped == 5000 - queries.MAX_LOG_LINES
+
+
+def test_elections_drains_and_restarts_are_announced_briefly():
+    before = SyntheticCluster(generations=0).status()
+    assert describe_changes(before, before) == []
+    elected = replace(before, leader_id=before.voters[1], term=13)
+    assert describe_changes(before, elected) == ["bellows is the leader in term 13."]
+    nodes = tuple(replace(node, mode="drained", age_s=1.0) for node in before.nodes)
+    assert len(describe_changes(before, replace(before, nodes=nodes))) == 3
