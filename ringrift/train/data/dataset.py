@@ -399,6 +399,8 @@ def _cell_owners(tables: Tables, final: Row) -> NDArray[np.int8]:
 
 CAPACITY_FACTOR = 1.25
 """Spare buffer capacity, in case older games are longer than the newest ones."""
+MIN_EXPECTED_FULL_SHARE = 0.2
+"""Lower bound on the share of full-search samples that is assumed when allocating buffers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -473,7 +475,9 @@ class _WindowBuffer:
     """
 
     def __init__(self, template: Dataset, rows: int) -> None:
-        scale = 1 + CAPACITY_FACTOR * rows / max(1, template.full_rows)
+        # Imported games may have few policy targets or none, which would inflate the estimate.
+        full_rows = max(1, template.full_rows, MIN_EXPECTED_FULL_SHARE * template.rows)
+        scale = 1 + CAPACITY_FACTOR * rows / full_rows
         self._config = template.config
         self._arrays: dict[str, NDArray[Any]] = {}
         self._begin: dict[str, int] = {}

@@ -236,7 +236,9 @@ class ShardFile:
     steps: int
 
 
-class _PackedGame(msgspec.Struct, frozen=True, array_like=True):
+class PackedGame(msgspec.Struct, frozen=True, array_like=True):
+    """A `GameRecord` in its stored form."""
+
     number: int
     opened: int
     opening_turns: int | None
@@ -249,7 +251,7 @@ class _PackedGame(msgspec.Struct, frozen=True, array_like=True):
 
 class _Body(msgspec.Struct, frozen=True, array_like=True):
     header: ShardHeader
-    games: tuple[_PackedGame, ...]
+    games: tuple[PackedGame, ...]
     quality: ShardQuality | None = None
 
 
@@ -257,6 +259,18 @@ class _QualityOnlyBody(msgspec.Struct, frozen=True, array_like=True):
     header: msgspec.Raw
     games: msgspec.Raw
     quality: ShardQuality | None = None
+
+
+class _MovesOnlyGame(msgspec.Struct, frozen=True, array_like=True):
+    number: int
+    opened: int
+    opening_turns: int | None
+    moves: tuple[str, ...]
+
+
+class _MovesOnlyBody(msgspec.Struct, frozen=True, array_like=True):
+    header: msgspec.Raw
+    games: tuple[_MovesOnlyGame, ...]
 
 
 def measure_quality(games: Sequence[GameRecord]) -> ShardQuality:
@@ -309,10 +323,18 @@ def write_shard(directory: Path, header: ShardHeader, games: Sequence[GameRecord
         RecordError: The games are malformed or do not match the header, or the write failed.
     """
     _check_games(header, games)
-    body = _Body(
-        header, tuple(pack_as(_PackedGame, game) for game in games), measure_quality(games)
-    )
-    content = seal("shard", VERSION, msgspec.msgpack.encode(body))
+    packed = [pack_as(PackedGame, game) for game in games]
+    return write_packed_shard(directory, header, packed, measure_quality(games))
+
+
+def write_packed_shard(
+    directory: Path,
+    header: ShardHeader,
+    games: Sequence[PackedGame],
+    quality: ShardQuality | None = None,
+) -> ShardFile:
+    """Write games that are already packed, without validating them. See `write_shard`."""
+    content = seal("shard", VERSION, msgspec.msgpack.encode(_Body(header, tuple(games), quality)))
     try:
         file = write_artifact(directory, "shard", lambda out: out.write(content))
     except OSError as error:
@@ -325,8 +347,8 @@ def write_shard(directory: Path, header: ShardHeader, games: Sequence[GameRecord
         file.sha256,
         file.bytes,
         games=len(games),
-        decisions=sum(len(game.rows) for game in games),
-        full_rows=sum(row.full for game in games for row in game.rows),
+        decisions=sum(len(game.rows.full) for game in games),
+        full_rows=sum(game.rows.full.count(1) for game in games),
         steps=sum(len(game.moves) for game in games),
     )
 
@@ -373,6 +395,19 @@ def read_quality(path: Path) -> ShardQuality | None:
         return None
 
 
+def read_moves(path: Path, sha256: str) -> list[tuple[str, ...]]:
+    """Return the moves of each game in a shard, without decoding its decisions.
+
+    Raises:
+        RecordError: The file is unreadable or damaged.
+    """
+    try:
+        _, packed = unseal("shard", read_artifact(path, sha256), _SUPPORTED_VERSIONS)
+        return [game.moves for game in msgpack_decoder(_MovesOnlyBody).decode(packed).games]
+    except ValueError as error:
+        raise RecordError(f"Cannot read shard {path}: {error}") from error
+
+
 def _check_games(header: ShardHeader, games: Sequence[GameRecord]) -> None:
     if not games or len(games) != header.games:
         raise RecordError(f"found {len(games)} games, but the header declares {header.games}.")
@@ -398,7 +433,7 @@ def _check_game(game: GameRecord) -> None:
         raise RecordError(f"game {game.number} {error}") from error
 
 
-def _unpack_game(packed: _PackedGame) -> GameRecord:
+def _unpack_game(packed: PackedGame) -> GameRecord:
     try:
         rows = unpack_rows(packed.rows, len(packed.ranking))
     except ValueError as error:

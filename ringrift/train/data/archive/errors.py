@@ -1,0 +1,39 @@
+"""The reasons why a game or a file cannot be imported."""
+
+from typing import Final, Literal
+
+Reason = Literal[
+    "illegal_move",
+    "missing_payment",
+    "unfinished",
+    "no_moves",
+    "custom_rules",
+    "malformed",
+    "config_not_in_cluster",
+]
+
+REASON_DESCRIPTIONS: Final[dict[Reason, str]] = {
+    "illegal_move": "a move is illegal under the current rules",
+    "missing_payment": "play continues after a line or territory claim without an elimination",
+    "unfinished": "the record stops before the game ends",
+    "no_moves": "the record has no moves",
+    "custom_rules": "the board, starting position or rules are not standard",
+    "malformed": "the record is not valid JSON or has invalid fields",
+    "config_not_in_cluster": "the cluster does not have the game configuration",
+}
+
+
+class RejectedGameError(Exception):
+    """One game cannot be imported. The message gives the details."""
+
+    def __init__(self, reason: Reason, detail: str = "") -> None:
+        super().__init__(detail)
+        self.reason: Reason = reason
+
+
+class SourceError(Exception):
+    """A file cannot be read to its end. The message names the file."""
+
+
+class UnrelatedFileError(SourceError):
+    """A file is intact, but holds no games in a supported format."""
