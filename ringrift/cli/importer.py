@@ -2,7 +2,8 @@
 
 import shutil
 import tempfile
-from collections.abc import Generator
+import time
+from collections.abc import Collection, Generator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -12,9 +13,12 @@ from ringrift.client import Client, ClientError, RefusedError
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.deduplication import Deduplicator, ShardContents, UnverifiableError
 from ringrift.node.lifecycle import backup
+from ringrift.node.lifecycle.recovery import RecoveryError
+from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import read_shard_facts
 from ringrift.train.base.header import has_lookahead
+from ringrift.train.data.archive.batches import Batch
 from ringrift.train.data.run_ids import derive_run_id
 from ringrift.train.data.shards import RecordError, ShardHeader, read_shard, write_shard
 from ringrift.train.runner.importer import ImportedModel, ImportedShard
@@ -52,14 +56,23 @@ class Importer:
     """
 
     def __init__(
-        self, client: Client, state: ClusterState, store: BlobStore, floor_bytes: int, options: str
+        self, client: Client, state: ClusterState, directory: Path, floor_bytes: int, options: str
     ) -> None:
-        self._client, self._state, self._options = client, state, options
-        self._store, self._floor_bytes = store, floor_bytes
+        self.client, self._state, self.options = client, state, options
+        self.directory, self._floor_bytes = directory, floor_bytes
+        self.store = BlobStore(NodePaths(directory).blobs, shared=True)
         registered = (row.facts for row in state.shards.rows.values())
         self._deduplicator = Deduplicator(
             registered, state.shards.was_retired, self._read_stored_shard
         )
+
+    def fetch_current_state(self) -> ClusterState:
+        """Return the node's state, including this import so far. Raises NotImportedError."""
+        try:
+            return fetch_state(self.client)
+        except (ClientError, RecoveryError, OSError) as error:
+            message = f"Cannot load the node's state to check for duplicates: {error}"
+            raise NotImportedError(message, RETRYABLE) from error
 
     def add(self, found: ImportedShard | ImportedModel, source: str) -> str:
         """Import a shard, or a model with its optimizer state, and describe the result.
@@ -67,10 +80,46 @@ class Importer:
         Raises:
             NotImportedError: The file was rejected, or the request failed.
         """
-        try:
+        with self._translate_errors():
             if isinstance(found, ImportedShard):
                 return self._add_games(found, source)
             return self._add_model(found, source)
+
+    def add_batch(self, batch: Batch, source: str) -> Shard:
+        """Write and register an archive shard whose games are known to be new.
+
+        Raises:
+            NotImportedError: The shard was rejected, or the request failed.
+        """
+        with self._translate_errors(), tempfile.TemporaryDirectory() as scratch:
+            header, file = batch.write(Path(scratch))
+            shard = Shard(
+                sha256=file.sha256,
+                config=header.config,
+                run_id=header.run_id,
+                first_game=header.first_game,
+                games=file.games,
+                decisions=file.decisions,
+                full_rows=file.full_rows,
+                steps=file.steps,
+                source=header.source,
+            )
+            with self._stage({file.sha256: file.path}):
+                self.client.act(ImportGames(shard, time.time_ns() // 1_000_000, source))
+        return shard
+
+    def explain_missing_configs(self, missing: Collection[str]) -> str:
+        """Return the error for games whose configurations the cluster does not have."""
+        wanted = ",".join(sorted({*missing, *self._state.configs.rows}))
+        return (
+            f"The cluster does not train {', '.join(sorted(missing))}. To import those games, run "
+            f"`ringrift config set pipeline.configs={wanted}{self.options}` and repeat the import."
+        )
+
+    @contextmanager
+    def _translate_errors(self) -> Generator[None]:
+        try:
+            yield
         except (RecordError, UnverifiableError) as error:
             raise NotImportedError(str(error)) from error
         except BlobError as error:
@@ -83,7 +132,7 @@ class Importer:
             if isinstance(error, RefusedError) and error.status == _BAD_REQUEST:
                 raise NotImportedError(
                     "The node runs an older version that cannot import this file. Restart it with "
-                    f"`ringrift restart{self._options}`."
+                    f"`ringrift restart{self.options}`."
                 ) from error
             code = RETRYABLE if _may_be_applied(error) else INVALID
             raise NotImportedError(str(error), code) from error
@@ -99,7 +148,7 @@ class Importer:
             return self._repair(files, f"this model as generation {known.generation}")
         lookahead = has_lookahead(model.path) or UNSET
         with self._stage(files):
-            reply = self._client.act(
+            reply = self.client.act(
                 ImportNetwork(model.config, model.sha256, source, model.parent, state, lookahead)
             )
         return _format_import_result(reply, f"model {model.sha256[:12]}", source)
@@ -117,9 +166,9 @@ class Importer:
                 rewritten = write_shard(Path(scratch), *selected)
                 path, sha256 = rewritten.path, rewritten.sha256
             with self._stage({sha256: path}):
-                facts = read_shard_facts(self._store.path(sha256))
+                facts = read_shard_facts(self.store.path(sha256))
                 shard = convert(facts, Shard, from_attributes=True)
-                reply = self._client.act(ImportGames(shard, found.written_ms, source))
+                reply = self.client.act(ImportGames(shard, found.written_ms, source))
         self._deduplicator.add(facts)
         result = _format_import_result(reply, f"run {facts.run_id}", source)
         if facts.run_id != header.run_id:
@@ -134,7 +183,7 @@ class Importer:
             if run_id in dropped:
                 return NotImportedError(
                     f"The cluster already has these games, but run {run_id[:12]} was dropped. To "
-                    f"use it again, run `ringrift games undrop --run {run_id}{self._options}`."
+                    f"use it again, run `ringrift games undrop --run {run_id}{self.options}`."
                 )
         return DuplicateError("The cluster already has these games.")
 
@@ -148,11 +197,11 @@ class Importer:
     @contextmanager
     def _stage(self, files: dict[str, Path]) -> Generator[list[str]]:
         """Copy files into the store, and remove the new ones if the import definitely fails."""
-        new = self._store.scrub(files)
+        new = self.store.scrub(files)
         try:
             for sha256 in new:
                 self._check_space(files[sha256].stat().st_size)
-                self._store.copy(files[sha256], sha256)
+                self.store.copy(files[sha256], sha256)
             yield new
         except Exception as error:
             if new and not _may_be_applied(error):
@@ -161,8 +210,8 @@ class Importer:
 
     def _remove_unregistered(self, hashes: list[str]) -> None:
         # A concurrent import may have registered the same files in the meantime.
-        state = fetch_state(self._client)
-        self._store.remove(
+        state = fetch_state(self.client)
+        self.store.remove(
             sha256
             for sha256 in hashes
             if sha256 not in state.shards.rows
@@ -171,7 +220,7 @@ class Importer:
         )
 
     def _check_space(self, size: int) -> None:
-        free = shutil.disk_usage(self._store.directory).free
+        free = shutil.disk_usage(self.store.directory).free
         if free - size < self._floor_bytes:
             raise NotImportedError(
                 f"The node's disk has {free / 1e9:.1f} GB free and must keep "
@@ -181,7 +230,7 @@ class Importer:
 
     def _read_stored_shard(self, sha256: str) -> ShardContents | None:
         try:
-            return read_shard(self._store.path(sha256), sha256)
+            return read_shard(self.store.path(sha256), sha256)
         except RecordError:
             return None
 

@@ -1,9 +1,12 @@
 """Test that `ringrift import` registers valid files and leaves no partial imports."""
 
 import dataclasses
+import gzip
 import shutil
+import signal
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -11,16 +14,22 @@ import pytest
 from cluster_support import Ledger
 from fake_node import FakeNode, fake_node
 from in_process import ringrift
+from legacy_games import PlayedGame, play_games, write_database, write_jsonl
 from msgspec.structs import asdict, replace
 
+from ringrift.cli import import_games
 from ringrift.cli.imports import import_files
 from ringrift.cli.selfplay import selfplay
 from ringrift.client import node_socket_path
+from ringrift.engine.terminal import trace
 from ringrift.node.api.actions import build_command
 from ringrift.node.data.blobs import BlobStore
+from ringrift.node.data.import_index import INDEX_NAME, ImportIndex
 from ringrift.node.state import commands, formats
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import ShardFacts
+from ringrift.train.base.model_export import ExportMetadata, add_export_metadata
+from ringrift.train.data.archive.conversion import Converter
 from ringrift.train.data.shards import read_shard, write_shard
 from ringrift.wire.actions import ImportGames, ImportNetwork
 from ringrift.wire.views import ErrorView
@@ -95,6 +104,23 @@ def test_imported_files_are_stored_and_registered(
     assert stored_hashes(data) == {SHARD.stem, MODEL.stem, OPTIMIZER.stem}
     captured = capsys.readouterr()
     assert captured.out.endswith("3 of 3 files imported.\n") and captured.err == ""
+
+
+def test_exported_model_is_imported_under_its_original_hash(node, data, tmp_path):
+    metadata = ExportMetadata(
+        sha256=MODEL.stem,
+        config="hex8_2p",
+        generation=1,
+        status="champion",
+        games_seen=8,
+        lineage=(),
+        rating=None,
+        anchor="random-1",
+        anchor_elo=400.0,
+    )
+    (tmp_path / "champion").write_bytes(add_export_metadata(MODEL.read_bytes(), metadata))
+    assert run_import(tmp_path / "champion", OPTIMIZER, data=data) == 0
+    assert stored_hashes(data) == {MODEL.stem, OPTIMIZER.stem}
 
 
 def test_json_reports_totals_and_errors(node: FakeNode, data: Path) -> None:
@@ -265,3 +291,159 @@ def test_import_restores_a_registered_file_that_was_lost(node, data, ledger):
     BlobStore(data / "blobs").remove([SHARD.stem])
     assert run_import(SHARD, data=data) == 0
     assert (stored_hashes(data), total_games(ledger)) == ({SHARD.stem}, 8)
+
+
+@pytest.fixture(scope="module")
+def games() -> list[PlayedGame]:
+    return list(play_games("hex8_2p", 10, seed=1))
+
+
+@pytest.fixture
+def replayed(monkeypatch: pytest.MonkeyPatch) -> list[object]:
+    """The games that the import has replayed."""
+    seen, convert = [], Converter.convert
+    monkeypatch.setattr(Converter, "convert", lambda *call: seen.append(call[1]) or convert(*call))
+    return seen
+
+
+def import_json(*arguments: str | Path, data: Path) -> tuple[int, dict]:
+    done = ringrift("import", *arguments, "--json", "--data", data)
+    return done.returncode, msgspec.json.decode(done.stdout)["games"]
+
+
+def test_same_games_in_other_files_and_formats_are_imported_once(
+    node, data, ledger, games, tmp_path, replayed
+):
+    broken = games[0]._replace(moves=games[0].moves[1:])
+    write_database(tmp_path / "a", [*games[:6], broken])
+    jsonl = write_jsonl(tmp_path / "b", games[4:])
+    (tmp_path / "c").write_bytes(gzip.compress(jsonl.read_bytes()))
+    (tmp_path / "notes.txt").write_text("unrelated")
+    (tmp_path / "settings.json").write_text('{"unrelated": true}')
+    code, first = import_json(tmp_path, data=data)
+    assert (code, first["imported"], first["duplicate"]) == (0, 10, 8)
+    assert first["rejected_by_reason"] == {"illegal_move": 1}
+
+    replayed.clear()
+    code, second = import_json(tmp_path, data=data)
+    assert (code, second["imported"], second["duplicate"], second["rejected"]) == (0, 0, 18, 1)
+    assert replayed == []
+
+    (data / INDEX_NAME).unlink()
+    assert run_import(jsonl, data=data) == 0
+    assert (total_games(ledger), len(node.actions)) == (10, 1)
+
+
+def test_records_of_registered_selfplay_games_are_duplicates(node, data, tmp_path):
+    moves = [*read_shard(SHARD)[1][0].moves]
+    start = trace.new_start("hex8_2p", swap=False)
+    record = trace.build_record(start, moves, seats=("a", "b"), seed=1, resigned=None)
+    (tmp_path / "game.jsonl").write_bytes(msgspec.json.encode(record))
+    code, counts = import_json(tmp_path / "game.jsonl", SHARD, data=data)
+    assert (code, counts["imported"], counts["duplicate"]) == (0, 0, 1)
+
+
+def test_dry_run_needs_no_node_and_writes_nothing(data, games, tmp_path):
+    path = write_jsonl(tmp_path / "games", [*games, games[0]])
+    code, counts = import_json(path, SHARD, "--dry-run", data=data)
+    assert (code, counts["imported"], counts["duplicate"]) == (0, 10, 1)
+    assert not any(data.iterdir())
+
+
+@pytest.mark.parametrize("write", [write_jsonl, write_database])
+def test_interrupted_import_resumes_at_the_next_game(
+    node, data, ledger, games, tmp_path, replayed, monkeypatch, write
+):
+    path, convert = write(tmp_path / "games", games), Converter.convert
+
+    def interrupt_fourth_game(*call):
+        if len(replayed) == 3:
+            signal.raise_signal(signal.SIGINT)
+        return convert(*call)
+
+    monkeypatch.setattr(Converter, "convert", interrupt_fourth_game)
+    assert (run_import(path, data=data), total_games(ledger)) == (130, 4)
+    code, counts = import_json(path, data=data)
+    assert (code, counts["resumed"], total_games(ledger), len(replayed)) == (0, 4, 10, 10)
+
+
+def test_import_resumes_from_its_checkpoint_after_a_lost_reply(
+    node, data, ledger, games, tmp_path, replayed, monkeypatch
+):
+    monkeypatch.setattr(import_games, "CHECKPOINT_INTERVAL_GAMES", 4)
+    path, respond = write_jsonl(tmp_path / "games", games), node.respond
+
+    def lose_second_reply(*request):
+        reply = respond(*request)
+        return (503, ErrorView(error="outcome unknown")) if len(node.actions) == 2 else reply
+
+    node.respond = lose_second_reply
+    code, counts = import_json(path, data=data)
+    assert (code, counts["imported"], total_games(ledger)) == (1, 4, 8)
+    replayed.clear()
+    assert (run_import(path, data=data), total_games(ledger), len(replayed)) == (0, 10, 6)
+
+
+def test_changed_file_is_read_again(node, data, ledger, games, tmp_path):
+    for some in (games[5:], games):
+        assert run_import(write_jsonl(tmp_path / "games", some), data=data) == 0
+    assert total_games(ledger) == 10
+
+
+def test_games_are_imported_once_their_configuration_is_added(node, data, ledger, games, tmp_path):
+    path = write_jsonl(tmp_path / "games", [*play_games("square8_3p", 2, seed=1), *games])
+    code, counts = import_json(path, data=data)
+    assert (code, counts["rejected_by_reason"]) == (2, {"config_not_in_cluster": 2})
+    ledger.do(commands.SetConfigMode(config="square8_3p", mode="active", by="n"))
+    publish(node, ledger)
+    code, counts = import_json(path, data=data)
+    assert (code, counts["imported_by_config"]) == (0, {"square8_3p": 2})
+
+
+def test_lost_games_can_be_imported_again(node, data, ledger, games, tmp_path):
+    path = write_jsonl(tmp_path / "games", games)
+    assert run_import(path, data=data) == 0
+    ledger.do(commands.ForgetShards(shards=tuple(ledger.state.shards.rows)))
+    publish(node, ledger)
+    assert (run_import(path, data=data), total_games(ledger)) == (0, 10)
+
+
+def test_earlier_import_on_another_node_is_downloaded_to_find_duplicates(
+    node, data, ledger, games, tmp_path
+):
+    assert run_import(write_jsonl(tmp_path / "first", games[:5]), data=data) == 0
+    (sha256,), store = stored_hashes(data), BlobStore(data / "blobs")
+    content, path = store.path(sha256).read_bytes(), write_jsonl(tmp_path / "all", games)
+    store.remove([sha256])
+    (data / INDEX_NAME).unlink()
+    node.raw[f"/files/{sha256}"] = (404, msgspec.json.encode(ErrorView(error="No replica")))
+    assert (run_import(path, data=data), total_games(ledger)) == (1, 5)
+    node.raw[f"/files/{sha256}"] = (200, content)
+    assert (run_import(path, data=data), total_games(ledger)) == (0, 10)
+
+
+def test_archive_shards_of_a_data_directory_are_deduplicated_by_game(
+    node, data, ledger, games, tmp_path
+):
+    assert run_import(write_jsonl(tmp_path / "first", games[:6]), data=data) == 0
+    shutil.copytree(data / "blobs", tmp_path / "old" / "blobs")
+    (tmp_path / "old" / "identity.json").write_text("{}")
+    write_jsonl(tmp_path / "old" / "node.jsonl", games)
+    ledger.do(commands.ForgetShards(shards=tuple(ledger.state.shards.rows)))
+    publish(node, ledger)
+    assert run_import(write_jsonl(tmp_path / "second", games[4:8]), data=data) == 0
+    code, counts = import_json(tmp_path / "old", data=data)
+    assert (code, counts["imported"], counts["duplicate"]) == (0, 4, 2)
+
+
+def test_concurrent_import_is_refused(node, data, games, tmp_path):
+    with closing(ImportIndex(data / INDEX_NAME)):
+        assert run_import(write_jsonl(tmp_path / "games", games), data=data) == 1
+    assert node.actions == []
+
+
+def test_games_before_the_damage_in_a_file_are_imported(node, data, ledger, games, tmp_path):
+    path = write_jsonl(tmp_path / "games", games)
+    path.write_bytes(gzip.compress(path.read_bytes())[:-200])
+    assert [run_import(path, data=data) for _ in range(2)] == [2, 2]
+    assert 0 < total_games(ledger) < 10

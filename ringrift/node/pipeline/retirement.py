@@ -4,12 +4,15 @@ Removal is permanent, but its causes can be mistakes: a mistyped window size, or
 pushes good games out of the window. A shard is therefore retired only after it has stayed outside
 the training window for `pipeline.undo_grace_s`. The start of that period is stored in the state, so
 it survives restarts and elections.
+
+Archive shards are never retired. They stay until an operator drops them.
 """
 
 from collections.abc import Iterator, Sequence
 
 from msgspec import UNSET
 
+from ringrift.node.pipeline.archive import is_archive
 from ringrift.node.pipeline.training import compute_training_window
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import (
@@ -67,10 +70,10 @@ def _retire_shards(
     state: ClusterState, config: str, settings: PipelineSettings, cutoff_ms: int
 ) -> list[Command]:
     """Retire shards whose grace period began by `cutoff_ms`, and keep the schedule current."""
-    rows, indexed = state.shards.rows, state.shards.by_age(config)
-    window = state.shards.newest(
-        config, int(RESERVE * compute_training_window(state, config, settings))
-    )
+    rows = state.shards.rows
+    indexed = [sha256 for sha256 in state.shards.by_age(config) if not is_archive(rows[sha256])]
+    samples = int(RESERVE * compute_training_window(state, config, settings))
+    window = state.shards.newest(config, samples, lambda shard: not is_archive(shard))
     outside = indexed[: len(indexed) - len(window)]
 
     scheduled = state.configs.rows[config].retirement

@@ -6,6 +6,12 @@ from itertools import islice, pairwise
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from ringrift.node.pipeline.archive import (
+    Coverage,
+    compute_selfplay_totals,
+    is_archive,
+    select_archive_shards,
+)
 from ringrift.node.pipeline.devices import (
     build_training_requirements,
     can_start_preset,
@@ -22,6 +28,7 @@ from ringrift.node.state.formats import (
     WARM_STARTS,
 )
 from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model, list_eligible_models
+from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TRAINING_PRIORITY, Kind, Needs, TrainingWork
 from ringrift.train.feedback.regression import rollback_reason
@@ -76,14 +83,19 @@ def count_required_slots(kind: Kind, slots: int) -> int:
 
 def count_new_samples(state: ClusterState, config: str) -> int:
     """Count the full-search samples added since the last training job, successful or not."""
+    return state.shards.totals_for(config).full_rows - _find_attempted_coverage(state, config).rows
+
+
+def _find_attempted_coverage(state: ClusterState, config: str) -> Coverage:
+    """Return the games and samples that training jobs have covered, successfully or not."""
     row = state.configs.rows[config]
-    tried = [row.rows_fitted]
+    tried = [Coverage(row.games_fitted, row.rows_fitted)]
     for item in state.work.matching(config, "training"):
         if item.id < (row.training_reset or 0):
             continue  # The parent model or training data changed after this job was queued.
         if item.state in ("failed", "cancelled") and isinstance(item.payload, TrainingWork):
-            tried.append(item.payload.rows_seen)
-    return state.shards.totals_for(config).full_rows - max(tried)
+            tried.append(Coverage(item.payload.games_seen, item.payload.rows_seen))
+    return Coverage(max(each.games for each in tried), max(each.rows for each in tried))
 
 
 def _is_training_due(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
@@ -107,11 +119,11 @@ def compute_required_new_samples(
     state: ClusterState, config: str, settings: PipelineSettings
 ) -> int:
     """Return the number of new samples that the next training job requires."""
-    played = state.shards.totals_for(config).full_rows
-    if played < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
+    available = state.shards.totals_for(config).full_rows
+    if available < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
         return WARM_START_SAMPLES
     return training_threshold(
-        played,
+        compute_selfplay_totals(state, config).full_rows,
         share=settings.fit_rows_share,
         first=settings.fit_first_rows,
         most=settings.fit_most_rows,
@@ -182,12 +194,8 @@ def plan_training_job(
     lineage, preset = _select_lineage(state, row.name, settings, unreachable)
     if not _can_start_training(state, lineage, row, unreachable):
         return []
-    totals = state.shards.totals_for(row.name)
-    samples = compute_training_window(state, row.name, settings)
-    window = state.shards.newest(
-        row.name, samples, lambda shard: state.has_reachable_holder(shard.holders, unreachable)
-    )
-    if not window:
+    window, samples, covered = _select_window(state, row.name, settings, unreachable)
+    if not any(shard.facts.full_rows for shard in window):
         return []
     failed = _find_last_failed_job(state, row.name)
     parent, rollback = _choose_parent(
@@ -204,9 +212,9 @@ def plan_training_job(
         parent=None if parent is None else parent.sha256,
         parent_state=None if parent is None or reset_optimizer else parent.provenance.state,
         # Every sample is new to a fresh model, but only samples in the window are drawn.
-        new_rows=min(samples, totals.full_rows - (0 if from_scratch else row.rows_fitted)),
-        games_seen=totals.games,
-        rows_seen=totals.full_rows,
+        new_rows=min(samples, covered.rows - (0 if from_scratch else row.rows_fitted)),
+        games_seen=covered.games,
+        rows_seen=covered.rows,
         learning_rate=settings.learning_rate,
         batch_size=settings.batch_size,
         max_reuse=_compute_max_reuse(state, row.name, settings),
@@ -238,6 +246,36 @@ def plan_training_job(
     return [work]
 
 
+def _select_window(
+    state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
+) -> tuple[list[Shard], int, Coverage]:
+    """Return a job's shards, the size of its window and the totals that it covers.
+
+    Archive shards are added to the self-play window. They come first, as the oldest games, so a job
+    that is short of memory leaves them out before any self-play game.
+    """
+
+    def is_reachable(shard: Shard) -> bool:
+        return state.has_reachable_holder(shard.holders, unreachable)
+
+    samples = compute_training_window(state, config, settings)
+    selfplay = state.shards.newest(
+        config, samples, lambda shard: not is_archive(shard) and is_reachable(shard)
+    )
+    archive, covered = select_archive_shards(
+        state,
+        config,
+        selfplay,
+        _find_attempted_coverage(state, config),
+        settings.window_start_rows,
+        is_reachable,
+    )
+    window = [*archive, *selfplay]
+    if archive:
+        samples = min(sum(shard.facts.full_rows for shard in window), MAX_WINDOW_SAMPLES)
+    return window, samples, covered
+
+
 def _compute_max_reuse(state: ClusterState, config: str, settings: PipelineSettings) -> float:
     """Return the maximum number of samples drawn per new sample, adjusted for data quality."""
     if not settings.feedback_quality:
@@ -249,8 +287,8 @@ def _compute_max_reuse(state: ClusterState, config: str, settings: PipelineSetti
 
 
 def compute_training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
-    """Return the size of a configuration's training window, in full-search samples."""
-    seen = state.shards.totals_for(config).full_rows
+    """Return the size of a configuration's self-play window, in full-search samples."""
+    seen = compute_selfplay_totals(state, config).full_rows
     return min(window_rows(seen, settings.window_start_rows), MAX_WINDOW_SAMPLES)
 
 

@@ -15,7 +15,8 @@ from ringrift.bounded import open_bounded, too_large_error
 from ringrift.engine.config import Config, EngineError
 from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES, MAX_SEALED_BYTES, hash_in_name
 from ringrift.train.base.header import MAX_HEADER_BYTES, HeaderError, read_header
-from ringrift.train.data.shards import RecordError, read_shard
+from ringrift.train.data.shards import RecordError, ShardHeader, read_shard
+from ringrift.wire.archive import is_archive_run
 
 MOST_HEADER_BYTES = MAX_HEADER_BYTES  # alias kept for backward compatibility
 
@@ -30,11 +31,12 @@ class UnfinishedWorkError(ImportFileError):
 
 @dataclass(frozen=True, slots=True)
 class ImportedShard:
-    """A validated shard and its modification time."""
+    """A validated shard and its modification time. An archive shard has no search results."""
 
     path: Path
     sha256: str
     written_ms: int
+    is_archive: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,8 +90,8 @@ def inspect_file(path: Path) -> ImportedFile:
         raise _unrecognized_file_error(path, str(error)) from error
     written_ms = max(0, int(1000 * status.st_mtime))
     if header is None:
-        _validate_shard(path, sha256)
-        return ImportedShard(path, sha256, written_ms)
+        run_id = _validate_shard(path, sha256).run_id
+        return ImportedShard(path, sha256, written_ms, is_archive_run(run_id))
     if hash_in_name(path) not in (None, sha256):  # safetensors files have no checksum of their own
         raise ImportFileError(
             f"{path} is damaged: its contents do not match the hash in its name. Use another "
@@ -125,11 +127,14 @@ def check_optimizer(model: ImportedModel) -> None:
 
 
 def _unrecognized_file_error(path: Path, reason: str) -> ImportFileError:
-    return ImportFileError(f"{path} is not a ringrift shard, model or optimizer state ({reason}).")
+    return ImportFileError(
+        f"{path} is not a ringrift shard, model or optimizer state ({reason}), nor a SQLite or "
+        "JSONL file of games."
+    )
 
 
-def _validate_shard(path: Path, sha256: str) -> None:
-    """Validate a shard by building its training samples.
+def _validate_shard(path: Path, sha256: str) -> ShardHeader:
+    """Validate a shard by building its training samples, and return its header.
 
     A single invalid sample would make every training job fail.
     """
@@ -152,6 +157,7 @@ def _validate_shard(path: Path, sha256: str) -> None:
             f"{path} has training targets that are negative or not finite. The model that played "
             "these games may have diverged."
         )
+    return header
 
 
 def _inspect_optimizer(path: Path, sha256: str) -> ImportedOptimizer:

@@ -12,16 +12,40 @@ _SUFFIXES = (".shard", ".safetensors", ".state")
 def find_artifacts(directory: Path, on_error: Callable[[OSError], None]) -> Iterator[Path]:
     """Yield the files under `directory` that have a known suffix or a hash as their name.
 
-    Files are selected by name so that a damaged one is reported instead of skipped. Hidden entries
-    are ignored. Symbolic links are followed, because `blobs/` may be on another disk.
+    Files are selected by name so that a damaged one is reported instead of skipped.
+    """
+    return filter(_is_artifact, _walk(directory, on_error, lambda folder: True))
+
+
+def find_other_files(directory: Path, on_error: Callable[[OSError], None]) -> Iterator[Path]:
+    """Yield the regular files that `find_artifacts` does not, which may hold recorded games.
+
+    Data directories are left out, because their logs and databases never hold games.
+    """
+    files = _walk(directory, on_error, lambda folder: not _is_data_directory(folder))
+    return (path for path in files if not _is_artifact(path) and os.path.isfile(path))  # noqa: PTH113
+
+
+def _is_artifact(path: Path) -> bool:
+    return path.suffix.lower() in _SUFFIXES or hash_in_name(path) == path.name
+
+
+def _is_data_directory(folder: Path) -> bool:
+    return os.access(folder / "identity.json", os.F_OK) and os.access(folder / "blobs", os.F_OK)
+
+
+def _walk(
+    directory: Path, on_error: Callable[[OSError], None], include: Callable[[Path], bool]
+) -> Iterator[Path]:
+    """Yield the files in the included folders, sorted by name.
+
+    Hidden entries are ignored. Links are followed, because `blobs/` may be on another disk.
     """
     visited: set[Path] = set()
     for parent, folders, names in os.walk(directory, onerror=on_error, followlinks=True):
-        if (resolved := Path(parent).resolve()) in visited:
+        if (resolved := Path(parent).resolve()) in visited or not include(resolved):
             folders.clear()
             continue
         visited.add(resolved)
         folders[:] = sorted(name for name in folders if not name.startswith("."))
-        for path in (Path(parent, name) for name in sorted(names) if not name.startswith(".")):
-            if path.suffix.lower() in _SUFFIXES or hash_in_name(path) == path.name:
-                yield path
+        yield from (Path(parent, name) for name in sorted(names) if not name.startswith("."))

@@ -57,9 +57,6 @@ class PendingBatches:
     def __init__(self) -> None:
         self._batches: dict[tuple[str, bool], Batch] = {}
 
-    def __contains__(self, fingerprint: bytes) -> bool:
-        return any(fingerprint in batch.games for batch in self._batches.values())
-
     def add(self, game: ConvertedGame, fingerprint: bytes) -> Batch | None:
         """Add a game. If a batch must be written now, remove and return it."""
         key, size = (game.config, game.swap), _estimate_size(game.packed)

@@ -53,6 +53,8 @@ PLAYER_NAME: Final = "recorded"
 """The entry of `GameRecord.models` for converted games."""
 MAX_ADDED_MOVES: Final = 32
 """Maximum number of moves added in a row. A turn without an action has at most four."""
+MAX_ENDINGS_TRIED: Final = 256
+"""Maximum number of move sequences tried to finish a record's last turn."""
 
 _SKIP_PHASES: Final = {
     "skip_placement": RING_PLACEMENT,
@@ -94,7 +96,7 @@ def compute_fingerprint(config: str, notation: Sequence[str]) -> bytes:
     return hashlib.sha256("\n".join((config, *notation)).encode()).digest()[:16]
 
 
-def _specialize(kernel: Kernel, *arguments: object) -> Kernel:
+def specialize(kernel: Kernel, *arguments: object) -> Kernel:
     """Return a kernel's entry point for the types of `arguments`, which it no longer checks.
 
     Resolving the types of `Tables` and `Scratch` takes ten times as long as a typical call.
@@ -114,9 +116,9 @@ class Converter:
         state = self._state = new_state(t)
         buffer = self._buffer = np.zeros(t.max_moves, np.int64)
         self._action_buffer = np.zeros(t.max_moves, "<i4")
-        self._legal_moves = _specialize(legal_moves, t, state, buffer, scratch)
-        self._apply_move = _specialize(apply_move, t, state, 0, scratch)
-        self._write_actions = _specialize(write_actions, t, state, buffer, 0, self._action_buffer)
+        self._legal_moves = specialize(legal_moves, t, state, buffer, scratch)
+        self._apply_move = specialize(apply_move, t, state, 0, scratch)
+        self._write_actions = specialize(write_actions, t, state, buffer, 0, self._action_buffer)
         self._matcher = MoveMatcher(config)
         self._notations: dict[int, str] = {}
         self._count = 0
@@ -176,28 +178,34 @@ class Converter:
             self._play(self._buffer.item(index))
 
     def _finish_turn(self, winner: int | None) -> bool:
-        """End the game by finishing the turn, and return whether that needed a payment.
+        """End the game by finishing the turn, and return whether that needed more than passes.
 
-        Old records stop at the winning move, before the elimination that pays for it.
+        Old records stop at the winning move, usually before the elimination that pays for it. Moves
+        are added only to a turn that has begun, and only if they lead to the recorded winner.
         """
-        if self._state[PEND] == PEND_NONE:
-            self._pass_to_end_of_turn()
-            if self._count == 0:
-                return False
-        else:
-            start, length = self._state.copy(), len(self._moves)
-            for payment in self._buffer[: self._count].tolist():
-                self._state[:] = start
-                del self._moves[length:]
-                self._play(payment)
-                self._pass_to_end_of_turn(int(start[TURN]))
-                if self._count == 0 and winner in (None, self._state[WINNER] + 1):
-                    return True
-        raise RejectedGameError("unfinished", f"no winner after {len(self._moves)} moves")
+        start, length, turn = self._state.copy(), len(self._moves), self._state.item(TURN)
+        self._pass_to_end_of_turn(turn)
+        if self._count == 0:
+            return False
+        pending = [] if winner is None or start[PHASE] == RING_PLACEMENT else [list[int]()]
+        for _ in range(MAX_ENDINGS_TRIED):
+            if not pending:
+                break
+            added = pending.pop()
+            self._state[:] = start
+            del self._moves[length:]
+            self._list_moves()
+            for code in added:
+                self._play(code)
+            if self._state[TURN] == turn:
+                pending += [[*added, code] for code in self._buffer[: self._count][::-1].tolist()]
+            self._pass_to_end_of_turn(turn)
+            if self._count == 0 and self._state[WINNER] + 1 == winner:
+                return True
+        raise RejectedGameError("unfinished", f"no winner after {length} moves")
 
-    def _pass_to_end_of_turn(self, turn: int | None = None) -> None:
+    def _pass_to_end_of_turn(self, turn: int) -> None:
         """Decline the remaining choices of a turn, then play any passes that are forced."""
-        turn = int(self._state[TURN]) if turn is None else turn
         for _ in range(MAX_ADDED_MOVES):
             index = self._find_pass()
             if index is None or (self._count > 1 and self._state[TURN] != turn):

@@ -19,9 +19,9 @@ _JSON_START: Final = re.compile(r"[\s\ufeff]*(?:[^\r\n{\0]*[\r\n]\s*)?(?:\[\s*)?
 _PICKLE_START: Final = re.compile(rb"\x80[\x02-\x05]")
 _ZIP_NAME_OFFSET: Final = 30
 _EXPLANATIONS: Final[dict[Format, str]] = {
-    "npz": "is a NumPy archive of training samples. It cannot be converted, because its input "
-    "planes omit the order of rings in a stack, so the positions cannot be rebuilt. Import the "
-    "databases or JSONL files that it was exported from.",
+    "npz": "is a NumPy archive of training samples. It cannot be converted, because games cannot "
+    "be rebuilt from input planes, which omit the order of rings in a stack. Import the databases, "
+    "JSONL files or shards that it was exported from.",
     "pickle": "is a PyTorch checkpoint or another pickle. It cannot be converted, because old "
     "models use different inputs and a different policy layout. It was not loaded, because "
     "unpickling can run code. Import the games that it was trained on, and train a new model.",

@@ -1,0 +1,287 @@
+"""One run of `ringrift import`: find the files, import each by its format and report the result."""
+
+import os
+import sqlite3
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from ringrift.cli.import_destination import ClusterDestination, DryRunDestination
+from ringrift.cli.import_games import GameImporter, defer_interrupts
+from ringrift.cli.import_report import GameCounts, ProgressLine
+from ringrift.cli.importer import INVALID, RETRYABLE, DuplicateError, Importer, NotImportedError
+from ringrift.node.data.import_index import INDEX_NAME, ImportIndex
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.train.base.header import HeaderError
+from ringrift.train.base.model_export import restore_original
+from ringrift.train.data.archive.errors import SourceError, UnrelatedFileError
+from ringrift.train.data.archive.sources import Format, detect_format
+from ringrift.train.data.shards import RecordError
+from ringrift.train.runner.importer import (
+    ImportedFile,
+    ImportedModel,
+    ImportedShard,
+    ImportFileError,
+    UnfinishedWorkError,
+    check_optimizer,
+    inspect_file,
+    order_for_import,
+)
+from ringrift.train.runner.scan import find_artifacts, find_other_files
+from ringrift.wire.text import printable
+
+MAX_SOURCE_CHARS: Final = 200
+INTERRUPTED: Final = 130
+
+
+def normalize_label(text: str) -> str:
+    """Normalize a source label to one line of printable text."""
+    return " ".join(printable(text.encode(errors="replace").decode()).split())
+
+
+@dataclass(frozen=True, slots=True)
+class _Origin:
+    """A file's source label, and whether it was named on the command line."""
+
+    source: str
+    explicit: bool
+
+
+class ImportRun:
+    """The files of one import command and their outcomes.
+
+    Args:
+        importer: The connection to the node, or None for a dry run.
+        source: The label for all files, or None for the default labels.
+    """
+
+    def __init__(self, importer: Importer | None, source: str | None) -> None:
+        self._importer = importer
+        self._source = normalize_label(source or "")[:MAX_SOURCE_CHARS]
+        self._origins: dict[Path, _Origin] = {}
+        self._game_files: dict[Path, Format | None] = {}  # None is an archive shard.
+        self._restored: dict[Path, Path] = {}
+        self._counts: list[GameCounts] = []
+        self._progress = ProgressLine()
+        self._imported = self._skipped = self.exit_code = 0
+        self._errors: list[str] = []
+
+    def execute(self, arguments: Sequence[Path]) -> dict[str, object]:
+        """Import the given files and directories, and return the result for `--json`."""
+        for path in arguments:
+            if os.access(path, os.F_OK) and path.is_dir():
+                self._scan(path)
+            else:
+                label = self._source or normalize_label(path.name)[:MAX_SOURCE_CHARS]
+                self._origins[path] = _Origin(label or "unnamed file", explicit=True)
+        with tempfile.TemporaryDirectory() as scratch:
+            ordered, orphans = order_for_import(self._validate(Path(scratch)))
+            for state in orphans:
+                self._skip(
+                    state.path,
+                    f"{state.path} is the optimizer state of model {state.network[:12]}. "
+                    "Import the two files together.",
+                )
+            for found in ordered:
+                self._submit(found)
+        if self._game_files:
+            self._import_game_files()
+        return self._finish()
+
+    def _scan(self, directory: Path) -> None:
+        def report_unreadable(error: OSError) -> None:
+            if not isinstance(error, FileNotFoundError):  # A running node deletes job directories.
+                self._report_error(f"{error.filename} cannot be read ({error.strerror}).")
+
+        found = list(find_artifacts(directory, report_unreadable))
+        others = [
+            path for path in find_other_files(directory, lambda _: None) if _may_hold_games(path)
+        ]
+        # Importing the node's own files would bring back models and games that it has removed.
+        own = set[Path]()
+        if self._importer is not None:
+            node = NodePaths(self._importer.directory.resolve())
+            own = {node.blobs.resolve(), node.work.resolve()}
+        foreign = [path for path in found if own.isdisjoint(path.parent.resolve().parents)]
+        if not found and not others:
+            self._report_error(
+                f"{directory} contains nothing to import: expected .shard, .safetensors or .state "
+                "files, SQLite or JSONL files of games, or the blobs of a data directory."
+            )
+        elif not foreign and not others:
+            self._report_error(f"{directory} contains only this node's own files.")
+        label = self._source or normalize_label(str(directory.resolve()))[-MAX_SOURCE_CHARS:]
+        for path in (*foreign, *others):
+            self._origins.setdefault(path, _Origin(label, explicit=False))
+
+    def _validate(self, scratch: Path) -> Iterator[ImportedFile]:
+        """Yield each valid shard and model once, and set the files of recorded games aside."""
+        seen: dict[str, Path] = {}
+        for number, path in enumerate(self._origins, start=1):
+            self._progress.show(f"Checking file {number} of {len(self._origins)}")
+            try:
+                if (file_format := detect_format(path)) is not None:
+                    self._game_files[path] = file_format
+                    continue
+                found = inspect_file(self._restore_export(path, scratch))
+            except UnfinishedWorkError as error:
+                self._skip(path, str(error))
+            except (ImportFileError, SourceError) as error:
+                if self._origins[path].explicit or os.path.lexists(path):
+                    self._report_error(str(error))
+                else:
+                    self._skip(path, f"{path} was deleted during the import.")
+            else:
+                if seen.setdefault(found.sha256, path) != path:
+                    self._skip(path, f"{path} is the same as {seen[found.sha256]}.")
+                elif isinstance(found, ImportedShard) and found.is_archive:
+                    self._game_files[path] = None
+                else:
+                    yield found
+
+    def _restore_export(self, path: Path, scratch: Path) -> Path:
+        """Return the original file of an exported model, and any other file unchanged."""
+        try:
+            with path.open("rb") as file:
+                if file.read(9)[4:] != b"\0\0\0\0{":  # not a safetensors file
+                    return path
+            original = restore_original(path, scratch)
+        except (HeaderError, OSError) as error:
+            raise ImportFileError(f"{path} is not a usable ringrift model ({error}).") from error
+        self._restored.setdefault(original, path)
+        return original
+
+    def _submit(self, found: ImportedShard | ImportedModel) -> None:
+        """Import a shard or a model and print the outcome."""
+        path, files = self._restored.get(found.path, found.path), 1
+        if isinstance(found, ImportedModel) and found.optimiser is not None:
+            try:
+                check_optimizer(found)
+                files = 2
+            except ImportFileError as error:
+                self._report_error(f"{error} Importing the model without it.")
+                found = replace(found, optimiser=None)
+        try:
+            if self._importer is None:
+                outcome = "valid shard" if isinstance(found, ImportedShard) else "valid model"
+            else:
+                outcome = self._importer.add(found, self._origins[path].source)
+            self._print(f"{path}: {outcome}")
+            self._imported += files
+        except DuplicateError as error:
+            self._skip(path, f"{path}: {error}", files)
+        except NotImportedError as error:
+            self._report_error(f"{path}: {error}", error.code)
+
+    def _import_game_files(self) -> None:
+        index_path = None if self._importer is None else self._importer.directory / INDEX_NAME
+        try:
+            with closing(ImportIndex(index_path)) as index:
+                self._stream_games(index)
+        except NotImportedError as error:
+            self._report_error(str(error), error.code)
+            self._print("The import stopped early. Run the same command again to resume.")
+        except sqlite3.Error as error:
+            if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY:
+                message = "Another import is running on this node. Wait for it to finish."
+            else:
+                message = (
+                    f"Cannot use {index_path or 'a temporary index'} ({error}). Check the free "
+                    "disk space. The index is safe to delete."
+                )
+            self._report_error(message, RETRYABLE)
+
+    def _stream_games(self, index: ImportIndex) -> None:
+        if self._importer is None:
+            destination = DryRunDestination(index)
+        else:
+            destination = ClusterDestination(index, self._importer, self._progress)
+        with defer_interrupts() as stop:
+            games = GameImporter(destination, self._progress, stop)
+            try:
+                for path, file_format in self._game_files.items():
+                    if not stop.is_set():
+                        self._import_game_file(games, path, file_format)
+                games.flush()
+            finally:
+                games.abandon()
+        if stop.is_set():
+            resume = "" if self._importer is None else " Run the same command again to resume."
+            self._report_error(f"Interrupted.{resume}", INTERRUPTED)
+
+    def _import_game_file(
+        self, games: GameImporter, path: Path, file_format: Format | None
+    ) -> None:
+        source, counts = self._origins[path].source, GameCounts()
+        self._counts.append(counts)
+        try:
+            if file_format is None:
+                games.add_shard(path, source, counts)
+            else:
+                games.add_file(path, file_format, source, counts)
+        except UnrelatedFileError as error:
+            self._skip(path, str(error))
+        except (SourceError, RecordError) as error:
+            self._report_error(str(error))
+        else:
+            self._print(f"{path}: {counts.format_summary()}")
+            self._imported += bool(counts.imported)
+            self._skipped += not counts.imported
+
+    def _finish(self) -> dict[str, object]:
+        """Print the totals, and return them with the error messages."""
+        games, dry_run = GameCounts(), self._importer is None
+        for counts in self._counts:
+            games.add(counts)
+        self._progress.clear()
+        if games.read:
+            print(f"\n{games.format_report(dry_run=dry_run)}\n")
+        if self._importer is not None and games.missing_configs:
+            self._report_error(self._importer.explain_missing_configs(games.missing_configs))
+        elif self._game_files and not (self.exit_code or self._imported or games.duplicate):
+            self._report_error("None of the files holds a game that can be imported.")
+        if self._importer is not None and games.imported:
+            labels = {self._origins[path].source for path in self._game_files}
+            label = repr(labels.pop()) if len(labels) == 1 else "each file's name or directory"
+            print(f"Source label for `ringrift games drop --import`: {label}")
+        skipped = f" Skipped {self._skipped}." if self._skipped else ""
+        verb = "would be imported" if dry_run else "imported"
+        print(f"{self._imported} of {len(self._origins)} files {verb}.{skipped}")
+        return {
+            "files": len(self._origins),
+            "imported": self._imported,
+            "skipped": self._skipped,
+            "errors": self._errors,
+            "dry_run": dry_run,
+            "games": games.to_json(),
+        }
+
+    def _skip(self, path: Path, reason: str, files: int = 1) -> None:
+        """Skip a valid file. Report an error if the file was named on the command line."""
+        if self._origins[path].explicit:
+            self._report_error(reason)
+        else:
+            self._print(f"Skipped: {reason}")
+            self._skipped += files
+
+    def _print(self, message: str) -> None:
+        self._progress.clear()
+        print(printable(message))
+
+    def _report_error(self, message: str, code: int = INVALID) -> None:
+        ending = "" if message.endswith((".", "`")) else "."
+        self._progress.clear()
+        print(printable(message + ending), file=sys.stderr)
+        self._errors.append((message + ending).encode(errors="replace").decode())
+        self.exit_code = max(self.exit_code, code)
+
+
+def _may_hold_games(path: Path) -> bool:
+    try:
+        return detect_format(path) is not None
+    except SourceError:
+        return True  # Validation reports the error.

@@ -1,0 +1,133 @@
+"""Schedule training on archive shards, which hold imported games without search results.
+
+An archive can be far larger than the training window and weaker than recent self-play, so it is
+kept outside the window. Consecutive training jobs each add one part of the archive to their window
+until all of it has been used. Afterward, it only fills up a window that is still small.
+
+No extra state is needed: `games_fitted` counts games from the oldest shard, so a job that reports
+fewer games than the total leaves the newest shards for the next job.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+from ringrift.node.state.shards import Shard, Shards, Totals
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import MAX_TRAINING_SHARDS
+from ringrift.wire.archive import is_archive_run
+
+PART_SIZE_FACTOR: Final = 10
+"""Archive samples per training job, as a multiple of `pipeline.window_start_rows`."""
+MAX_ARCHIVE_SHARDS: Final = 12_000
+"""Limit that `ringrift import` enforces. It leaves half of the usual index size for self-play."""
+
+
+class Coverage(NamedTuple):
+    """A number of games and full-search samples, counted from a configuration's oldest shard."""
+
+    games: int
+    rows: int
+
+
+_SelfplayTotals = dict[str, tuple[Totals, Totals]]
+"""Per configuration: the totals of all shards, and the self-play totals derived from them."""
+_cached_totals: Final = WeakKeyDictionary[Shards, _SelfplayTotals]()
+
+
+def is_archive(shard: Shard) -> bool:
+    """Return whether a shard holds imported games without search results."""
+    return is_archive_run(shard.facts.run_id)
+
+
+def compute_selfplay_totals(state: ClusterState, config: str) -> Totals:
+    """Return a configuration's totals without its archive shards.
+
+    Controllers call this after every state change, so the scan is repeated only if the totals have
+    changed.
+    """
+    totals, cached = state.shards.totals_for(config), _cached_totals.setdefault(state.shards, {})
+    if config not in cached or cached[config][0] is not totals:
+        selfplay = totals
+        for shard in filter(is_archive, state.shards.newest_first(config)):
+            selfplay = selfplay.plus(shard.facts, -1)
+        cached[config] = totals, selfplay
+    return cached[config][1]
+
+
+def select_archive_shards(
+    state: ClusterState,
+    config: str,
+    selfplay: Sequence[Shard],
+    attempted: Coverage,
+    window_start_rows: int,
+    usable: Callable[[Shard], bool],
+) -> tuple[list[Shard], Coverage]:
+    """Choose the archive shards for a training job.
+
+    Args:
+        state: The cluster state.
+        config: The game configuration.
+        selfplay: The job's self-play window.
+        attempted: What earlier jobs have covered.
+        window_start_rows: The size below which a window is filled up from the archive.
+        usable: Returns whether a shard's file is available.
+
+    Returns:
+        The shards, and the totals that the job covers. These exclude the next job's part.
+    """
+    totals, room = state.shards.totals_for(config), MAX_TRAINING_SHARDS - len(selfplay)
+    if room == 0 or compute_selfplay_totals(state, config).games == totals.games:
+        return [], Coverage(totals.games, totals.full_rows)
+    untrained = _list_newest_shards(state, config, totals.games - attempted.games)
+    part, deferred = _take_part(untrained, PART_SIZE_FACTOR * window_start_rows, room, usable)
+    covered = Coverage(
+        totals.games - sum(shard.facts.games for shard in deferred),
+        totals.full_rows - sum(shard.facts.full_rows for shard in deferred),
+    )
+    missing = window_start_rows - sum(shard.facts.full_rows for shard in selfplay)
+    missing -= sum(shard.facts.decisions for shard in part)
+    filler: list[Shard] = []
+    taken = {shard.facts.sha256 for shard in part}
+    for shard in state.shards.newest_first(config):
+        if missing <= 0 or len(filler) + len(part) >= room:
+            break
+        if is_archive(shard) and shard.facts.sha256 not in taken and usable(shard):
+            filler.append(shard)
+            missing -= shard.facts.decisions
+    return [*reversed(filler), *part], covered
+
+
+def _list_newest_shards(state: ClusterState, config: str, games: int) -> list[Shard]:
+    """Return the shards that hold the newest `games` games, oldest first."""
+    newest: list[Shard] = []
+    for shard in state.shards.newest_first(config):
+        if games <= 0:
+            break
+        newest.append(shard)
+        games -= shard.facts.games
+    return newest[::-1]
+
+
+def _take_part(
+    untrained: Sequence[Shard], max_samples: int, max_shards: int, usable: Callable[[Shard], bool]
+) -> tuple[list[Shard], Sequence[Shard]]:
+    """Return the oldest archive shards up to the limits, and the shards left for later jobs.
+
+    A job needs policy targets, so shards without any have a budget of their own and never end a
+    part. Those beyond that budget are not trained on.
+    """
+    part: list[Shard] = []
+    samples = value_only_samples = 0
+    for position, shard in enumerate(untrained):
+        if not is_archive(shard) or not usable(shard):
+            continue
+        if shard.facts.full_rows:
+            if samples >= max_samples or len(part) >= max_shards:
+                return part, untrained[position:]
+            samples += shard.facts.decisions
+            part.append(shard)
+        elif value_only_samples < max_samples and len(part) < max_shards // 2:
+            value_only_samples += shard.facts.decisions
+            part.append(shard)
+    return part, ()
