@@ -28,7 +28,7 @@ def node() -> Iterator[DocumentedNode]:
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
         node = DocumentedNode(Path(directory))
         options = ("--data", node.data, "--profile", node.profile, "--timing", "local")
-        ringrift("init", *options, "--root", Path(directory) / "root.pem")
+        ringrift("init", *options, "--name", "voter", "--root", Path(directory) / "root.pem")
         with node.client, node.running("ringrift.node.lifecycle.sentinel"):
             node.until(lambda status: status.readiness == "ready" and bool(status.configs))
             yield node

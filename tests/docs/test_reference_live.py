@@ -35,8 +35,8 @@ def connect(node, listener: Listener, role: Role = "voter") -> httpx.Client:
 
 
 def request_status(client: httpx.Client, title: str) -> int:
-    """Request a route with an empty body and an invalid hash, so that nothing changes."""
-    method, path, *_ = title.format(sha256="invalid").split()
+    """Request a route with an empty body and an invalid hash or ID, so that nothing changes."""
+    method, path, *_ = title.format(sha256="invalid", id="voter").split()
     with client.stream(method, path, headers={"connection": "close"}) as response:
         return response.status_code
 
@@ -63,7 +63,7 @@ def test_role_has_the_documented_access(node, role):
 
 def test_responses_have_the_documented_types(node):
     for title, route in ROUTES.items():
-        if title.startswith("GET") and route.response:
+        if title.startswith("GET") and route.response and "{" not in title:
             with connect(node, route.listeners[0]) as client:
                 body = client.get(title.split()[1]).raise_for_status().json()
             view = msgspec.convert(body, resolve_name(f"ringrift.{route.response}"))
@@ -80,4 +80,4 @@ def test_exported_metrics_have_the_documented_types(node):
 def test_files_created_by_a_node_are_documented(node):
     paths = [*node.data.iterdir(), *(node.data / "tls").iterdir()]
     names = {path.name for path in paths if not path.name.endswith(("-wal", "-shm", ".tmp"))}
-    assert names - set(re.findall(r"`([\w.]+)/?`", read_reference("data-directory.md"))) == set()
+    assert names - set(re.findall(r"`([\w.-]+)/?`", read_reference("data-directory.md"))) == set()

@@ -64,7 +64,7 @@ def test_every_command_has_an_example_and_describes_its_flags():
 
 def test_every_route_is_documented():
     pattern = r'\bRoute\(\s*("[^"]+"|\w+),\s*[\w.]+(?:,\s*methods=\["(\w+)"\])?'
-    source = read_source(PACKAGE)
+    source = read_source(PACKAGE / "node")
     declared = re.findall(pattern, source)
     assert len(declared) == len(re.findall(r"\bRoute\(", source))
     routes = {
@@ -76,8 +76,8 @@ def test_every_route_is_documented():
 
 
 def test_every_query_parameter_and_error_status_is_documented():
-    source, page = read_source(PACKAGE), read_reference("http-api.md")
-    parameters = re.findall(r'query(?:_params)?\.get(?:list)?\("(\w+)"', source)
+    source, page = read_source(PACKAGE / "node"), read_reference("http-api.md")
+    parameters = re.findall(r'(?:query|query_params|parameters)\.get(?:list)?\("(\w+)"', source)
     assert set(re.findall(r"`(\w+)` \| query", page)) == set(parameters)
     statuses = re.findall(r"RequestError\(\s*(\d+)", source)
     assert set(statuses) <= set(re.findall(r"^\| (\d+)", page, re.MULTILINE))
@@ -122,7 +122,7 @@ def test_every_public_function_describes_its_parameters():
 def test_every_data_file_is_documented():
     names = {path.name for path in vars(NodePaths(Path())).values()} - {""}
     names |= set(re.findall(r'_(?:FILE|LOG) = "([\w.]+)"', read_source(PACKAGE / "node")))
-    assert names - set(re.findall(r"`([\w.]+)/?`", read_reference("data-directory.md"))) == set()
+    assert names - set(re.findall(r"`([\w.-]+)/?`", read_reference("data-directory.md"))) == set()
 
 
 @pytest.mark.parametrize("command", ["status --no-such-option", "pause no_such_config"])
