@@ -2,7 +2,7 @@
 
     python benchmarks/import_speed.py [--games 10000 100000] [--format sqlite] [--directory DIR]
 
-For each size, writes random hex8_2p games in the old format (about 100 KB each) and imports them
+For each size, writes random hex8_2p games in the old format (about 115 KB each) and imports them
 into a new node that runs no jobs. Files in --directory are kept and reused. Memory is the peak sum
 of the resident sizes of the import, the node and all their children. The baseline only reads
 the same file and parses it with Python's json module.
@@ -41,6 +41,7 @@ configs = ["hex8_2p"]
 """
 RINGRIFT = str(Path(sys.executable).with_name("ringrift"))
 START_TIMEOUT_S = 120.0
+SAMPLE_INTERVAL_S = 0.5
 BASELINE_GAMES = 1_000
 
 
@@ -99,13 +100,15 @@ def measure_import(source: Path, directory: Path, node: psutil.Process) -> Measu
     command = [RINGRIFT, "import", str(source), "--json", "--data", str(directory / "d")]
     started_at, node_cpu_s = time.monotonic(), sample_tree(node)[1]
     peak, total_peak, cpu_s = 0, 0, 0.0
-    with psutil.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+        tree = psutil.Process(process.pid)
         while process.poll() is None:
-            size, used_s = sample_tree(process)
+            size, used_s = sample_tree(tree)
             peak, cpu_s = max(peak, size), max(cpu_s, used_s)
             total_peak = max(total_peak, size + sample_tree(node)[0])
-            time.sleep(0.1)
-        output = process.stdout.read()
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(SAMPLE_INTERVAL_S)
+        output, _ = process.communicate()
     if process.returncode:
         raise SystemExit(f"The import failed with exit code {process.returncode}: {output}")
     seconds, node_cpu_s = time.monotonic() - started_at, sample_tree(node)[1] - node_cpu_s

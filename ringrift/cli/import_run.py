@@ -1,6 +1,7 @@
 """One run of `ringrift import`: find the files, import each by its format and report the result."""
 
 import os
+import shlex
 import sqlite3
 import sys
 import tempfile
@@ -244,10 +245,8 @@ class ImportRun:
             self._report_error(self._importer.explain_missing_configs(games.missing_configs))
         elif self._game_files and not (self.exit_code or self._imported or games.duplicate):
             self._report_error("None of the files holds a game that can be imported.")
-        if self._importer is not None and games.imported:
-            labels = {self._origins[path].source for path in self._game_files}
-            label = repr(labels.pop()) if len(labels) == 1 else "each file's name or directory"
-            print(f"Source label for `ringrift games drop --import`: {label}")
+        if self._importer is not None:
+            self._print_labels(self._importer, games)
         skipped = f" Skipped {self._skipped}." if self._skipped else ""
         verb = "would be imported" if dry_run else "imported"
         print(f"{self._imported} of {len(self._origins)} files {verb}.{skipped}")
@@ -259,6 +258,17 @@ class ImportRun:
             "dry_run": dry_run,
             "games": games.to_json(),
         }
+
+    def _print_labels(self, importer: Importer, games: GameCounts) -> None:
+        labels = {self._origins[path].source for path in self._game_files}
+        if games.imported:
+            label = repr(min(labels)) if len(labels) == 1 else "each file's name or directory"
+            print(f"Source label for `ringrift games drop --import`: {label}")
+        for label in sorted(labels & importer.list_dropped_labels()):
+            print(
+                "Dropped games count as duplicates. To train on them again, run "
+                f"`ringrift games undrop --import {shlex.quote(label)}{importer.options}`."
+            )
 
     def _skip(self, path: Path, reason: str, files: int = 1) -> None:
         """Skip a valid file. Report an error if the file was named on the command line."""

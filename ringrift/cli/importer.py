@@ -116,6 +116,11 @@ class Importer:
             f"`ringrift config set pipeline.configs={wanted}{self.options}` and repeat the import."
         )
 
+    def list_dropped_labels(self) -> set[str]:
+        """Return the source labels of imported games that are currently dropped."""
+        dropped = (row for row in self._state.shards.rows.values() if row.dropped)
+        return {row.imported_from for row in dropped if row.imported_from}
+
     @contextmanager
     def _translate_errors(self) -> Generator[None]:
         try:
