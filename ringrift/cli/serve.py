@@ -72,11 +72,13 @@ def serve(
 
     import trio
 
+    from ringrift.node.runtime.limits import raise_open_file_limit
     from ringrift.node.runtime.reporting import logging_to
     from ringrift.serve.follower import ModelFollower
     from ringrift.serve.messages import Limits
     from ringrift.serve.run import run_server
 
+    raise_open_file_limit()  # It determines the connection limit.
     with open_registry(target) as registry:
         follower = ModelFollower(registry, models or ("champion",), config, load_resolved_model)
         listener = _listen(host, port)

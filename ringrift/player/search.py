@@ -5,6 +5,7 @@ includes the final rank, so the win head's outputs are averaged over the same tr
 """
 
 from dataclasses import dataclass
+from typing import cast
 
 import numpy as np
 import torch
@@ -49,10 +50,11 @@ class WinEvaluator:
                 outputs = self._network(torch.as_tensor(planes))
         # This is `evaluator.utilities` in NumPy. PyTorch would start its thread pool for every
         # leaf, which is many times slower than the network itself on a busy machine.
-        utilities = self.wins = _softmax(outputs.wins.numpy())
-        if outputs.ranks is not None:
-            utilities = WIN_SHARE * self.wins + _softmax(outputs.ranks.numpy()) @ self._rank_values
-        return outputs.policy.numpy(), utilities
+        self.wins = _softmax(outputs.wins.numpy())
+        if outputs.ranks is None:
+            return outputs.policy.numpy(), self.wins
+        rank_utilities = _softmax(outputs.ranks.numpy()) @ self._rank_values
+        return outputs.policy.numpy(), cast(Floats, WIN_SHARE * self.wins + rank_utilities)
 
 
 def _softmax(logits: Floats) -> Floats:

@@ -11,7 +11,6 @@ from ringrift.registry import (
     ModelReference,
     ModelReferenceError,
     ModelRegistry,
-    ModelUnavailableError,
     ResolvedModel,
     parse_reference,
 )
@@ -104,9 +103,8 @@ class ModelFollower:
             subscription.error = error
 
     def _update(self, config: str, subscription: _Subscription) -> None:
-        sha256 = self._registry.find(subscription.reference).sha256
-        if self._registry.stopped:  # Its data directory can be older than its last response.
-            raise ModelUnavailableError("The node is not running.")
+        # A stopped node's data directory can be older than its last response.
+        sha256 = self._registry.find(subscription.reference, live_only=True).sha256
         if sha256 == self.models[config].identity.sha256:
             return
         if subscription.unusable is not None and subscription.unusable[0] == sha256:

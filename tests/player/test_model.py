@@ -150,6 +150,17 @@ def test_reachable_positions_are_accepted(config):
         check_position(Game.from_text(game.state), config)
 
 
+def test_every_legal_move_is_found_without_listing_the_others():
+    games = [
+        Game.from_text(RECOVERY),
+        *play_randomly("square8_3p", 4),
+        *play_randomly("hex8_3p", 4),
+    ]
+    for game in games:
+        for move in game.legal()[:: 1 + len(game.legal()) // 20]:
+            game.copy().play(move)
+
+
 def test_model_file_determines_the_configuration(tmp_path):
     path = save_model(tmp_path, "square8_3p")
     model = load_model(path)

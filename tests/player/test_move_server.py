@@ -237,9 +237,9 @@ class FakeRegistry:
     """Resolves every reference to `champion`, or raises it if it is an error."""
 
     champion: object = "a"
-    stopped: bool = False
 
-    def find(self, reference):
+    def find(self, reference, *, live_only):
+        assert live_only
         return self.resolve(reference, None)
 
     def resolve(self, reference, config):
@@ -258,14 +258,15 @@ def test_follower_keeps_the_last_usable_model():
 
     follower = ModelFollower(registry, ["champion"], None, load)
     follower.load_all()
-    for registry.champion, registry.stopped, served, has_error in (
-        ("b", False, "b", False),
-        (ModelUnavailableError("timeout"), False, "b", True),
-        ("a", True, "b", True),
-        ("damaged", False, "b", True),
-        ("damaged", False, "b", True),
-        ("a", False, "a", False),
+    for champion, served, has_error in (
+        ("b", "b", False),
+        (ModelUnavailableError("not running"), "b", True),
+        (ModelReferenceError("no models yet"), "b", True),
+        ("damaged", "b", True),
+        ("damaged", "b", True),
+        ("a", "a", False),
     ):
+        registry.champion = champion
         follower.refresh()
         (status,) = follower.describe()
         assert (status.model.sha256, status.error is not None) == (served, has_error)
