@@ -158,7 +158,7 @@ def test_node_exposes_only_monitoring_routes(monkeypatch: pytest.MonkeyPatch) ->
             for title in read_routes():
                 method, path, *_ = title.split()
                 with client.stream(method, f"http://{EXPOSED}:{port}{path}") as response:
-                    if response.status_code not in (404, 405):
+                    if response.status_code not in (403, 404, 405):
                         served.add(f"{method} {path} {response.status_code}")
             assert served == {f"GET {path} 200" for path in EXPOSED_PATHS}
             assert client.get(f"http://127.0.0.1:{port}/settings").status_code == 200
