@@ -28,8 +28,9 @@ class Destination(Protocol):
     def index_existing_games(self, config: str) -> None:
         """Make sure that `index` has the destination's games of this configuration."""
 
-    def add(self, batch: Batch, source: str) -> None:
-        """Store a batch of games and add them to `index`."""
+    def store(self, batch: Batch, source: str) -> IndexedShard:
+        """Store a batch of games. This runs in another thread, so it must not use `index`."""
+        ...
 
 
 class DryRunDestination:
@@ -44,9 +45,9 @@ class DryRunDestination:
     def index_existing_games(self, config: str) -> None:
         pass
 
-    def add(self, batch: Batch, source: str) -> None:
+    def store(self, batch: Batch, source: str) -> IndexedShard:
         name = next(iter(batch.games)).hex()
-        self.index.add_shard(IndexedShard(name, batch.config, name, 0, 0), batch.games)
+        return IndexedShard(name, batch.config, name, 0, 0)
 
 
 class ClusterDestination:
@@ -80,7 +81,7 @@ class ClusterDestination:
                     (compute_fingerprint(config, moves) for moves in games),
                 )
 
-    def add(self, batch: Batch, source: str) -> None:
+    def store(self, batch: Batch, source: str) -> IndexedShard:
         if self._archive_shards >= MAX_ARCHIVE_SHARDS:
             raise NotImportedError(
                 f"The cluster has reached the limit of {MAX_ARCHIVE_SHARDS:,} shards of imported "
@@ -89,9 +90,7 @@ class ClusterDestination:
             )
         shard = self._importer.add_batch(batch, source)
         self._archive_shards += 1
-        self.index.add_shard(
-            IndexedShard(shard.sha256, shard.config, shard.run_id, 0, _now_ms()), batch.games
-        )
+        return IndexedShard(shard.sha256, shard.config, shard.run_id, 0, _now_ms())
 
     def _is_counted(self, shard: IndexedShard) -> bool:
         """Return whether a shard is registered or retired, as opposed to lost or deleted."""

@@ -5,6 +5,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Generator
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -15,6 +16,7 @@ from ringrift import __version__
 from ringrift.cli.import_destination import Destination
 from ringrift.cli.import_report import GameCounts, ProgressLine
 from ringrift.engine.config import Config
+from ringrift.node.data.import_index import IndexedShard
 from ringrift.train.data.archive.batches import Batch, PendingBatches
 from ringrift.train.data.archive.conversion import ConvertedGame, Converter, compute_fingerprint
 from ringrift.train.data.archive.entries import Entry
@@ -48,8 +50,9 @@ class _Checkpoint(msgspec.Struct):
 class GameImporter:
     """Imports files in order. Files with the same source label share shards.
 
-    Methods raise `NotImportedError` if the destination fails; call `abandon` in that case. Once
-    `stop` is set, `add_file` returns after the current game, and `flush` saves its position.
+    Methods raise `NotImportedError` if the destination fails, after which only `close` may be
+    called. Once `stop` is set, `add_file` returns after the current game; `flush` then saves its
+    position.
     """
 
     def __init__(
@@ -60,6 +63,8 @@ class GameImporter:
         self._pending = PendingBatches()
         self._unwritten: dict[bytes, tuple[GameCounts, ConvertedGame]] = {}
         self._checkpoints: dict[Path, tuple[_Checkpoint, GameCounts]] = {}
+        self._writer = ThreadPoolExecutor(1)
+        self._writing: tuple[Batch, Future[IndexedShard]] | None = None
         self._source = ""
         self._games_since_checkpoint = 0
 
@@ -110,14 +115,16 @@ class GameImporter:
         """Write all pending games, then save the progress through each file."""
         while (batch := self._pending.pop()) is not None:
             self._write(batch)
+        self._await_write()
         self._destination.index.save_progress(
             (path, _encode_checkpoint(*entry)) for path, entry in self._checkpoints.items()
         )
         self._checkpoints.clear()
         self._games_since_checkpoint = 0
 
-    def abandon(self) -> None:
-        """Remove the games that were not written from the counts, after the destination failed."""
+    def close(self) -> None:
+        """Stop the background thread, and remove any unwritten games from the counts."""
+        self._writer.shutdown()
         for counts, game in self._unwritten.values():
             _count_import(counts, game, -1)
         self._unwritten.clear()
@@ -145,8 +152,8 @@ class GameImporter:
         try:
             if isinstance(entry.game, RejectedGameError):
                 raise entry.game
-            self._require_config(entry.game.config.name, counts)
             converted = self._convert(entry.game)
+            self._require_config(converted.config, counts)
         except RejectedGameError as error:
             _count_rejection(counts, error, f"{path}, {entry.location}")
         else:
@@ -174,9 +181,16 @@ class GameImporter:
             self._write(batch)
 
     def _write(self, batch: Batch) -> None:
-        self._destination.add(batch, self._source)
-        for fingerprint in batch.games:
-            del self._unwritten[fingerprint]
+        """Compress and register a batch in the background, after the previous batch."""
+        self._await_write()
+        self._writing = batch, self._writer.submit(self._destination.store, batch, self._source)
+
+    def _await_write(self) -> None:
+        if self._writing is not None:
+            (batch, result), self._writing = self._writing, None
+            self._destination.index.add_shard(result.result(), batch.games)
+            for fingerprint in batch.games:
+                del self._unwritten[fingerprint]
 
 
 def _count_import(counts: GameCounts, game: ConvertedGame, change: int) -> None:

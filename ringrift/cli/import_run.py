@@ -201,15 +201,14 @@ class ImportRun:
             destination = DryRunDestination(index)
         else:
             destination = ClusterDestination(index, self._importer, self._progress)
-        with defer_interrupts() as stop:
-            games = GameImporter(destination, self._progress, stop)
-            try:
-                for path, file_format in self._game_files.items():
-                    if not stop.is_set():
-                        self._import_game_file(games, path, file_format)
-                games.flush()
-            finally:
-                games.abandon()
+        with (
+            defer_interrupts() as stop,
+            closing(GameImporter(destination, self._progress, stop)) as games,
+        ):
+            for path, file_format in self._game_files.items():
+                if not stop.is_set():
+                    self._import_game_file(games, path, file_format)
+            games.flush()
         if stop.is_set():
             resume = "" if self._importer is None else " Run the same command again to resume."
             self._report_error(f"Interrupted.{resume}", INTERRUPTED)

@@ -104,7 +104,7 @@ def specialize(kernel: Kernel, *arguments: object) -> Kernel:
     dispatcher = cast(Any, kernel)
     if not hasattr(dispatcher, "compile"):  # JIT compilation is disabled.
         return kernel
-    return dispatcher.compile(tuple(map(dispatcher.typeof_pyval, arguments)))
+    return dispatcher.compile(tuple(dispatcher.typeof_pyval(value) for value in arguments))
 
 
 class Converter:

@@ -9,6 +9,7 @@ import sqlite3
 import tempfile
 from collections.abc import Generator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -95,7 +96,7 @@ def _connect(path: Path, option: str) -> sqlite3.Connection:
     uri = f"{path.resolve().as_uri()}?{option}"
     connection = sqlite3.connect(uri, LOCK_TIMEOUT_S, isolation_level=None, uri=True)
     try:
-        connection.text_factory = lambda data: data.decode(errors="replace")
+        connection.text_factory = partial(bytes.decode, errors="replace")
         connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_RECORD_BYTES)
         connection.execute("PRAGMA trusted_schema = OFF")
         connection.execute("SELECT count(*) FROM sqlite_master").fetchall()
@@ -198,7 +199,7 @@ class _GameTables:
         query = f"SELECT rowid, {self._columns} FROM games WHERE rowid > ? ORDER BY rowid LIMIT 1"
         while rows := execute(query, (position,)).fetchall():
             position, *values = rows[0]
-            row = dict(zip(_GAME_COLUMNS, values, strict=True))
+            row = dict[str, Any](zip(_GAME_COLUMNS, values, strict=True))
             try:
                 game = self._parse_game(row)
             except RejectedGameError as error:

@@ -44,7 +44,7 @@ class MoveMatcher:
         """Return the index of `move` in `legal`, or None if it is not legal."""
         name, to = move.name, self._cells.get(move.to, _OFF_BOARD)
         if name == "place_ring":
-            count = move.count or 1
+            count = move.rings or 1
             code = moves.PLACE | to << 5 | count << 15
             return _find_code(legal, code, _TWO_FIELDS_MASK) if 1 <= count <= 3 else None
         if name == "move_stack" or name in _CAPTURES:

@@ -30,7 +30,7 @@ class RecordedMove(NamedTuple):
     Attributes:
         name: The move's name in ringrift's notation.
         player: The seat that moved, from 1.
-        count: The number of rings placed.
+        rings: The number of rings placed.
         line: The cells of the line that is processed.
         cells: The cells that collapse, or the cells of the claimed region.
         payer: The stack that pays for a recovery.
@@ -40,7 +40,7 @@ class RecordedMove(NamedTuple):
     player: int | None
     origin: Cell | None = None
     to: Cell | None = None
-    count: int | None = None
+    rings: int | None = None
     line: frozenset[Cell] = frozenset()
     cells: frozenset[Cell] = frozenset()
     payer: Cell | None = None
@@ -287,7 +287,7 @@ def parse_notation(config: Config, text: str, player: int | None = None) -> Reco
         case _, []:
             return move
         case "place_ring", [to, count]:
-            return move._replace(to=parse_cell(to), count=int(count))
+            return move._replace(to=parse_cell(to), rings=int(count))
         case "process_line" | "choose_line_option" | "choose_territory_option", [*_, cells]:
             return move._replace(cells=parse_cells(cells))
         case "eliminate_rings_from_stack" | "forced_elimination", [*_, to]:

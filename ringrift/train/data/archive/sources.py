@@ -21,7 +21,7 @@ _ZIP_NAME_OFFSET: Final = 30
 _EXPLANATIONS: Final[dict[Format, str]] = {
     "npz": "is a NumPy archive of training samples. It cannot be converted, because games cannot "
     "be rebuilt from input planes, which omit the order of rings in a stack. Import the databases, "
-    "JSONL files or shards that it was exported from.",
+    "records or shards that it was exported from.",
     "pickle": "is a PyTorch checkpoint or another pickle. It cannot be converted, because old "
     "models use different inputs and a different policy layout. It was not loaded, because "
     "unpickling can run code. Import the games that it was trained on, and train a new model.",
