@@ -92,18 +92,18 @@ async def _attach(client: "Client", target: Target, screen: ScreenName, *, reado
         readonly=readonly,
         screen=screen,
         fallbacks=resolve_addresses(target),
-        credentials=_find_credentials(client.address, target),
+        credentials=find_failover_credentials(client.address, target.profile),
     )
 
 
-def _find_credentials(address: "Address", target: Target) -> "Remote | None":
+def find_failover_credentials(address: "Address", profile: str) -> "Remote | None":
     """Return the credentials for failing over. A node's own certificate grants read access."""
     from ringrift.client import Remote
 
     if isinstance(address, Remote):
         return address
     if isinstance(address, Path) and (address.parent / "tls").is_dir():
-        return Remote("", address.parent, resolve_proxy(target.profile))
+        return Remote("", address.parent, resolve_proxy(profile))
     return None
 
 

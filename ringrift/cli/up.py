@@ -339,7 +339,7 @@ def up(
                     notes.append(announcement)
                 sentinel = _start_sentinel(profile, directory, port_offset, notes)
                 _wait_for_startup(client, sentinel)
-            _watch_node(client, sentinel)
+            _watch_node(client, sentinel, profile)
     except KeyboardInterrupt:
         pass  # Ctrl-C is the normal way to exit.
     finally:
@@ -453,13 +453,15 @@ def _require_alive(sentinel: _SentinelProcess | None) -> None:
         fail(f"The node exited with code {code}: {last}", 2 if code == 2 else 1)
 
 
-def _watch_node(client: "Client", sentinel: _SentinelProcess | None) -> None:
+def _watch_node(client: "Client", sentinel: _SentinelProcess | None, profile: str) -> None:
     if sys.stdin.isatty() and sys.stdout.isatty() and os.environ.get("TERM") != "dumb":
         import asyncio
 
+        from ringrift.cli.dashboard import find_failover_credentials
         from ringrift.tui.run import attach
 
-        asyncio.run(attach(client.address, owns_node=sentinel is not None))
+        credentials = find_failover_credentials(client.address, profile)
+        asyncio.run(attach(client.address, owns_node=sentinel is not None, credentials=credentials))
         return
     from ringrift.client import ClientError
 

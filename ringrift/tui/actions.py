@@ -16,7 +16,7 @@ class Action:
     """An action on one or more objects.
 
     Attributes:
-        verb: The name in the command palette.
+        command: The name in the command palette.
         key: The key on the pages that offer the action.
         label: The footer text.
         description: The help text.
@@ -27,7 +27,7 @@ class Action:
         optional_subject: Whether it is also available without an applicable object.
     """
 
-    verb: str
+    command: str
     key: str
     label: str
     description: str
@@ -132,7 +132,7 @@ ACTIONS: Final = (
         "e",
         "elect",
         "Force an election, won by the selected voter or by any voter.",
-        "node",
+        "voter",
         _is_follower,
         plans.plan_election,
         dangerous=True,
@@ -290,21 +290,30 @@ ACTIONS: Final = (
         plans.plan_setting_undo,
     ),
 )
-ACTIONS_BY_VERB: Final = {action.verb: action for action in ACTIONS}
+ACTIONS_BY_COMMAND: Final = {action.command: action for action in ACTIONS}
 
 
 VOTER_ONLY: Final = frozenset(
     {"elect", "voter", "non-voter", "revoke", "toggle", "promote", "rollback", "set", "undo"}
 )
-"""The verbs of the actions that a non-voter refuses to forward."""
+"""The commands of the actions that a non-voter refuses to forward."""
+
+
+def explain_unavailable(action: Action, data: ClusterData) -> str:
+    """Return why an action cannot be submitted on this connection, or an empty string."""
+    if not data.access.actions:
+        return "this dashboard is read-only"
+    if data.disconnected:
+        return "no node is reachable"
+    if action.command in VOTER_ONLY and data.status.node_id not in data.status.voters:
+        return "attach the dashboard to a voter"
+    if action.command == "elect" and len(data.status.voters) < 2:
+        return "an election needs at least two voters"
+    return ""
 
 
 def is_available(action: Action, data: ClusterData, subjects: Sequence[str]) -> bool:
     """Return whether the user may run an action on at least one of `subjects` now."""
-    if not data.access.actions or data.disconnected:
-        return False
-    if action.verb in VOTER_ONLY and data.status.node_id not in data.status.voters:
-        return False
-    if action.verb == "elect" and len(data.status.voters) < 2:
+    if explain_unavailable(action, data):
         return False
     return action.optional_subject or any(action.applies(data, key) for key in subjects)

@@ -93,6 +93,7 @@ class Dashboard(App[None]):
         self._owns_node = owns_node
         self._quit_dialog: ConfirmDialog | None = None
         self._shown_status: StatusView | None = None
+        self._discard_keys_until = 0.0
         self._is_animating = self._is_running_command = False
 
     def compose(self) -> ComposeResult:
@@ -171,6 +172,8 @@ class Dashboard(App[None]):
         is_filtering = field is self._filter_field
         if event.key in ("ctrl+c", "ctrl+q"):
             await self._quit()
+        elif event.time < self._discard_keys_until:
+            return
         elif is_filtering and event.key in ("enter", "escape", "down", "up", "tab"):
             self._close_filter(keep=event.key != "escape")
         elif field is not None and event.is_printable and event.character:
@@ -179,13 +182,22 @@ class Dashboard(App[None]):
             if not await self._check_bindings(event.key, priority=True):
                 await self._check_bindings(event.key)
         else:
-            if self.poller.data is None and event.key != "q":
-                await self.wait_until_loaded()
+            if not self.session.is_bound(event.key):  # It may apply once the page has loaded.
+                await self._wait_for_typed_key()
             await self._perform(self.session.handle_key(event.key))
         if is_filtering:
             self._apply_filter()
         if len(self.screen_stack) == 1:
             self.redraw()
+
+    async def _wait_for_typed_key(self) -> None:
+        """Wait for the page to load. If it does not, discard the keys typed in the meantime.
+
+        Otherwise the rest of a typed command or filter would run as single-key actions.
+        """
+        await self.wait_until_loaded()
+        if self.poller.data is None or self.poller.is_loading:
+            self._discard_keys_until = time.monotonic()
 
     def on_click(self, event: events.Click) -> None:
         link = self.canvas.find_link(event.screen_x, event.screen_y)
@@ -214,7 +226,7 @@ class Dashboard(App[None]):
             case Route():
                 self.session.open(intent)
             case RunAction():
-                await self._runner.confirm(intent, self.session.clear_marks)
+                await self._runner.confirm(intent, partial(self.session.clear_marks, intent))
             case CopyText(text=text):
                 self.copy_to_clipboard(text)
                 self.notify("Sent to the terminal's clipboard.")

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ringrift.tui import queries
-from ringrift.tui.actions import ACTIONS, ACTIONS_BY_VERB, Action
+from ringrift.tui.actions import ACTIONS, ACTIONS_BY_COMMAND, Action, explain_unavailable
 from ringrift.tui.page import Frame, Route
 from ringrift.tui.screens import SCREENS
 from ringrift.tui.session import Intent, RunAction
@@ -36,7 +36,7 @@ class Suggestion:
 def _list_names(data: ClusterData, kind: str) -> dict[str, str]:
     """Map the displayed name of every object of a kind to its key."""
     match kind:
-        case "node" | "circuit":
+        case "node" | "voter" | "circuit":
             return {data.get_name(node): node for node in data.nodes}
         case "member":
             return {data.get_name(member.id): member.id for member in data.status.members}
@@ -78,61 +78,61 @@ def parse_command(typed: str, frame: Frame) -> Intent | Route:
     """Interpret a command. Without names, an action applies to the selection.
 
     Raises:
-        CommandError: The verb or a name is unknown, or the action is not allowed.
+        CommandError: The command or a name is unknown, or the action is not allowed.
     """
-    verb, _, rest = typed.strip().partition(" ")
-    verb, names, data = verb.lower(), rest.split(), frame.data
-    if verb in ACTIONS_BY_VERB:
-        return _parse_action(ACTIONS_BY_VERB[verb], rest, frame)
-    if verb == "logs" and len(names) <= 1:
+    command, _, rest = typed.strip().partition(" ")
+    command, names, data = command.lower(), rest.split(), frame.data
+    if command in ACTIONS_BY_COMMAND:
+        return _parse_action(ACTIONS_BY_COMMAND[command], rest, frame)
+    if command == "logs" and len(names) <= 1:
         if not names:
             return Route("logs", data.status.node_id)
         item = names[0].removeprefix("#")
         if item.isascii() and item.isdigit() and len(item) < 16 and names[0] not in data.nodes:
             return Route("logs", f"#{item}")
         return Route("logs", _resolve(data, "node", names[0]))
-    if not names and any(verb == page.name for page in SCREENS):
-        return Route(verb)
-    if not names and verb in ("help", "quit", "q"):
-        return "help" if verb == "help" else "quit"
+    if not names and any(command == page.name for page in SCREENS):
+        return Route(command)
+    if not names and command in ("help", "quit", "q"):
+        return "help" if command == "help" else "quit"
     raise CommandError(f"Unknown command {typed.strip()!r}. Press ? for help.")
 
 
 def _parse_action(action: Action, rest: str, frame: Frame) -> RunAction:
     data, value = frame.data, ""
-    if not data.access.actions:
-        raise CommandError(f"Cannot {action.verb}: this dashboard is read-only.")
-    if action.verb == "set":
+    if reason := explain_unavailable(action, data):
+        raise CommandError(f"Cannot run {action.command}: {reason}.")
+    if action.command == "set":
         rest, _, value = rest.partition("=")
     names = rest.split()
     if action.subject == "model" and len(names) > 1 and names[0] in data.configs:
         del names[0]  # The form that `ringrift promote` accepts.
     if names and action.subject in ("", "problem"):
-        raise CommandError(f"{action.verb} takes no name.")
+        raise CommandError(f"{action.command} takes no name.")
     subjects = [_resolve(data, action.subject, name) for name in names]
     if inapplicable := [
         n for n, s in zip(names, subjects, strict=True) if not action.applies(data, s)
     ]:
         raise CommandError(
-            f"{action.verb} does not apply to {inapplicable[0]} in its current state."
+            f"{action.command} does not apply to {inapplicable[0]} in its current state."
         )
     subjects = list(dict.fromkeys(subjects)) or frame.list_subjects(action.subject)
     if not subjects and not action.optional_subject:
         noun = _NOUNS.get(action.subject, action.subject)
-        raise CommandError(f"Select or name a {noun} for {action.verb}.")
+        raise CommandError(f"Select or name a {noun} for {action.command}.")
     return RunAction(action, subjects, value.strip())
 
 
 def suggest_commands(typed: str, frame: Frame) -> list[Suggestion]:
     """Return the commands that complete `typed`, best first."""
-    verb, space, rest = typed.lstrip().partition(" ")
-    verb, data = verb.lower(), frame.data
+    command, space, rest = typed.lstrip().partition(" ")
+    command, data = command.lower(), frame.data
     if not space:
-        found = [each for each in _list_verbs(data) if verb in each.command]
-        found.sort(key=lambda each: (each.command != verb, not each.command.startswith(verb)))
+        found = [each for each in _list_commands(data) if command in each.command]
+        found.sort(key=lambda each: (each.command != command, not each.command.startswith(command)))
         return found
-    action = ACTIONS_BY_VERB.get(verb)
-    if verb == "logs" and data.access.logs:
+    action = ACTIONS_BY_COMMAND.get(command)
+    if command == "logs" and data.access.logs:
         names = [*_list_names(data, "node"), *_list_names(data, "work")]
     elif action is not None:
         known = _list_names(data, action.subject).items()
@@ -141,13 +141,13 @@ def suggest_commands(typed: str, frame: Frame) -> list[Suggestion]:
         return []
     earlier, _, last = rest.rpartition(" ")
     matches = sorted((name for name in names if last in name), key=lambda name: name != last)
-    prefix = " ".join([verb, *earlier.split()])
+    prefix = " ".join([command, *earlier.split()])
     return [Suggestion(f"{prefix} {name}", "") for name in matches[:MAX_SUGGESTIONS]]
 
 
-def _list_verbs(data: ClusterData) -> Iterator[Suggestion]:
-    if data.access.actions:
-        yield from (Suggestion(action.verb, action.description) for action in ACTIONS)
+def _list_commands(data: ClusterData) -> Iterator[Suggestion]:
+    available = (action for action in ACTIONS if not explain_unavailable(action, data))
+    yield from (Suggestion(action.command, action.description) for action in available)
     if data.access.logs:
         yield Suggestion("logs", "Show the log of a node or job.")
     yield from (Suggestion(page.name, f"Open the {page.title} screen.") for page in SCREENS)

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from ringrift.tui.actions import ACTIONS_BY_VERB
+from ringrift.tui.actions import ACTIONS_BY_COMMAND
 from ringrift.tui.page import Page
 
 NAVIGATION_KEYS: Final = (
@@ -31,7 +31,9 @@ TABLE_KEYS: Final = (
 def build_help(page: Page, *, can_act: bool) -> dict[str, Sequence[tuple[str, str]]]:
     """Return the help sections, starting with the keys of the current page."""
     actions = [
-        ACTIONS_BY_VERB[verb] for verb in ("fix", *page.actions, *page.rare_actions) if can_act
+        ACTIONS_BY_COMMAND[command]
+        for command in ("fix", *page.actions, *page.rare_actions)
+        if can_act
     ]
     own = [(action.key, action.description) for action in actions]
     own += [(key.hint, f"{key.label.capitalize()}.") for key in page.keys if key.hint]

@@ -157,8 +157,8 @@ class Page:
         name: The name in routes and in `--screen`.
         title: The tab label.
         draw: Returns the page's lines.
-        actions: The verbs of the actions that the page offers by key.
-        rare_actions: Further verbs, which the footer shows only if there is room.
+        actions: The commands of the actions that the page offers by key.
+        rare_actions: Further commands, which the footer shows only if there is room.
         keys: The page's own keys, which take precedence over table keys.
         short_title: The tab label on narrow terminals, if different.
         parent: For a detail page, the screen that it belongs to.

@@ -73,10 +73,15 @@ def _name_members(data: ClusterData, members: Sequence[str]) -> str:
 
 
 def _describe_running_jobs(data: ClusterData, nodes: Sequence[str]) -> str:
-    jobs = sum(data.nodes[node].items for node in nodes)
-    if not jobs:
-        return "No running jobs are affected."
-    return f"{text.plural(jobs, 'running job')} will save partial results and stop."
+    unreachable = [node for node in nodes if data.nodes[node].alive is False]
+    jobs = sum(data.nodes[node].items for node in nodes if node not in unreachable)
+    impact = f"{text.plural(jobs, 'running job')} will save partial results and stop."
+    if unreachable:
+        delay = (
+            f"The request takes effect on {_name_members(data, unreachable)} after reconnection."
+        )
+        return f"{impact} {delay}" if jobs else delay
+    return impact if jobs else "No running jobs are affected."
 
 
 def _require_one(keys: Sequence[str], noun: str) -> str:
@@ -122,8 +127,6 @@ def plan_restart(data: ClusterData, nodes: Sequence[str]) -> Plan:
 
 def plan_election(data: ClusterData, nodes: Sequence[str]) -> Plan:
     status = data.status
-    if len(status.voters) < 2:
-        raise NotApplicableError("An election needs at least two voters.")
     candidates = [node for node in nodes if node in status.voters and node != status.leader_id]
     successor = _require_one(candidates, "voter") if candidates else None
     name = "any eligible voter" if successor is None else data.get_name(successor)

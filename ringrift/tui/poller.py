@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from math import inf
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -23,6 +24,7 @@ NODES_PER_SLOWDOWN: Final = 100
 """An idle dashboard also slows down in proportion to clusters larger than this."""
 ACCESS_INTERVAL_S: Final = 30.0
 MIN_WAKE_INTERVAL_S: Final = 0.2
+INTERVAL_TOLERANCE_S: Final = 0.1
 ALWAYS_POLLED: Final = (queries.MODELS,)
 
 
@@ -47,6 +49,8 @@ class Poller:
         self.data: ClusterData | None = None
         self.error = ""
         """Why the latest status request failed, or an empty string."""
+        self.input_count = 0
+        """The number of key presses and clicks so far."""
         self._connection, self._on_change = connection, on_change
         self._readonly, self._clock = readonly, clock
         self._status: StatusView | None = None
@@ -54,7 +58,7 @@ class Poller:
         self._access_due_at = self._status_at = self._input_at = clock()
         self._results: dict[Query[Any], Any] = {}
         self._errors: dict[Query[Any], str] = {}
-        self._due_at: dict[Query[Any], float] = {}
+        self._started_at: dict[Query[Any], float] = {}
         self._fetches: dict[Query[Any], asyncio.Task[None]] = {}
         self._wanted: set[Query[Any]] = set(ALWAYS_POLLED)
         self._wakeup = asyncio.Event()
@@ -72,6 +76,7 @@ class Poller:
         if self._get_slowdown() > 1:
             self._wakeup.set()
         self._input_at = self._clock()
+        self.input_count += 1
 
     def want(self, wanted: Iterable[Query[Any]]) -> None:
         """Set the queries to keep updated, and start those that are new."""
@@ -79,14 +84,15 @@ class Poller:
         for query in previous - self._wanted:
             if (task := self._fetches.pop(query, None)) is not None:
                 task.cancel()
+                self._started_at.pop(query, None)
             if not query.cached:
-                for known in (self._results, self._errors, self._due_at):
+                for known in (self._results, self._errors, self._started_at):
                     known.pop(query, None)
         self._start_due_queries(self._wanted - previous)
 
     def refresh(self) -> None:
         """Repeat all requests now, such as after an action."""
-        self._due_at.clear()
+        self._started_at.clear()
         self._wakeup.set()
 
     async def run(self) -> None:
@@ -111,7 +117,7 @@ class Poller:
             if self._connection.client is not self._client:
                 await self._cancel_requests()
                 self._client, self._access_due_at = self._connection.client, self._clock()
-                self._due_at.clear()
+                self._started_at.clear()
             if self._clock() >= self._access_due_at:
                 access = await self._connection.fetch_access()
                 self._access = replace(access, actions=access.actions and not self._readonly)
@@ -121,7 +127,7 @@ class Poller:
         else:
             self._status, self._status_at, self.error = status, self._clock(), ""
             if self._stream is None or self._stream.done():
-                self._due_at.pop(queries.NOTABLE, None)
+                self._started_at.pop(queries.NOTABLE, None)
                 self._stream = asyncio.create_task(self._follow_events(self._connection.client))
             self._start_due_queries(self._wanted)
         self._publish()
@@ -138,8 +144,9 @@ class Poller:
         if client is None or self.error:
             return
         for query in candidates:
-            if query not in self._fetches and now >= self._due_at.get(query, now):
-                self._due_at[query] = now + query.interval_s * self._get_slowdown() - 0.1
+            age_s = now - self._started_at.get(query, -inf) + INTERVAL_TOLERANCE_S
+            if query not in self._fetches and age_s >= query.interval_s * self._get_slowdown():
+                self._started_at[query] = now
                 self._fetches[query] = asyncio.create_task(self._fetch(client, query))
 
     async def _fetch(self, client: AsyncClient, query: Query[Any]) -> None:
@@ -164,8 +171,8 @@ class Poller:
         with suppress(ClientError):  # The next poll reports the error and restarts the stream.
             async for event in client.events():
                 if event.name in NOTABLE_EVENTS:
-                    self._due_at.pop(queries.NOTABLE, None)
-                    self._due_at.pop(queries.MODELS, None)
+                    self._started_at.pop(queries.NOTABLE, None)
+                    self._started_at.pop(queries.MODELS, None)
                     self._wakeup.set()
 
     async def _cancel_requests(self) -> None:

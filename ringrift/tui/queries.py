@@ -109,11 +109,10 @@ def query_log(node: str | None = None, job: int | None = None) -> Query[LogBuffe
     """Return the query that follows a node log or job log."""
 
     async def fetch(client: AsyncClient, previous: LogBuffer | None) -> LogBuffer:
-        # A finished job is read again without a cursor, because another attempt may have started.
-        if previous is None or previous.view.finished:
+        if previous is None:
             return LogBuffer(await client.logs(node, job=job, limit=LOG_PAGE_LINES))
         known = previous.view
-        new = await client.logs(known.node, job=job, limit=LOG_PAGE_LINES, after=known.cursor)
+        new = await client.logs(node, job=job, limit=LOG_PAGE_LINES, after=known.cursor)
         lines = known.lines + new.lines
         excess = max(0, len(lines) - MAX_LOG_LINES)
         return LogBuffer(replace(new, lines=lines[excess:]), previous.dropped + excess)

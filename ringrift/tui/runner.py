@@ -19,7 +19,7 @@ from ringrift.wire.actions import ActionRequest, SetChampion, ShareSettings
 from ringrift.wire.views import SettingView
 
 ERROR_TIMEOUT_S: Final = 12.0
-OpenDialog = Callable[[Screen[Any], Callable[[Any], None]], Awaitable[None]]
+OpenDialog = Callable[[Screen[Any], Callable[[Any], Any]], Awaitable[None]]
 
 
 class ActionRunner:
@@ -39,7 +39,7 @@ class ActionRunner:
         subjects = [subject for subject in intent.subjects if action.applies(data, subject)]
         try:
             if not subjects and not action.optional_subject:
-                raise NotApplicableError(f"{action.verb} does not apply to the selection.")
+                raise NotApplicableError(f"{action.command} does not apply to the selection.")
             if action.plan is None:
                 await self._edit_setting(data, subjects, intent.value)
                 return
@@ -48,18 +48,25 @@ class ActionRunner:
             self._app.notify(str(error), severity="warning", markup=False)
             return
 
-        def submit(confirmed: bool | None) -> None:
-            if confirmed:
-                on_confirmed()
-                self._app.run_worker(self._submit(plan, data))
+        warnings = list_warnings(data.status, plan.requests)
+
+        async def submit(confirmed: bool | None) -> None:
+            if not confirmed:
+                return
+            current = self._poller.data or data
+            if set(list_warnings(current.status, plan.requests)) - set(warnings):
+                await self.confirm(intent, on_confirmed)  # The impact has changed meanwhile.
+                return
+            on_confirmed()
+            self._app.run_worker(self._submit(plan, data))
 
         skipped = len(intent.subjects) - len(subjects) if not action.optional_subject else 0
         note = f" The action does not apply to {skipped} of the marked rows." if skipped else ""
         dialog = ConfirmDialog(
             plan.question,
             plan.impact + note,
-            action.verb,
-            warnings=list_warnings(data.status, plan.requests),
+            action.command,
+            warnings=warnings,
             dangerous=action.dangerous,
             typed_answer=plan.typed_answer,
         )
@@ -105,17 +112,22 @@ class ActionRunner:
     async def _ask_for_value(self, setting: SettingView, value: str, error: str) -> None:
         def submit(typed: str | None) -> None:
             if typed is not None:
-                self._app.run_worker(self._submit_value(setting, typed))
+                self._app.run_worker(self._submit_value(setting, typed, self._poller.input_count))
 
         await self._open_dialog(SettingDialog(setting, value, error), submit)
 
-    async def _submit_value(self, setting: SettingView, typed: str) -> None:
+    async def _submit_value(self, setting: SettingView, typed: str, input_count: int) -> None:
         request = ShareSettings(values=((setting.name, parse_value(typed, setting.value)),))
         try:
             async with self._lock:
                 reply = await self._connection.client.act(request)
         except ClientError as error:
-            await self._ask_for_value(setting, typed, str(error))
+            if self._poller.input_count == input_count:
+                await self._ask_for_value(setting, typed, str(error))
+            else:  # The user has moved on, and the editor would capture unrelated keys.
+                self._app.notify(
+                    str(error), severity="error", markup=False, timeout=ERROR_TIMEOUT_S
+                )
         else:
             self._app.notify(f"{reply.text} (log #{reply.index})", markup=False)
             self._poller.refresh()

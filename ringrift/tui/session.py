@@ -1,18 +1,18 @@
 """Navigation and key handling, without I/O. Keys that need the application return an intent."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, Literal
 
 from ringrift.tui import chrome
-from ringrift.tui.actions import ACTIONS_BY_VERB, Action, is_available
-from ringrift.tui.draw.lines import Line, Link, fit, pad
+from ringrift.tui.actions import ACTIONS_BY_COMMAND, Action, is_available
+from ringrift.tui.draw.lines import Line, Link, fit, join, pad, warn
 from ringrift.tui.draw.table import TableState, TableView
 from ringrift.tui.page import Frame, Page, PageState, Route
 from ringrift.tui.panels.configs import CONFIG_TABLE
 from ringrift.tui.panels.problems import PROBLEM_TABLE, draw_problem_banner, find_cause
-from ringrift.tui.queries import Query
+from ringrift.tui.queries import MODELS, Query
 from ringrift.tui.screens import PAGES, SCREENS
 from ringrift.tui.state import ClusterData
 
@@ -47,6 +47,7 @@ class Binding:
     hint: str
     label: str
     run: Callable[[], Intent | None]
+    uses_table: bool = False
 
 
 class Session:
@@ -98,9 +99,10 @@ class Session:
         if words != state.filter:
             state.filter, state.cursor = words, None
 
-    def clear_marks(self) -> None:
-        """Unmark all rows of the focused table."""
-        self._table_state.marks.clear()
+    def clear_marks(self, intent: RunAction) -> None:
+        """Unmark the rows of the focused table if an action was applied to them."""
+        if self.frame and self.frame.list_subjects(intent.action.subject) == intent.subjects:
+            self._table_state.marks.clear()
 
     def render(self, data: ClusterData, width: int, height: int) -> list[Line]:
         """Draw the whole terminal: header, page and footer."""
@@ -109,6 +111,8 @@ class Session:
         room = max(1, height - len(header) - 1)
         body = self.draw_page(data, width, room)[:room]
         hints = [(binding.hint, binding.label) for binding in self.list_bindings() if binding.hint]
+        if error := data.find_stale_error([MODELS, *self.queries]):
+            body = [*pad(body, room)[:-1], join(warn(" △ Some data is out of date: "), error)]
         lines = [*header, *pad(body, room), chrome.draw_footer(data, hints, width)]
         return [fit(line, width) for line in lines[:height]]
 
@@ -121,6 +125,9 @@ class Session:
         self.state.tables.setdefault(CONFIG_TABLE, TableState()).cursor = self._config
         self.frame = Frame(data, self.route, self.state, width, height, self._config, plain)
         lines = self.page.draw(self.frame)
+        self._read_selected_config(self.frame)
+        if self._config != self.frame.config:  # A filter has hidden the selected configuration.
+            return self.draw_page(data, width, height, plain=plain)
         if self.route.problem:
             self.frame.subjects["problem"] = self.route.problem
         return lines
@@ -166,12 +173,19 @@ class Session:
 
     # Input.
 
+    def is_bound(self, key: str) -> bool:
+        """Return whether a key has an effect on the current frame."""
+        is_pending_filter = key == "slash" and self.frame is not None and not self.frame.tables
+        return not is_pending_filter and any(key in each.keys for each in self.list_bindings())
+
     def handle_key(self, key: str) -> Intent | None:
         """Apply a key. Call `render` afterwards, before the next key."""
         binding = next((each for each in self.list_bindings() if key in each.keys), None)
         if binding is None:
             return None
         frame, config = self.frame, self._config
+        if frame is not None and frame.focused is not None and binding.uses_table:
+            frame.state.focus = frame.focused.table.name  # A new panel must not take the focus.
         intent = binding.run()
         if frame is not None and self._config == config:
             self._read_selected_config(frame)
@@ -213,6 +227,8 @@ class Session:
                 bindings.append(Binding(("exclamation_mark",), "!", "problems", select))
             if frame.focused is not None:
                 bindings += _bind_table(frame, frame.focused)
+            else:  # The field absorbs the typed words, which must not run as actions.
+                bindings.append(Binding(("slash",), "", "filter", lambda: "filter"))
             bindings.append(Binding(("colon", "ctrl+p"), ":", "command", lambda: "palette"))
             bindings += _bind_actions(frame, self.page.rare_actions)
         return [
@@ -270,9 +286,9 @@ class Session:
         return []
 
 
-def _bind_actions(frame: Frame, verbs: Sequence[str]) -> list[Binding]:
+def _bind_actions(frame: Frame, commands: Sequence[str]) -> list[Binding]:
     bindings: list[Binding] = []
-    for action in (ACTIONS_BY_VERB[verb] for verb in verbs):
+    for action in (ACTIONS_BY_COMMAND[command] for command in commands):
         subjects = frame.list_subjects(action.subject)
         if is_available(action, frame.data, subjects):
             run = partial(RunAction, action, subjects)
@@ -330,4 +346,4 @@ def _bind_table(frame: Frame, view: TableView[Any]) -> list[Binding]:
         bindings.append(Binding(("f",), "f", "faults", toggle_faults))
     if view.selection:
         bindings.append(Binding(("y",), "y", "copy", copy))
-    return bindings
+    return [replace(binding, uses_table=True) for binding in bindings]

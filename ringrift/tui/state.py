@@ -1,6 +1,6 @@
 """The data that the dashboard has received from the cluster."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
@@ -59,6 +59,11 @@ class ClusterData:
         if name not in self._derived:
             self._derived[name] = compute()
         return self._derived[name]
+
+    def find_stale_error(self, queries: Iterable[Query[Any]]) -> str:
+        """Return the error of a query whose displayed result could not be updated, if any."""
+        stale = (query for query in queries if query in self.errors and query in self.results)
+        return "" if self.disconnected else next((self.errors[query] for query in stale), "")
 
     def explain_missing(self, query: Query[Any]) -> str:
         """Describe why a query has no response."""

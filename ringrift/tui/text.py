@@ -130,12 +130,6 @@ def figures(values: dict[str, MetricValue]) -> str:
     return " · ".join(f"{name.replace('_', ' ')} {figure(v)}" for name, v in values.items())
 
 
-def bar(done: int, total: int, width: int) -> str:
-    """Draw a progress bar that is legible without color."""
-    filled = 0 if total <= 0 else min(width, width * done // total)
-    return "━" * filled + "╌" * (width - filled)
-
-
 def moment(at: float) -> str:
     """Format a Unix time as the local date and time."""
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at))

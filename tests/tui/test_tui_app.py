@@ -1,5 +1,7 @@
 """The Textual application. All keys are sent in bursts, so these also test type-ahead."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 from synthetic_cluster import get_node_id
@@ -89,6 +91,64 @@ async def test_disconnection_is_shown_and_disables_actions(cluster):
         ui.client.error = None
         await ui.app.poller.poll()
         assert "Disconnected" not in ui.text
+
+
+async def test_keys_typed_while_a_page_loads_do_not_run_as_actions(cluster):
+    async with run_dashboard(cluster) as ui:
+        await ui.type("3\r/empty\r\x1b\x1bl/queue\r")
+        assert not ui.client.actions and not ui.app._exit and ui.app.session.table_filter == "queue"
+        await ui.type("9e512\r")
+        assert ui.client.actions == [api.ShareSettings((("pipeline.card_batch_size", "512"),))]
+
+
+async def test_keys_typed_while_no_node_responds_are_discarded(cluster, monkeypatch):
+    async with run_dashboard(cluster) as ui:
+        data, ui.app.poller.data, ui.app.session.frame = ui.app.poller.data, None, None
+
+        async def time_out(*_):
+            asyncio.get_running_loop().call_soon(ui.app.redraw)
+            monkeypatch.undo()
+            asyncio.get_running_loop().call_soon(setattr, ui.app.poller, "data", data)
+
+        monkeypatch.setattr(ui.app, "wait_until_loaded", time_out)
+        await ui.type(":2ry")
+        assert not ui.client.actions and ui.app.session.route.page == "overview"
+
+
+async def test_new_warning_needs_another_confirmation(cluster):
+    async with run_dashboard(cluster) as ui:
+        await ui.type(":restart bellows\r")
+        cluster.nodes[2] = replace(cluster.nodes[2], alive=False)
+        await ui.app.poller.poll()
+        await ui.type("y")
+        assert not ui.client.actions and "quorum" in ui.dialog
+
+
+async def test_late_setting_error_does_not_capture_other_keys(cluster):
+    async with run_dashboard(cluster) as ui:
+        act, released = ui.client.act, asyncio.Event()
+
+        async def act_slowly(request):
+            await released.wait()
+            return await act(request)
+
+        ui.client.act, ui.client.refusals = act_slowly, [RefusedError("too large", 400)]
+        await ui.type("9e")
+        await ui.pilot.press("5", "enter", "1")
+        released.set()
+        await ui.type("")
+        assert len(ui.app.screen_stack) == 1 and "too large" in ui.notices
+
+
+async def test_palette_selection_does_not_replace_a_typed_name(cluster):
+    async with run_dashboard(cluster) as ui:
+        await ui.type(":drain ")
+        await ui.pilot.press("down")
+        await ui.type("e\r")
+        assert "Unknown node 'e'" in ui.notices
+        await ui.type(":drain ")
+        await ui.pilot.press("down", "enter")
+        assert "Drain bellows?" in ui.dialog
 
 
 async def test_mouse_selects_tabs_and_rows(cluster):

@@ -104,6 +104,25 @@ async def test_queries_run_only_while_wanted_and_less_often_when_idle(cluster):
 
 
 @pytest.mark.asyncio
+async def test_cancelled_query_restarts_when_it_is_wanted_again(cluster):
+    async with run_poller(FakeClient(cluster), [0.0]) as poller:
+        await poll(poller)
+        for wanted in ([queries.DAY], [], [queries.DAY]):
+            poller.want(wanted)
+        await poll(poller)
+        assert poller.data.get(queries.DAY) is not None
+
+
+@pytest.mark.asyncio
+async def test_job_log_is_not_pinned_to_the_node_of_one_attempt(cluster):
+    nodes, page = [], cluster.logs(job=1)
+    cluster.logs = lambda node, **_: nodes.append(node) or page
+    query, client = queries.query_log(job=1), FakeClient(cluster)
+    buffer = await query.fetch(client, await query.fetch(client, None))
+    assert nodes == [None, None] and len(buffer.view.lines) == 2 * len(page.lines)
+
+
+@pytest.mark.asyncio
 async def test_notable_event_is_fetched_immediately(cluster):
     client = FakeClient(cluster)
     async with run_poller(client, [0.0]) as poller:

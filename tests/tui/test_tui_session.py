@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from synthetic_cluster import SyntheticCluster, get_node_id
 from tui_support import PureDashboard
 
-from ringrift.tui.actions import ACTIONS, ACTIONS_BY_VERB
+from ringrift.tui import queries
+from ringrift.tui.actions import ACTIONS, ACTIONS_BY_COMMAND
 from ringrift.tui.commands import CommandError, parse_command, suggest_commands
 from ringrift.tui.draw.lines import Link
 from ringrift.tui.page import Route
@@ -58,15 +59,17 @@ def test_no_two_keys_conflict_on_any_page(cluster):
 
 
 def test_every_action_is_offered_on_some_page():
-    offered = {verb for page in PAGES.values() for verb in (*page.actions, *page.rare_actions)}
-    assert offered | {"fix"} == ACTIONS_BY_VERB.keys()
+    offered = {
+        command for page in PAGES.values() for command in (*page.actions, *page.rare_actions)
+    }
+    assert offered | {"fix"} == ACTIONS_BY_COMMAND.keys()
 
 
 def test_every_action_is_in_the_manual():
     manual = (Path(__file__).parents[2] / "docs/guides/dashboard.md").read_text(encoding="utf-8")
     rows = [line.split("|") for line in manual.splitlines() if line.startswith("| `")]
     for action in ACTIONS:
-        assert any(f"`{action.key}`" in row[1] and f"`{action.verb}`" in row[2] for row in rows)
+        assert any(f"`{action.key}`" in row[1] and f"`{action.command}`" in row[2] for row in rows)
 
 
 def test_numbers_sort_largest_first_and_unknown_values_last(cluster):
@@ -121,7 +124,7 @@ def test_action_applies_to_marked_rows_even_if_filtered_out(cluster):
         screen.filter(name)
         screen.press(" ")
     assert screen.press("d") == RunAction(
-        ACTIONS_BY_VERB["drain"], [get_node_id(4), get_node_id(6)]
+        ACTIONS_BY_COMMAND["drain"], [get_node_id(4), get_node_id(6)]
     )
     assert len(screen.press("y").text.splitlines()) == 2
 
@@ -149,7 +152,7 @@ def test_viewer_is_offered_no_actions_or_logs(cluster):
         assert not screen.hints & {"logs", *(action.label for action in ACTIONS)}
         assert "press a" not in screen.text
     suggested = {each.command for each in suggest_commands("", screen.session.frame)}
-    assert not suggested & {"logs", *ACTIONS_BY_VERB}
+    assert not suggested & {"logs", *ACTIONS_BY_COMMAND}
     with pytest.raises(CommandError, match="read-only"):
         parse_command("drain forge", screen.session.frame)
 
@@ -158,7 +161,7 @@ def test_problem_leads_to_its_cause_and_back(cluster):
     screen = PureDashboard(cluster, "models")
     screen.press("!", "\r")
     assert screen.session.route[:2] == ("work-item", "1")
-    assert "ringrift work retry 1" in screen.text and screen.press("a").action.verb == "fix"
+    assert "ringrift work retry 1" in screen.text and screen.press("a").action.command == "fix"
     screen.press("!", "\r")
     assert screen.session.route[:2] == ("node", get_node_id(8)) and "fix" not in screen.hints
     cluster.troubled = False
@@ -177,6 +180,28 @@ def test_selected_configuration_is_shared_by_all_screens(cluster):
     assert screen.table.current.name == "hex8_4p"
     screen.press("k", "k", "\r")
     assert "MODELS hex8_2p" in screen.text
+
+
+def test_new_problem_does_not_take_the_focus(cluster):
+    cluster.troubled = False
+    screen = PureDashboard(cluster)
+    screen.press("j")
+    cluster.troubled = True
+    screen.refresh()
+    assert screen.table.current.name == "hex8_3p"
+
+
+def test_filter_selects_the_configuration_for_the_whole_screen(cluster):
+    screen = PureDashboard(cluster, "learning")
+    screen.filter("hex8_4p")
+    assert screen.session.frame.config == "hex8_4p"
+
+
+def test_result_that_cannot_be_updated_is_marked(cluster):
+    screen = PureDashboard(cluster, "work")
+    screen._errors[queries.WORK] = "timed out"
+    screen.render()
+    assert "timed out" in screen.find_line("out of date")
 
 
 def test_log_viewer_follows_until_the_cursor_moves(cluster):
@@ -216,7 +241,7 @@ def test_invalid_commands_are_rejected(cluster, command):
         parse_command(command, PureDashboard(cluster, "work").session.frame)
 
 
-def test_suggestions_complete_verbs_and_applicable_names(cluster):
+def test_suggestions_complete_commands_and_applicable_names(cluster):
     frame = PureDashboard(cluster).session.frame
     assert [each.command for each in suggest_commands("dr", frame)] == ["drain", "undrain"]
     assert [each.command for each in suggest_commands("drain kiln f", frame)] == [

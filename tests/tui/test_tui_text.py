@@ -64,9 +64,3 @@ def test_rates_have_three_significant_digits() -> None:
 def test_players_are_shown_by_short_hash_or_name() -> None:
     assert text.player("heuristic-1") == "heuristic-1"
     assert text.player(dashboard.sha(6)) == dashboard.sha(6)[:8]
-
-
-def test_bar_fits_its_width() -> None:
-    assert text.bar(0, 0, 4) == "╌╌╌╌"
-    assert text.bar(1, 2, 4) == "━━╌╌"
-    assert text.bar(9, 2, 4) == "━━━━"

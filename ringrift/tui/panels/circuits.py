@@ -39,7 +39,7 @@ def _describe_fold(data: ClusterData, node: str, listed: int, total: int, state:
 def build_circuit_table(
     data: ClusterData,
     rows: Sequence[NodeCircuit],
-    total: int,
+    total: int | None,
     *,
     show_node: bool,
     unlisted: int = 0,
@@ -49,6 +49,7 @@ def build_circuit_table(
     `total` includes breakers that are not in `rows`, of which `unlisted` are open.
     """
     tripped = sum(row.view.state != "closed" for row in rows) + unlisted
+    is_known, count = total is not None or bool(rows), max(total or 0, len(rows))
 
     def format_retry(row: NodeCircuit) -> str:
         if row.view.state == "closed":
@@ -76,17 +77,19 @@ def build_circuit_table(
             [
                 _count(tripped, "open", is_fault=True),
                 dim(f"{unlisted} more on node pages" if unlisted else ""),
-                _count(max(total, len(rows)) - tripped, "closed", is_fault=False),
+                _count(count - tripped, "closed", is_fault=False),
             ]
+            if is_known
+            else []
         ),
-        empty="No circuit breakers are open",
+        empty="No circuit breakers are open" if is_known else "Not reported",
         subjects=lambda row: {"circuit": f"{row.node}/{row.view.name}", "node": row.node},
         is_fault=lambda row: row.view.state != "closed",
         folding=Folding(
             lambda row: "closed" if row.view.state == "closed" else None,
             0,
             lambda hidden: _describe_fold(
-                data, hidden[0].node, len(hidden), total - tripped, "closed"
+                data, hidden[0].node, len(hidden), count - tripped, "closed"
             ),
         ),
         headings=tripped > 0,
@@ -105,10 +108,11 @@ def _describe_loop(loop: LoopView) -> str:
 
 
 def build_loop_table(
-    data: ClusterData, rows: Sequence[NodeLoop], total: int, *, show_node: bool
+    data: ClusterData, rows: Sequence[NodeLoop], total: int | None, *, show_node: bool
 ) -> Table[NodeLoop]:
     """List background loops. `total` includes healthy loops that are not in `rows`."""
     failing = sum(row.view.healthy is False for row in rows)
+    is_known, count = total is not None or bool(rows), max(total or 0, len(rows))
     columns: list[Column[NodeLoop]] = [
         Column("NODE", lambda row: data.get_name(row.node)),
         Column("LOOP", lambda row: (bad if row.view.healthy is False else Span)(row.view.name)),
@@ -128,17 +132,19 @@ def build_loop_table(
         note=separate(
             [
                 _count(failing, "failing", is_fault=True),
-                _count(max(total, len(rows)) - failing, "running", is_fault=False),
+                _count(count - failing, "running", is_fault=False),
             ]
+            if is_known
+            else []
         ),
-        empty="No background loops are failing",
+        empty="No background loops are failing" if is_known else "Not reported",
         subjects=lambda row: {"node": row.node},
         is_fault=lambda row: row.view.healthy is False,
         folding=Folding(
             lambda row: None if row.view.healthy is False else "healthy",
             0,
             lambda hidden: _describe_fold(
-                data, hidden[0].node, len(hidden), total - failing, "running normally"
+                data, hidden[0].node, len(hidden), count - failing, "running normally"
             ),
         ),
         headings=failing > 0,

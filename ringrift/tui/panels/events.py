@@ -2,13 +2,14 @@
 
 import re
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from ringrift.tui import text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Content, Span, dim
 from ringrift.tui.draw.table import Column, Table
 from ringrift.tui.notable import FAULT_EVENTS, NOTABLE_EVENTS
+from ringrift.tui.queries import Query
 from ringrift.tui.state import ClusterData
 from ringrift.wire.views import EventView
 
@@ -49,9 +50,18 @@ def _list_subjects(data: ClusterData, event: EventView) -> dict[str, str]:
 
 
 def build_event_table(
-    data: ClusterData, events: Sequence[EventView], title: str, note: Content, *, compact: bool
+    data: ClusterData,
+    events: Sequence[EventView],
+    title: str,
+    note: Content,
+    *,
+    compact: bool,
+    source: Query[Any],
 ) -> Table[EventView]:
-    """List events, newest first. The compact form has no headings and fewer columns."""
+    """List events from the query `source`, newest first.
+
+    The compact form has no headings and fewer columns.
+    """
 
     def format_time(event: EventView) -> Span:
         is_old = data.status.at - event.at >= 86_400
@@ -79,7 +89,7 @@ def build_event_table(
         rows=events[::-1],
         key=lambda event: str(event.seq),
         note=note,
-        empty="No events yet",
+        empty="No events yet" if source in data.results else data.explain_missing(source),
         subjects=lambda event: _list_subjects(data, event),
         search=lambda e: f"{e.name} {e.config or ''} {e.node or ''} {e.text} {_describe(data, e)}",
         is_fault=lambda event: event.name in FAULT_EVENTS,

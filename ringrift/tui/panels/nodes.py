@@ -27,7 +27,7 @@ def sort_nodes(data: ClusterData) -> list[NodeView]:
 
 
 def list_node_subjects(node: NodeView) -> dict[str, str]:
-    return {"node": node.id, "member": node.id, "circuit": node.id}
+    return dict.fromkeys(("node", "member", "voter", "circuit"), node.id)
 
 
 def format_node_name(data: ClusterData, node: NodeView) -> Span:

@@ -33,7 +33,7 @@ class Incident:
 def draw(frame: Frame) -> list[Line]:
     data, width, gap = frame.data, frame.width, frame.gap
     notable = frame.fetch(queries.NOTABLE) or ()
-    view = frame.arrange(_build_event_table(frame, notable))
+    view = frame.arrange(_build_event_table(frame))
     incidents, top = _list_incidents(data, notable), list[Line]()
     if incidents:
         top = frame.draw(frame.arrange(_build_incident_table(incidents)), width, frame.height // 5)
@@ -51,10 +51,11 @@ def draw(frame: Frame) -> list[Line]:
     return stack(lines, draw_log_tail(frame, queries.query_log(node), title, size, until), gap=gap)
 
 
-def _build_event_table(frame: Frame, notable: Sequence[EventView]) -> Table[EventView]:
+def _build_event_table(frame: Frame) -> Table[EventView]:
     """List notable or all events. A filter also searches the node's whole history."""
     data, show_all = frame.data, frame.state.alternate or frame.plain
-    events = (frame.fetch(queries.EVENTS) or ()) if show_all else notable
+    source = queries.EVENTS if show_all else queries.NOTABLE
+    events = frame.fetch(source) or ()
     scope = join(accent("[all]" if show_all else "[notable]"))
     typed = frame.state.tables.get(EVENT_TABLE, TableState()).filter.split()
     if words := " ".join(word for word in typed if not word.startswith("!")):
@@ -68,7 +69,7 @@ def _build_event_table(frame: Frame, notable: Sequence[EventView]) -> Table[Even
             scope = join(dim(f"latest {len(found)} matches"))
         else:
             scope = join(dim("whole history"))
-    return build_event_table(data, events, "EVENTS", scope, compact=False)
+    return build_event_table(data, events, "EVENTS", scope, compact=False, source=source)
 
 
 def _list_incidents(data: ClusterData, events: Sequence[EventView]) -> list[Incident]:

@@ -142,15 +142,14 @@ def _draw_activity(
     data = frame.data
     circuits = (detail and detail.circuits) or node.circuits or ()
     loops = (detail and detail.loops) or node.failing_loops or ()
-    jobs = frame.arrange(_build_job_table(node, () if detail is None else detail.work))
+    known = tuple(i for i in data.work.values() if i.state == "claimed" and i.node == node.id)
+    jobs = frame.arrange(_build_job_table(node, known if detail is None else detail.work))
     circuit_rows = [NodeCircuit(node.id, circuit) for circuit in circuits]
     loop_rows = [NodeLoop(node.id, loop) for loop in loops]
     views = [
         jobs,
-        frame.arrange(
-            build_circuit_table(data, circuit_rows, node.circuit_count or 0, show_node=False)
-        ),
-        frame.arrange(build_loop_table(data, loop_rows, node.loop_count or 0, show_node=False)),
+        frame.arrange(build_circuit_table(data, circuit_rows, node.circuit_count, show_node=False)),
+        frame.arrange(build_loop_table(data, loop_rows, node.loop_count, show_node=False)),
     ]
     return frame.draw_stacked(views, width, height)
 
@@ -172,7 +171,7 @@ def _build_job_table(node: NodeView, items: tuple[WorkView, ...]) -> Table[WorkV
         rows=items,
         key=lambda item: str(item.id),
         note=f"{text.count(node.slots_busy)} of {node.slots} slots" if node.slots else "",
-        empty="This node has no job kinds enabled" if node.kinds == () else "None",
+        empty="Unknown" if node.items else "This node runs no jobs" if node.kinds == () else "None",
         subjects=lambda item: {"work": str(item.id)},
         headings=False,
     )

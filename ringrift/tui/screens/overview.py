@@ -239,7 +239,9 @@ def _draw_events(frame: Frame, width: int, height: int) -> list[Line]:
     models = sum(config.generation for config in data.status.configs)
     totals = f"{text.plural(games, 'game')} · {text.plural(models, 'model')}"
     events = frame.fetch(queries.NOTABLE) or ()
-    table = build_event_table(data, events, "NOTABLE EVENTS", totals, compact=True)
+    table = build_event_table(
+        data, events, "NOTABLE EVENTS", totals, compact=True, source=queries.NOTABLE
+    )
     view: TableView[EventView] = frame.arrange(table)
     return frame.draw(view, width, height)
 

@@ -22,7 +22,7 @@ class ConfirmDialog(ModalScreen[bool]):
     Args:
         question: The heading.
         impact: What will happen.
-        verb: The label of the confirming button.
+        label: The label of the confirming button.
         warnings: Serious consequences, shown first.
         dangerous: Whether to color the dialog as a warning.
         typed_answer: If set, the user must type this text instead of pressing a key.
@@ -39,14 +39,14 @@ class ConfirmDialog(ModalScreen[bool]):
         self,
         question: str,
         impact: str,
-        verb: str,
+        label: str,
         *,
         warnings: Sequence[str] = (),
         dangerous: bool = False,
         typed_answer: str = "",
     ) -> None:
         super().__init__()
-        self._question, self._impact, self._verb = question, impact, verb
+        self._question, self._impact, self._label = question, impact, label
         self._warnings, self._dangerous, self._typed_answer = warnings, dangerous, typed_answer
 
     def compose(self) -> ComposeResult:
@@ -62,10 +62,11 @@ class ConfirmDialog(ModalScreen[bool]):
                 return
             with Horizontal():
                 yield Button("cancel (n)", id="no", compact=True)
-                yield Button(f"{self._verb} (y)", id="yes", compact=True)
+                yield Button(f"{self._label} (y)", id="yes", compact=True)
 
     def on_button_pressed(self, event: Button.Pressed) -> None:
-        self.dismiss(event.button.id == "yes")
+        if self.is_active:  # A second press may already be queued.
+            self.dismiss(event.button.id == "yes")
 
     def action_submit(self) -> None:
         if not self._typed_answer:

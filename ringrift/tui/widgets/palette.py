@@ -28,6 +28,10 @@ class Palette(CommandPalette):
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("enter", "submit", "run", priority=True),
         Binding("tab", "complete", "complete", priority=True),
+        Binding("down", "move(1)", "next", priority=True),
+        Binding("up", "move(-1)", "previous", priority=True),
+        Binding("pagedown", "move(10)", "next page", priority=True),
+        Binding("pageup", "move(-10)", "previous page", priority=True),
     ]
 
     def __init__(
@@ -43,36 +47,47 @@ class Palette(CommandPalette):
                     )
 
             async def search(self, query: str) -> Hits:
-                # `query` lacks the trailing space that separates a verb from its argument.
+                # `query` lacks the trailing space that separates a command from its argument.
                 for rank, each in enumerate(suggest(palette.typed), 1):
                     command = partial(run, each.command)
                     yield Hit(1 / rank, _format_suggestion(each), command, each.command)
 
         super().__init__([SuggestionProvider], placeholder="Command, such as drain NODE")
         self._suggest, self._run = suggest, run
+        self._selection: tuple[str | None, int] = None, 0
 
     @property
     def typed(self) -> str:
         return self.query_one(Input).value
 
-    def _get_selected_command(self) -> str:
-        """Return the highlighted suggestion. The list itself may lag behind fast typing."""
-        suggestions = self._suggest(self.typed)
-        index = self.query_one(CommandList).highlighted or 0
+    def _get_selected_index(self) -> int | None:
+        """Return the suggestion that the user moved to since last editing the text, if any.
+
+        The list's own highlight cannot be used, because it lags behind fast typing.
+        """
+        typed, index = self._selection
+        return index if typed == self.typed else None
+
+    def _get_suggestion(self) -> str:
+        suggestions, index = self._suggest(self.typed), self._get_selected_index() or 0
         return suggestions[index].command if index < len(suggestions) else self.typed
+
+    def action_move(self, step: int) -> None:
+        last = len(self._suggest(self.typed)) - 1
+        index = max(0, min(last, (self._get_selected_index() or 0) + step))
+        self._selection = self.typed, index
+        self.query_one(CommandList).highlighted = index
 
     def action_complete(self) -> None:
         field = self.query_one(Input)
-        field.value = f"{self._get_selected_command()} "
+        field.value = f"{self._get_suggestion()} "
         field.action_end()
 
     def action_submit(self) -> None:
         # A typed argument is used as given, so that `drain gpu-1` can never select `gpu-10`.
-        has_argument = " " in self.typed.strip()
-        is_selecting = bool(self.query_one(CommandList).highlighted)
-        command = self._get_selected_command() if is_selecting or not has_argument else self.typed
-        if self.typed.endswith(" ") and not is_selecting:
-            command = self.typed
+        is_complete = " " in self.typed.lstrip() or not self.typed.strip()
+        use_typed = is_complete and self._get_selected_index() is None
+        command = self.typed if use_typed else self._get_suggestion()
         self.dismiss()
-        if self.typed.strip() or is_selecting:
+        if command.strip():
             self._run(command)
