@@ -27,6 +27,12 @@ class Model:
     Use `load_model` to create one. It runs on the CPU and keeps no game state, so one model can
     play many games. Calls from several threads are safe, and run one at a time.
 
+    Args:
+        network: The network, which is copied but not validated.
+        config: Name of the game configuration that it was trained for.
+        sha256: The hash that identifies it.
+        generation: Its generation, if known.
+
     Attributes:
         config: Name of the game configuration, such as "hex8_2p".
         sha256: The hash that identifies the model.

@@ -4,7 +4,6 @@ import hmac
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
-import msgspec
 import structlog
 import trio
 from starlette.applications import Starlette
@@ -26,11 +25,12 @@ from ringrift.node.net.access import (
 from ringrift.serve.messages import Limits, ModelStatus, MoveRequest, ServerStatus
 from ringrift.serve.moves import ServedModel, compute_move, select_simulations
 from ringrift.serve.queue import QueueFullError, SearchQueue
+from ringrift.wire.decoding import json_decoder
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 _CLIENT_CLOSED = 499  # never sent, because the connection is closed
-_REQUEST_DECODER = msgspec.json.Decoder(MoveRequest)
+_REQUEST_DECODER = json_decoder(MoveRequest)
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("serve")
 
