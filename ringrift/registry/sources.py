@@ -1,6 +1,7 @@
 """Read models, shard lists and files from a running node or a stopped node's data directory."""
 
 import os
+import socket
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -29,6 +30,7 @@ from ringrift.wire.views import ModelsView
 
 T = TypeVar("T")
 PROXY_VARIABLE = "RINGRIFT_PEERS_PROXY"
+PROBE_TIMEOUT_S = 2.0
 
 
 def locate_addresses(profile: str, data: Path | None, url: str | None) -> list[Address]:
@@ -107,8 +109,11 @@ class NodeSource:
             raise _convert_error(error) from error
 
     def _connect(self) -> Client:
+        address = self._addresses[0]
         if self._client is None:
-            self._client = Client(self._addresses[0])
+            self._client = Client(address)
+        if isinstance(address, Path):
+            _probe_socket(address)
         return self._client
 
     def _query(
@@ -134,6 +139,18 @@ class NodeSource:
                 self._on_stopped(self.stopped.data)
             return offline(self.stopped)
         raise _convert_error(failure) from failure
+
+
+def _probe_socket(path: Path) -> None:
+    """Raise `NotRunningError` if no node listens. httpcore would leak a socket on each attempt."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.settimeout(PROBE_TIMEOUT_S)
+        try:
+            probe.connect(os.fspath(path))
+        except OSError as error:
+            raise NotRunningError(
+                f"No node is running at {path}; start one with `ringrift up`."
+            ) from error
 
 
 def _convert_error(error: ClientError) -> ModelReferenceError | ModelUnavailableError:

@@ -157,7 +157,7 @@ class _ArraySpool:
         self.rows += len(array)
 
     def copy_to(self, archive: zipfile.ZipFile, name: str) -> None:
-        self._writer.close()
+        self._writer.flush(zstandard.FLUSH_FRAME)
         self._file.seek(0)
         shape = (self.rows, *self._row_shape)
         header = {"descr": self._dtype.str, "fortran_order": False, "shape": shape}
