@@ -189,11 +189,13 @@ COMMAND_GROUPS: Final = {
         Command(
             "import",
             "imports:import_files",
-            "Import games and models from files or directories.",
-            "Run it on a machine with a running node. Every file is validated first, and games "
-            "that the cluster already has are skipped. A model becomes a candidate, and keeps its "
-            "optimizer state if that is imported with it. Exits 2 if a file is unusable and 1 if "
-            "retrying may help; the other files are still imported.",
+            "Import games and models from shards, databases or records.",
+            "Run it on a machine with a running node, or use --dry-run. Accepts shards, models, "
+            "game records, the SQLite and JSONL files of the RingRift AI service, and directories "
+            "of these. Every game is replayed, games that the cluster already has are skipped, and "
+            "an interrupted import resumes. A model becomes a candidate, and keeps its optimizer "
+            "state if that is imported with it. Exits 2 if a file is unusable and 1 if retrying "
+            "may help; the other files are still imported.",
         ),
         Command(
             "models",

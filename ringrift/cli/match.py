@@ -41,7 +41,11 @@ def match(
     *,
     model: Annotated[str, Parameter(help=f"Model to evaluate: {MODEL_HELP}.")],
     against: Annotated[
-        list[str], Parameter(help="Opponent: a baseline, or a model as for --model. Repeatable.")
+        list[str],
+        Parameter(
+            help="Opponent: a baseline, or a model as for --model. Repeatable.",
+            negative_iterable="",
+        ),
     ],
     config: Annotated[
         str | None, Parameter(help="Game configuration. Default: the model's.")

@@ -7,6 +7,8 @@ from ringrift.wire.views import View
 MAX_LISTED_SHARDS: Final = 1_000
 UNKNOWN_FILE: Final = "unknown_file"
 """The error code for a hash that is not a current model or shard."""
+WRONG_LISTENER: Final = "wrong_listener"
+"""The error code for a download on a read-only port, as opposed to an older node's 404."""
 FILE_UNAVAILABLE: Final = "file_unavailable"
 """The error code for a file that no reachable node provided."""
 

@@ -17,6 +17,7 @@ from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.base.process import limit_cpu_usage
 from ringrift.train.data.shards import read_shard
 from ringrift.train.training.validation import load_validated_model
+from tests.node.process_support import free_offset
 
 
 @pytest.fixture
@@ -136,7 +137,7 @@ LOADERS = {
     ("match", "--model"): "match --against random-1 --model {}",
     ("match", "--against"): "match --model latest --against {}",
     ("match", "--judge"): "match --model latest --against random-1 --judge {}",
-    ("serve", "MODELS"): "serve {}",
+    ("serve", "MODELS"): f"serve {{}} --port {8770 + free_offset()}",
     ("play", "--seats"): "play --seats human,{}",
 }
 
@@ -177,7 +178,7 @@ class ChampionLoaded(BaseException):
     """Ends a command as soon as it loads the champion."""
 
 
-@pytest.mark.parametrize("command", LOADERS.values())
+@pytest.mark.parametrize("command", LOADERS.values(), ids=[" ".join(key) for key in LOADERS])
 def test_loaders_accept_every_kind_of_reference(
     command: str, data: Path, instead: ObjectPatcher
 ) -> None:
@@ -188,7 +189,7 @@ def test_loaders_accept_every_kind_of_reference(
     run("models export champion exported.safetensors", data)
     instead(load_validated_model, load)
     for reference in REFERENCES:
-        with pytest.raises(ChampionLoaded):
+        with pytest.RaisesGroup(ChampionLoaded, allow_unwrapped=True):
             run(command.format(reference), data)
 
 

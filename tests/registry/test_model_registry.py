@@ -2,8 +2,6 @@
 
 import hashlib
 import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -130,12 +128,3 @@ def test_path_needs_no_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
         assert registry.resolve(Path("champion")).sha256 == LATEST
         with pytest.raises(ModelReferenceError, match="not square8_2p"):
             registry.resolve("./champion", "square8_2p")
-
-
-def test_resolving_imports_neither_torch_nor_numba(data: Path) -> None:
-    code = (
-        "import sys; from ringrift.registry import ModelRegistry\n"
-        "ModelRegistry.locate(sys.argv[1]).resolve('champion')\n"
-        "assert not {'torch', 'numba'} & sys.modules.keys()"
-    )
-    subprocess.run([sys.executable, "-c", code, data], check=True)

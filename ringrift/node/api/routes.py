@@ -36,6 +36,7 @@ from ringrift.node.state.charter import MAX_TEXT
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.decoding import json_decoder
+from ringrift.wire.files import WRONG_LISTENER
 from ringrift.wire.views import (
     AuditLineView,
     AuditView,
@@ -320,8 +321,9 @@ async def _handle_http_error(request: Request, error: Exception) -> Response:
     is_served = any(path.startswith(FILES_PREFIX) for path in paths)
     if request.url.path.startswith(FILES_PREFIX) and error.status_code == 404 and not is_served:
         return error_response(
-            403,
+            404,
             "Models and games cannot be downloaded on this port; use the Unix socket in the node's "
             "data directory (omit --url), or the peer port as an operator",
+            WRONG_LISTENER,
         )
     return error_response(error.status_code, messages.get(error.status_code, str(error.detail)))
