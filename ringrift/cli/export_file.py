@@ -2,6 +2,8 @@
 
 import os
 import secrets
+import signal
+import sys
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -36,6 +38,8 @@ def create_output_file(path: Path, *, force: bool) -> Generator[BinaryIO]:
         file = partial.open("xb")
     except OSError as error:
         fail(f"Cannot write {path} ({error.strerror})", 2)
+    # By default, SIGTERM would skip the cleanup and leave a large hidden file.
+    previous = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
         with file:
             yield file
@@ -50,3 +54,4 @@ def create_output_file(path: Path, *, force: bool) -> Generator[BinaryIO]:
     finally:
         with suppress(OSError):
             partial.unlink()
+        signal.signal(signal.SIGTERM, previous)

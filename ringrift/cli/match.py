@@ -95,7 +95,8 @@ def match(
             MatchPlan(config, candidate, opponent, openings, simulations, seed, opening_filter)
         )
         plans += seatings
-        names += [f"{name} alone" if each.reverse else name for each in seatings]
+        label = f"generation {name}" if name.isdigit() and len(name) < 4 else name
+        names += [f"{label} alone" if each.reverse else label for each in seatings]
     counts = dict.fromkeys(range(len(plans)), 0)
     scores: dict[int, _Score] = {}
 

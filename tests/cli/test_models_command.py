@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from in_process import CommandResult, ringrift
 from registry_support import CHAMPION, GAMES, LATEST, blob_path, serving_node, stopped_node
 from replacing import ObjectPatcher
 
+from ringrift.cli.export_file import create_output_file
 from ringrift.cli.main import build_parser
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.base.process import limit_cpu_usage
@@ -66,6 +68,18 @@ def test_corrupt_download_leaves_the_previous_file(data: Path) -> None:
         node.raw[f"/files/{CHAMPION}"] = 200, blob_path(LATEST).read_bytes()
         run("models export --out out --force", data, 1)
     assert [path.read_text() for path in Path().iterdir()] == ["previous"]
+
+
+def test_terminated_export_leaves_no_file(tmp_path: Path) -> None:
+    with pytest.raises(SystemExit), create_output_file(tmp_path / "out", force=False):
+        signal.raise_signal(signal.SIGTERM)
+    assert not list(tmp_path.iterdir())
+
+
+def test_file_created_during_an_export_is_not_replaced(tmp_path: Path) -> None:
+    with pytest.raises(SystemExit), create_output_file(tmp_path / "out", force=False):
+        (tmp_path / "out").write_text("other")
+    assert [path.read_text() for path in tmp_path.iterdir()] == ["other"]
 
 
 @pytest.mark.parametrize(
