@@ -13,9 +13,9 @@ from ringrift.train.data.shards import PackedGame, ShardFile, ShardHeader, write
 from ringrift.wire.archive import ARCHIVE_RUN_SUFFIX
 
 MAX_SHARD_GAMES: Final = 250
-MAX_SHARD_BYTES: Final = 24 * MIB
+MAX_SHARD_BYTES: Final = 16 * MIB
 """Uncompressed size limit. Readers limit the compression ratio of shards above 32 MiB."""
-MAX_PENDING_BYTES: Final = 64 * MIB
+MAX_PENDING_BYTES: Final = 48 * MIB
 """Total size of the unwritten games above which the largest batch is written early."""
 
 
