@@ -24,6 +24,7 @@ from ringrift.train.data.archive.errors import Reason, RejectedGameError
 from ringrift.train.data.archive.records import RecordedGame
 from ringrift.train.data.archive.sources import Format, read_entries
 from ringrift.train.data.shards import PackedGame, pack_as, read_shard
+from ringrift.wire.decoding import json_decoder
 
 CHECKPOINT_INTERVAL_GAMES: Final = 2_000
 """Games read between checkpoints. A checkpoint writes every pending batch, however small."""
@@ -139,7 +140,7 @@ class GameImporter:
         signature = _compute_signature(path)
         with suppress(msgspec.DecodeError):  # The file is new, or another version read it.
             stored = self._destination.index.load_progress(path) or b""
-            saved = msgspec.json.decode(stored, type=_Checkpoint)
+            saved = json_decoder(_Checkpoint).decode(stored)
             has_new_config = any(map(self._destination.accepts, saved.missing_configs))
             if saved.signature == signature and not has_new_config:
                 counts.duplicate, counts.rejected = saved.accepted, Counter(saved.rejected)

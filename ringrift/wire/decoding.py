@@ -17,14 +17,14 @@ _type_lock = RLock()  # Reentrant, because a type's validation may call `convert
 
 
 @overload
-def json_decoder(kind: type[T]) -> msgspec.json.Decoder[T]: ...
+def json_decoder(kind: type[T], *, strict: bool = True) -> msgspec.json.Decoder[T]: ...
 @overload
-def json_decoder(kind: Any) -> msgspec.json.Decoder[Any]: ...
+def json_decoder(kind: Any, *, strict: bool = True) -> msgspec.json.Decoder[Any]: ...
 @cache
-def json_decoder(kind: Any) -> msgspec.json.Decoder[Any]:
-    """Return the cached JSON decoder for `kind`."""
+def json_decoder(kind: Any, *, strict: bool = True) -> msgspec.json.Decoder[Any]:
+    """Return the cached JSON decoder for `kind`. Unless `strict`, numbers may be strings."""
     with _type_lock:
-        return msgspec.json.Decoder(kind)
+        return msgspec.json.Decoder(kind, strict=strict)
 
 
 @overload

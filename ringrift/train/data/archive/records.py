@@ -16,6 +16,7 @@ from ringrift.engine.config import Config, EngineError, quote_truncated
 from ringrift.engine.notation import check_grammar, format_state
 from ringrift.engine.state import new_state, tables_for
 from ringrift.train.data.archive.errors import RejectedGameError
+from ringrift.wire.decoding import convert, json_decoder
 
 MAX_MOVES: Final = 20_000
 """Maximum number of moves in a game. Random games on the largest board have about 2,000."""
@@ -145,21 +146,16 @@ _CURRENT_NAMES: Final = {
 }
 
 
-@cache
-def _create_decoder(kind: Any) -> msgspec.json.Decoder[Any]:
-    return msgspec.json.Decoder(kind, strict=False)
-
-
 def decode(text: str | bytes, kind: type[T]) -> T:
     """Decode JSON, or raise RejectedGameError."""
     try:
         try:
-            return _create_decoder(kind).decode(text)
+            return json_decoder(kind, strict=False).decode(text)
         except msgspec.ValidationError:
             raise
         except (msgspec.DecodeError, UnicodeError):
             # Python's writer emits NaN and Infinity, which only Python's parser accepts.
-            return msgspec.convert(json.loads(text), kind, strict=False)
+            return convert(json.loads(text), kind, strict=False)
     except (ValueError, TypeError, RecursionError, msgspec.MsgspecError) as error:
         raise RejectedGameError("malformed", str(error)[:200]) from error
 
