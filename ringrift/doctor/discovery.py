@@ -26,6 +26,7 @@ from ringrift.doctor.check import (
 from ringrift.doctor.context import STANDALONE, Context, find_loop
 from ringrift.node.runtime.settings import Settings
 from ringrift.wire.address import parse_address
+from ringrift.wire.decoding import json_decoder
 from ringrift.wire.proxy import parse_proxy
 
 MDNS_GROUP, MDNS_PORT = "224.0.0.251", 5353
@@ -154,7 +155,7 @@ def check_tailscale(context: Context) -> Finding:
         if not output:
             return report_offline("the daemon is not running", "sudo systemctl start tailscaled")
         tailnet = addresses.parse_tailscale_status(output, settings.peers.port)
-        status = msgspec.json.decode(output, type=_TailscaleStatus)
+        status = json_decoder(_TailscaleStatus).decode(output)
     except (
         OSError,
         subprocess.TimeoutExpired,

@@ -21,6 +21,7 @@ from ringrift.doctor.check import (
 from ringrift.engine.caches import CacheError, build_cache_environment
 from ringrift.engine.kernel_cache import discard_file
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.wire.decoding import convert
 
 GAMES_TIMEOUT_S = 420.0  # compiling every kernel takes about two minutes, more on a busy machine
 COMPILE_TIMEOUT_S = 1800.0
@@ -96,7 +97,7 @@ def probe_engine(data: Path, games: Path = GOLDEN) -> EngineReport:
     result = run_script(
         PROBE_SCRIPT, str(games), timeout_s=GAMES_TIMEOUT_S, environment=environment
     )
-    return msgspec.convert(result, EngineReport)
+    return convert(result, EngineReport)
 
 
 def check_golden_games(probe: Callable[[], EngineReport]) -> Finding:

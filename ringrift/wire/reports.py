@@ -7,6 +7,7 @@ from typing import Annotated, Any, TypeVar, cast
 
 import msgspec
 
+from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.details import PeerLinkView
 from ringrift.wire.text import printable
 from ringrift.wire.views import CircuitView, GpuView, LoopView, View
@@ -132,7 +133,7 @@ def decode_report(body: bytes, kind: type[T]) -> T:
     if len(body) > MAX_REPORT_BYTES:
         raise ReportError(f"the report exceeds the limit of {MAX_REPORT_BYTES} bytes")
     try:
-        return _sanitize(msgspec.msgpack.decode(body, type=kind))
+        return _sanitize(msgpack_decoder(kind).decode(body))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ReportError(shorten(str(error))) from error
 

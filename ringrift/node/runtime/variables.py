@@ -29,7 +29,7 @@ SETTINGS = {
     for name in (display_field(section, field), field)
 }
 """The section and stored field name for each variable, including aliases."""
-PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN")
+PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN", "RINGRIFT_SERVE_TOKEN")
 INTERNAL = ("RINGRIFT_TEAM",)
 """Variables that ringrift sets for its own subprocesses."""
 LONG_NAME_LETTERS = 14
