@@ -44,7 +44,6 @@ def match(
         list[str],
         Parameter(
             help="Opponent: a baseline, or a model as for --model. Repeatable.",
-            negative_iterable="",
         ),
     ],
     config: Annotated[

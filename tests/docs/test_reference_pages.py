@@ -59,7 +59,9 @@ def test_every_command_has_an_example_and_describes_its_flags():
         for argument in command.assemble_argument_collection(parse_docstring=True):
             if argument.show:
                 assert argument.parameter.help, (name, argument.name)
-                assert set(argument.names) <= set(re.findall(r"`([\w-]+)", listed)), name
+                # The reference omits the `--empty-` form that the parser adds to list options.
+                flags = {flag for flag in argument.names if not flag.startswith("--empty-")}
+                assert flags <= set(re.findall(r"`([\w-]+)", listed)), name
 
 
 def test_every_route_is_documented():
