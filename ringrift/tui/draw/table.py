@@ -377,6 +377,6 @@ def _fit_columns(
             del widths[n]
     flexible = [n for n in widths if columns[n].flex]
     for n in flexible:
-        spare = max(0, find_spare())
-        widths[n] += spare if n == flexible[-1] else min(spare, natural[n] - widths[n])
+        wanted = find_spare() if n == flexible[-1] else min(find_spare(), natural[n] - widths[n])
+        widths[n] = max(1, widths[n] + wanted)
     return widths

@@ -35,11 +35,14 @@ def format_result(game: GameSummaryView) -> Line:
 
 
 def choose_featured_step(game: GameView) -> int:
-    """Return a late searched position. The final position is often nothing but territory."""
-    limit = len(game.cells) // 4
-    steps = [(n, step) for n, step in enumerate(game.steps, 1) if sum(step.territory) <= limit]
-    searched = [number for number, step in steps if step.candidates]
-    return max(searched or [number for number, _ in steps], default=0)
+    """Return the searched position with the most stacks and markers. Final boards have few."""
+    pieces: set[int] = set()
+    best = (False, 0, 0)
+    for number, step in enumerate(game.steps, 1):
+        pieces -= {change.cell for change in step.changes}
+        pieces |= {change.cell for change in step.changes if change.content in ("stack", "marker")}
+        best = max(best, (bool(step.candidates), len(pieces), number))
+    return best[-1]
 
 
 def draw_board(game: GameView, step: int, width: int, height: int) -> list[Line]:

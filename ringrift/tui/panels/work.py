@@ -96,7 +96,9 @@ def format_short_status(item: WorkView) -> Span:
     if is_compiling(item):
         return dim("compiling")
     left_s, done = estimate_remaining_s(item.progress), get_fraction_done(item)
-    return dim(text.age(left_s) if left_s is not None else "" if done is None else f"{done:.0%}")
+    return dim(
+        text.age(left_s) if left_s is not None else "" if done is None else text.percent(100 * done)
+    )
 
 
 def list_wait_reasons(data: ClusterData, bar_width: int = 0) -> list[Line]:

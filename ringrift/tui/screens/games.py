@@ -87,7 +87,7 @@ def _build_table(data: ClusterData, games: list[GameSummaryView]) -> Table[GameS
             Column("CONFIG", lambda game: strong(game.config)),
             Column("PLAYER", lambda game: dim(game.player), drop=1),
             Column("MOVES", lambda g: str(g.moves), lambda g: g.moves, right=True, drop=3),
-            Column("RESULT", format_result, flex=16),
+            Column("RESULT", format_result, flex=22),
             Column("NODE", lambda game: dim(data.get_name(game.node)), drop=4),
             Column("TIME", lambda g: dim(text.clock(g.at)[:5]), lambda g: g.at, True, drop=2),
         ],

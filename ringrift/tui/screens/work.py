@@ -154,8 +154,16 @@ def _build_table(frame: Frame) -> Table[WorkView]:
         subjects=lambda item: {"work": str(item.id)},
         search=get_search_text,
         is_fault=lambda item: item.state == "failed" or work.is_blocked(item),
-        folding=Folding(get_group, max(3, frame.height // 8), _summarize_fold),
+        folding=Folding(get_group, _choose_group_size(frame), _summarize_fold),
     )
+
+
+def _choose_group_size(frame: Frame) -> int:
+    """Return the rows to show of each group. A short queue leaves room for more finished items."""
+    counts = frame.data.status.work_counts
+    open_items = sum(counts.get(state, 0) for state in ("claimed", "pending", "failed"))
+    reserved = PREVIEW_LINES + 3 + (SUMMARY_LINES + 2) * frame.gap
+    return max(3, frame.height // 8, frame.height - reserved - open_items)
 
 
 def _summarize_fold(items: Sequence[WorkView]) -> Span:
