@@ -41,6 +41,14 @@ async def test_palette_runs_typed_and_completed_commands(cluster):
         assert "circuit breaker" in ui.dialog
 
 
+async def test_typed_text_is_visible_in_every_field(cluster):
+    async with run_dashboard(cluster) as ui:
+        for keys in ("/", ":", ":revoke forge\r", "9e"):
+            await ui.type(f"{keys}xyzzy")
+            assert "xyzzy" in ui.app.export_screenshot(), keys
+            await ui.type("\x1b")
+
+
 async def test_revoke_requires_typing_the_name(cluster):
     async with run_dashboard(cluster) as ui:
         await ui.type(":revoke forge\ry\r")

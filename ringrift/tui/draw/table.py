@@ -337,7 +337,7 @@ class TableView(Generic[T]):
             for content in contents
         ]
         if has_cursor:
-            return [with_background(line, theme.CURSOR_BACKGROUND) for line in lines]
+            return [_highlight(line) for line in lines]
         return lines
 
     def _draw_rule(self, width: int, visible: int, *, focused: bool) -> Line:
@@ -356,6 +356,14 @@ class TableView(Generic[T]):
         full = separate([dim(note) if isinstance(note, str) else note, *status])
         fits = measure(full) + len(self.table.title) + 6 <= width
         return rule(self.table.title, width, full if fits else separate(status), focused=focused)
+
+
+def _highlight(line: Line) -> Line:
+    """Give a line the cursor's background, on which dim text needs more contrast."""
+    lifted = [
+        span._replace(style=theme.MUTED) if span.style == theme.DIM else span for span in line
+    ]
+    return with_background(lifted, theme.CURSOR_BACKGROUND)
 
 
 def _fit_columns(

@@ -55,7 +55,7 @@ def draw(frame: Frame) -> list[Line]:
     cluster = [] if frame.route.problem and not frame.is_tall else cluster
     bottom = beside((_draw_voters(data, left), left), (_draw_data_safety(data, right), right))
     views: list[TableView[Any]] = [_arrange_circuits(frame), _arrange_loops(frame)]
-    if data.problems and not frame.route.problem and (frame.is_tall or frame.plain):
+    if data.problems and not frame.route.problem and (frame.is_tall or len(bottom) <= 4):
         views.append(frame.arrange(build_problem_table(data)))
     tables = frame.draw_stacked(views, width, frame.height - len(cluster) - len(bottom) - 2 * gap)
     lines = stack(cluster, tables, bottom, gap=gap)
