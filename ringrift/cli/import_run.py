@@ -138,7 +138,7 @@ class ImportRun:
                     self._skip(path, f"{path} was deleted during the import.")
             else:
                 if seen.setdefault(found.sha256, path) != path:
-                    self._skip(path, f"{path} is the same as {seen[found.sha256]}.")
+                    self._report_skipped(f"{path} is the same as {seen[found.sha256]}.")
                 elif isinstance(found, ImportedShard) and found.is_archive:
                     self._game_files[path] = None
                 else:
@@ -174,7 +174,7 @@ class ImportRun:
             self._print(f"{path}: {outcome}")
             self._imported += files
         except DuplicateError as error:
-            self._skip(path, f"{path}: {error}", files)
+            self._report_skipped(f"{path}: {error}", files)
         except NotImportedError as error:
             self._report_error(f"{path}: {error}", error.code)
 
@@ -269,13 +269,16 @@ class ImportRun:
                 f"`ringrift games undrop --import {shlex.quote(label)}{importer.options}`."
             )
 
-    def _skip(self, path: Path, reason: str, files: int = 1) -> None:
+    def _skip(self, path: Path, reason: str) -> None:
         """Skip a valid file. Report an error if the file was named on the command line."""
         if self._origins[path].explicit:
             self._report_error(reason)
         else:
-            self._print(f"Skipped: {reason}")
-            self._skipped += files
+            self._report_skipped(reason)
+
+    def _report_skipped(self, reason: str, files: int = 1) -> None:
+        self._print(f"Skipped: {reason}")
+        self._skipped += files
 
     def _print(self, message: str) -> None:
         self._progress.clear()

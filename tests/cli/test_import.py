@@ -142,11 +142,11 @@ def test_valid_files_are_imported_despite_invalid_ones(
     shutil.copy(SHARD, same)
     assert run_import(missing, OPTIMIZER, SHARD, same, data=data) == 2
     captured = capsys.readouterr()
-    assert captured.out.endswith("1 of 4 files imported.\n")
-    first, second, third = captured.err.splitlines()
+    assert captured.out.endswith("1 of 4 files imported. Skipped 1.\n")
+    first, second = captured.err.splitlines()
     assert str(missing) in first
-    assert second == f"{same} is the same as {SHARD}."
-    assert str(OPTIMIZER) in third and MODEL.stem[:12] in third
+    assert f"{same} is the same as {SHARD}." in captured.out
+    assert str(OPTIMIZER) in second and MODEL.stem[:12] in second
     assert len(node.actions) == 1
 
 
@@ -225,7 +225,7 @@ def test_games_are_deduplicated_across_runs_with_the_same_id(
     for files in [shards] if together else [[shard] for shard in shards]:
         assert run_import(*files, data=data) == 0
     assert total_games(ledger) == 7
-    assert [run_import(shard, data=data) for shard in shards] == [2] * len(shards)
+    assert [run_import(shard, data=data) for shard in shards] == [0] * len(shards)
     assert total_games(ledger) == 7
     assert stored_hashes(data) == set(ledger.state.shards.rows)
 
