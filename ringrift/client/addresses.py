@@ -23,7 +23,7 @@ def tls_context() -> ssl.SSLContext:
     """Create a TLS 1.3 client context with no trusted certificates."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.check_hostname = False  # Certificates contain node IDs instead of host names.
+    context.check_hostname = False  # Nodes are identified by ID, not by host name.
     return context
 
 
