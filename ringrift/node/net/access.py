@@ -73,7 +73,7 @@ def decode_body(decoder: msgspec.json.Decoder[T], body: bytes, expected: str) ->
 
 
 class RequestGuard:
-    """Middleware that rejects foreign hosts, foreign origins and oversized bodies.
+    """Middleware that rejects unprintable paths, foreign hosts and origins, and oversized bodies.
 
     The Host and Origin checks stop web pages from reaching loopback through DNS rebinding or
     cross-origin requests.
@@ -93,6 +93,8 @@ class RequestGuard:
             await self._app(scope, receive, send)
             return
         try:
+            if (invalid := find_path_error(scope["path"])) is not None:
+                raise invalid
             check_headers(Headers(scope=scope), self._max_body_bytes, local=self._local)
         except RequestError as error:
             await error_response(error.status, str(error))(scope, receive, send)
@@ -108,6 +110,17 @@ class RequestGuard:
             return message
 
         await self._app(scope, receive_limited, send)
+
+
+def find_path_error(path: str) -> RequestError | None:
+    """Return the error for a decoded path with unprintable characters, or None if it is valid.
+
+    Starlette's routes ignore a trailing newline, so such a path could reach a route without
+    matching its authorization rule.
+    """
+    if path.isprintable():
+        return None
+    return RequestError(400, f"Invalid path {path[:100]!r}: expected only printable characters")
 
 
 def check_headers(headers: Headers, max_body_bytes: int, *, local: bool) -> None:
@@ -180,6 +193,8 @@ def authorize_request(
     state: ClusterState, subject: Subject | None, method: str, path: str
 ) -> RequestError | None:
     """Return the error for an unauthorized request, or None if the request is allowed."""
+    if (invalid := find_path_error(path)) is not None:
+        return invalid  # Blob uploads do not pass through `RequestGuard`.
     if path == JOIN_PATH:
         return None
     if subject is None:

@@ -92,6 +92,7 @@ def read_error(response: httpx.Response) -> str:
     [
         ("/nowhere", {}, 404, "GET /nowhere does not exist"),
         ("/status", {}, 503, "starting"),
+        ("/models%0A", {}, 400, "Invalid path"),
         ("/models", {"host": "evil.example"}, 403, "Host 'evil.example'"),
         ("/models", {"host": "[::1"}, 403, "Host"),
         ("/models", {"origin": "https://evil.example"}, 403, "origin 'https://evil.example'"),
