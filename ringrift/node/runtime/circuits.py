@@ -9,6 +9,7 @@ in tiers, so an operation that has failed for hours is rarely retried. Operators
 
 from dataclasses import dataclass
 
+from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.views import CircuitState, CircuitView
 
 FAILURES_PER_TIER = 5
@@ -68,7 +69,7 @@ class CircuitBreakers:
         circuit = self._circuits.setdefault(name, _Circuit(since=now))
         if circuit.retry_at is not None and now < circuit.retry_at:
             return circuit.retry_at - now
-        circuit.failures, circuit.reason = circuit.failures + 1, reason
+        circuit.failures, circuit.reason = circuit.failures + 1, REDACTOR.redact(reason)
         if circuit.failures == 1:
             circuit.since = now
         backoff_s = policy.delay_s(circuit.failures)

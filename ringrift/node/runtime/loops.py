@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import NodeSettings
+from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.views import Advice, LoopState, LoopView, MetricValue
 
 STABLE_AFTER_S = 300.0
@@ -172,19 +173,25 @@ def check_loop_health(loop: Loop, record: LoopRecord, now: float) -> tuple[bool 
 
 
 def build_loop_view(loop: Loop, record: LoopRecord, now: float) -> LoopView:
-    """Build a loop's entry in `/status`."""
+    """Build a loop's entry in `/status`.
+
+    Text is redacted here because loops report far more often than views are built.
+    """
     healthy, reason = check_loop_health(loop, record, now)
     return LoopView(
         name=loop.name,
         state=record.state,
         healthy=healthy,
-        reason=reason,
+        reason=REDACTOR.redact(reason),
         interval_s=loop.interval_s,
         last_run_age_s=None if record.last_run_at is None else now - record.last_run_at,
         runs=record.runs,
         failures=record.failures,
         restarts=record.restarts,
-        figures=dict(record.metrics),
+        figures={
+            name: REDACTOR.redact(value) if isinstance(value, str) else value
+            for name, value in record.metrics.items()
+        },
         advice=record.advice,
     )
 
@@ -344,10 +351,10 @@ class Supervisor:
 
 
 def summarize_exception(error: BaseException) -> str:
-    """Format an exception as one line. For a group, show the first and count the rest."""
+    """Format an exception as one redacted line. For a group, show the first and count the rest."""
     if isinstance(error, BaseExceptionGroup):
         group = cast("BaseExceptionGroup[BaseException]", error)
         first, *others = group.exceptions
         return summarize_exception(first) + (f" (and {len(others)} more)" if others else "")
-    text = " ".join(str(error).split())
+    text = " ".join(REDACTOR.redact(str(error)).split())
     return f"{type(error).__name__}: {text}"[:500] if text else type(error).__name__

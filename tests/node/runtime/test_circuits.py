@@ -90,3 +90,9 @@ def test_counts_include_half_open_breakers() -> None:
     circuits.record_failure("half open", "", 0.0, HOURLY)
     circuits.record_success("closed", 90.0)
     assert circuits.counts(90.5) == (2, 3)
+
+
+def test_failure_reason_is_redacted() -> None:
+    circuits = CircuitBreakers()
+    circuits.record_failure("backup", "cannot reach https://user:hunter2@example.com", 0.0, HOURLY)
+    assert "hunter2" not in circuits.describe("backup", 0.0) + circuits.views(0.0)[0].reason

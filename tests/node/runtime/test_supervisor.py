@@ -11,9 +11,11 @@ from ringrift.node.runtime.loops import (
     STABLE_AFTER_S,
     EssentialLoopError,
     Loop,
+    LoopRecord,
     LoopReporter,
     RestartPolicy,
     Supervisor,
+    build_loop_view,
     summarize_exception,
 )
 from ringrift.wire.views import LoopView
@@ -191,3 +193,18 @@ def test_exception_summary_is_one_line() -> None:
     group = ExceptionGroup("many", [ValueError("first\nof two"), KeyError("k")])
     assert summarize_exception(group) == "ValueError: first of two (and 1 more)"
     assert summarize_exception(RuntimeError()) == "RuntimeError"
+
+
+def test_exception_is_redacted_before_truncation() -> None:
+    error = OSError(f"{'x' * 465} https://user:hunter2hunter2hunter2@example.com")
+    assert "hunter2" not in summarize_exception(error)
+
+
+def test_status_text_is_redacted() -> None:
+    url, record = "https://user:hunter2@example.com", LoopRecord()
+    reporter = LoopReporter(record, VirtualClock(), lambda: None)
+    record.metrics.update(target=url, files=3)
+    reporter.ready(f"cannot reach {url}")
+    view = build_loop_view(Loop("backup", trio.sleep_forever), record, 0.0)
+    assert "hunter2" not in repr(view)
+    assert "example.com" in view.reason and view.figures["files"] == 3

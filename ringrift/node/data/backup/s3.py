@@ -18,6 +18,7 @@ from ringrift.node.data.backup.store import (
     ObjectMissingError,
 )
 from ringrift.wire.proxy import Proxy
+from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
@@ -130,7 +131,8 @@ class BucketStore:
         try:
             yield
         except (BaseError, OSError, ValueError, RuntimeError) as error:
-            reason = printable(str(error).partition("\n")[0])[:400] or type(error).__name__
+            first_line = REDACTOR.redact(str(error)).partition("\n")[0]
+            reason = printable(first_line)[:400] or type(error).__name__
             raise BackupError(f"Cannot access {self.location}: {reason}") from error
 
 

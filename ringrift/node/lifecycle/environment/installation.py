@@ -19,6 +19,7 @@ from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.processes import PYTHON, existing_cwd
+from ringrift.wire.redaction import REDACTOR
 
 POLL_INTERVAL_S = 3.0
 """An installation is tested once it has not changed for one interval."""
@@ -83,7 +84,10 @@ async def run_self_test(profile: str, state_format: int) -> str | None:
         if result.returncode == 0:
             return None
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        return last_line[:400] or f"its self-test exited with code {result.returncode}"
+        return (
+            REDACTOR.redact(last_line)[:400]
+            or f"its self-test exited with code {result.returncode}"
+        )
     return f"its self-test did not finish within {TEST_TIMEOUT_S:g} s"
 
 
