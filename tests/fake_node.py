@@ -74,8 +74,8 @@ class _Handler(BaseHTTPRequestHandler):
         self._reply(self.rfile.read(int(self.headers["content-length"])))
 
     def _reply(self, body: bytes) -> None:
-        if self.path in self.server.raw:
-            status, content = self.server.raw[self.path]
+        if (path := self.path.removesuffix("?watch=1")) in self.server.raw:
+            status, content = self.server.raw[path]
         else:
             status, view = self.server.respond(self.command, self.path, body)
             content = msgspec.json.encode(view)

@@ -472,7 +472,7 @@ def _watch_node(client: "Client", sentinel: _SentinelProcess | None, profile: st
             return
         _require_alive(sentinel)
         try:
-            status, models = client.status(), client.models()
+            status, models = client.status(watch=False), client.models()
             events = client.recent_events(1000, view.last_seq)
         except ClientError as error:
             lines = view.report_unreachable(str(error))

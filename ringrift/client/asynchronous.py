@@ -80,13 +80,19 @@ class AsyncClient:
         """Close the client's connections."""
         await self._http.aclose()
 
-    async def status(self) -> StatusView:
+    async def status(self, *, watch: bool = True) -> StatusView:
         """Return the status of the node and its cluster.
+
+        Args:
+            watch: Make the node poll its peers faster for 30 seconds, including for self-play
+                progress. Pass False in a monitor that runs permanently.
 
         Raises:
             RefusedError: The node is still starting (status 503).
         """
-        return resolve_remote_fixes(await self._call("GET", "/status", StatusView), self.address)
+        query = {"watch": 1} if watch else {}
+        status = await self._call("GET", "/status", StatusView, params=query)
+        return resolve_remote_fixes(status, self.address)
 
     async def models(self) -> ModelsView:
         """Return all models, reusing the previous response if they have not changed."""

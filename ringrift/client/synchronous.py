@@ -82,13 +82,19 @@ class Client:
         """Close the client's connections."""
         self._http.close()
 
-    def status(self) -> StatusView:
+    def status(self, *, watch: bool = True) -> StatusView:
         """Return the status of the node and its cluster.
+
+        Args:
+            watch: Make the node poll its peers faster for 30 seconds, including for self-play
+                progress. Pass False in a monitor that runs permanently.
 
         Raises:
             RefusedError: The node is still starting (status 503).
         """
-        return resolve_remote_fixes(self._call("GET", "/status", StatusView), self.address)
+        query = {"watch": 1} if watch else {}
+        status = self._call("GET", "/status", StatusView, params=query)
+        return resolve_remote_fixes(status, self.address)
 
     def models(self) -> ModelsView:
         """Return all models with their ratings and promotion verdicts."""

@@ -154,7 +154,7 @@ class _Handler(BaseHTTPRequestHandler):
         pass
 
     def do_GET(self) -> None:
-        body = self.server.responses[self.path]
+        body = self.server.responses[self.path.removesuffix("?watch=1")]
         content = msgspec.json.encode(body)
         self.send_response(503 if isinstance(body, views.ErrorView) else 200)
         self.send_header("content-length", str(len(content)))

@@ -196,9 +196,12 @@ class _MonitoringEndpoints:
     async def status(self, request: Request) -> Response:
         """Return the status of this node and its cluster as a `StatusView`.
 
-        Responds with 503 while the node is starting.
+        `watch=1` makes the node poll its peers faster for 30 seconds, including for self-play
+        progress. Responds with 503 while the node is starting.
         """
-        await self._views.watch()
+        given = request.query_params.getlist("watch")
+        if parse_int_parameter(given, "watch", default=0, low=0, high=1):
+            await self._views.watch()
         return json_response(_require_view(self._get_status()))
 
     async def health(self, request: Request) -> Response:

@@ -5,6 +5,7 @@ import stat
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import httpx
 import psutil
@@ -301,3 +302,13 @@ async def test_recent_events_are_filtered_by_name() -> None:
         assert (await request(f"OTHER, {EVENT.name}")).json()["events"]
         assert not (await request("OTHER")).json()["events"]
         assert (await request("A," * 61)).status_code == 400
+
+
+async def test_fast_polling_is_opt_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    watch = AsyncMock()
+    monkeypatch.setattr(FakeViewCache, "watch", watch)
+    async with run_api() as api:
+        for query, calls in (("", 0), ("?watch=0", 0), ("?watch=1", 1)):
+            await api.client.get(f"/status{query}")
+            assert watch.await_count == calls
+        assert (await api.client.get("/status?watch=yes")).status_code == 400
