@@ -13,7 +13,6 @@ from typing import Final
 
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.architectures import summarize_architectures
-from ringrift.node.pipeline.archive import compute_selfplay_totals
 from ringrift.node.pipeline.feedback import (
     EffectTracker,
     FeedbackInputs,
@@ -172,7 +171,7 @@ def _build_inputs(
     rating = ratings.get(state.configs.rows[config].champion or "")
     newest = next(state.shards.newest_first(config), None)
     return AllocationInputs(
-        games=compute_selfplay_totals(state, config).games,
+        games=state.shards.selfplay_totals_for(config).games,
         elo=None if rating is None else rating.elo,
         elo_error=None if rating is None else rating.standard_error,
         hours_since_data=None if newest is None else max(0, now_ms - newest.at_ms) / HOUR_MS,

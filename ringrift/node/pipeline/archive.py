@@ -10,9 +10,8 @@ fewer games than the total leaves the newest shards for the next job.
 
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
-from weakref import WeakKeyDictionary
 
-from ringrift.node.state.shards import Shard, Shards, Totals
+from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_TRAINING_SHARDS
 from ringrift.wire.archive import is_archive_run
@@ -30,29 +29,9 @@ class Coverage(NamedTuple):
     rows: int
 
 
-_SelfplayTotals = dict[str, tuple[Totals, Totals]]
-"""Per configuration: the totals of all shards, and the self-play totals derived from them."""
-_cached_totals: Final = WeakKeyDictionary[Shards, _SelfplayTotals]()
-
-
 def is_archive(shard: Shard) -> bool:
     """Return whether a shard holds imported games without search results."""
     return is_archive_run(shard.facts.run_id)
-
-
-def compute_selfplay_totals(state: ClusterState, config: str) -> Totals:
-    """Return a configuration's totals without its archive shards.
-
-    Controllers call this after every state change, so the scan is repeated only if the totals have
-    changed.
-    """
-    totals, cached = state.shards.totals_for(config), _cached_totals.setdefault(state.shards, {})
-    if config not in cached or cached[config][0] is not totals:
-        selfplay = totals
-        for shard in filter(is_archive, state.shards.newest_first(config)):
-            selfplay = selfplay.plus(shard.facts, -1)
-        cached[config] = totals, selfplay
-    return cached[config][1]
 
 
 def select_archive_shards(
@@ -77,7 +56,7 @@ def select_archive_shards(
         The shards, and the totals that the job covers. These exclude the next job's part.
     """
     totals, room = state.shards.totals_for(config), MAX_TRAINING_SHARDS - len(selfplay)
-    if room == 0 or compute_selfplay_totals(state, config).games == totals.games:
+    if room == 0 or state.shards.selfplay_totals_for(config).games == totals.games:
         return [], Coverage(totals.games, totals.full_rows)
     untrained = _list_newest_shards(state, config, totals.games - attempted.games)
     part, deferred = _take_part(untrained, PART_SIZE_FACTOR * window_start_rows, room, usable)

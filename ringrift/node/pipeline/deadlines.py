@@ -7,7 +7,6 @@ from typing import Final
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.archive import is_archive
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.state.state import ClusterState
 
@@ -36,8 +35,7 @@ def _compute_deadline_s(times_ms: Iterable[int], default_s: float, max_s: float)
 
 def recent_shard_times_ms(state: ClusterState, config: str) -> list[int]:
     """Return the registration times of the newest self-play shards, oldest first."""
-    selfplay = (shard for shard in state.shards.newest_first(config) if not is_archive(shard))
-    newest = islice(selfplay, INTERVAL_SAMPLES + 1)
+    newest = islice(state.shards.newest_first(config, archive=False), INTERVAL_SAMPLES + 1)
     return [shard.at_ms for shard in newest][::-1]
 
 

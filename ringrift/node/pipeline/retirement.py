@@ -12,7 +12,6 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.archive import is_archive
 from ringrift.node.pipeline.training import compute_training_window
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import (
@@ -71,9 +70,9 @@ def _retire_shards(
 ) -> list[Command]:
     """Retire shards whose grace period began by `cutoff_ms`, and keep the schedule current."""
     rows = state.shards.rows
-    indexed = [sha256 for sha256 in state.shards.by_age(config) if not is_archive(rows[sha256])]
+    indexed = state.shards.by_age(config, archive=False)
     samples = int(RESERVE * compute_training_window(state, config, settings))
-    window = state.shards.newest(config, samples, lambda shard: not is_archive(shard))
+    window = state.shards.newest(config, samples, archive=False)
     outside = indexed[: len(indexed) - len(window)]
 
     scheduled = state.configs.rows[config].retirement

@@ -6,12 +6,7 @@ from itertools import islice, pairwise
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.archive import (
-    Coverage,
-    compute_selfplay_totals,
-    is_archive,
-    select_archive_shards,
-)
+from ringrift.node.pipeline.archive import Coverage, select_archive_shards
 from ringrift.node.pipeline.devices import (
     build_training_requirements,
     can_start_preset,
@@ -123,7 +118,7 @@ def compute_required_new_samples(
     if available < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
         return WARM_START_SAMPLES
     return training_threshold(
-        compute_selfplay_totals(state, config).full_rows,
+        state.shards.selfplay_totals_for(config).full_rows,
         share=settings.fit_rows_share,
         first=settings.fit_first_rows,
         most=settings.fit_most_rows,
@@ -259,9 +254,7 @@ def _select_window(
         return state.has_reachable_holder(shard.holders, unreachable)
 
     samples = compute_training_window(state, config, settings)
-    selfplay = state.shards.newest(
-        config, samples, lambda shard: not is_archive(shard) and is_reachable(shard)
-    )
+    selfplay = state.shards.newest(config, samples, is_reachable, archive=False)
     archive, covered = select_archive_shards(
         state,
         config,
@@ -288,7 +281,7 @@ def _compute_max_reuse(state: ClusterState, config: str, settings: PipelineSetti
 
 def compute_training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """Return the size of a configuration's self-play window, in full-search samples."""
-    seen = compute_selfplay_totals(state, config).full_rows
+    seen = state.shards.selfplay_totals_for(config).full_rows
     return min(window_rows(seen, settings.window_start_rows), MAX_WINDOW_SAMPLES)
 
 

@@ -13,7 +13,7 @@ excluded from the totals and from every listing by age.
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise
-from operator import add
+from operator import add, sub
 from typing import Annotated
 
 import msgspec
@@ -23,6 +23,7 @@ from msgspec.structs import astuple, replace
 from ringrift.node.state.results import Effect, Refused, ShardKept
 from ringrift.node.state.table import Table
 from ringrift.node.state.work import MAX_TRAINING_SHARDS, Count
+from ringrift.wire.archive import is_archive_run
 from ringrift.wire.events import ShardRegistered
 from ringrift.wire.job import ConfigName, Positive, RunId, Sha256, ShardQuality
 
@@ -146,6 +147,8 @@ class Shards:
         self.totals: Table[str, Totals] = Table("totals")
         self.retired: Table[int, Retired] = Table("retired")
         self._by_age: dict[str, list[tuple[int, str]]] = {}
+        self._selfplay_by_age: dict[str, list[tuple[int, str]]] = {}
+        self._archive_totals: dict[str, Totals] = {}
         self._dropped: dict[str, list[tuple[int, str]]] = {}
         self._runs: dict[str, tuple[tuple[int, int, str], ...]] = {}
         self._counted: dict[str, Totals] = {}
@@ -157,20 +160,35 @@ class Shards:
         """Return a configuration's totals, which are zero if it has no shards."""
         return self.totals.get(config, Totals())
 
-    def by_age(self, config: str) -> list[str]:
-        """Return the hashes of a configuration's indexed shards, oldest first."""
-        return [sha256 for _, sha256 in self._by_age.get(config, ())]
+    def selfplay_totals_for(self, config: str) -> Totals:
+        """Return a configuration's totals without its indexed archive shards."""
+        archive = self._archive_totals.get(config, Totals())
+        return Totals(*map(sub, astuple(self.totals_for(config)), astuple(archive)))
 
-    def newest_first(self, config: str) -> Iterator[Shard]:
+    def by_age(self, config: str, *, archive: bool = True) -> list[str]:
+        """Return the hashes of a configuration's indexed shards, oldest first."""
+        return [sha256 for _, sha256 in self._get_order(config, archive=archive)]
+
+    def newest_first(self, config: str, *, archive: bool = True) -> Iterator[Shard]:
         """Iterate lazily over a configuration's indexed shards, newest first."""
-        return (self.rows[sha256] for _, sha256 in reversed(self._by_age.get(config, [])))
+        order = self._get_order(config, archive=archive)
+        return (self.rows[sha256] for _, sha256 in reversed(order))
+
+    def _get_order(self, config: str, *, archive: bool) -> list[tuple[int, str]]:
+        """Return the index by age, with or without archive shards."""
+        return (self._by_age if archive else self._selfplay_by_age).get(config, [])
 
     def dropped(self, config: str) -> list[Shard]:
         """Return the dropped shards of a configuration, oldest first."""
         return [self.rows[sha256] for _, sha256 in self._dropped.get(config, ())]
 
     def newest(
-        self, config: str, full_rows: int, usable: Callable[[Shard], bool] = lambda _: True
+        self,
+        config: str,
+        full_rows: int,
+        usable: Callable[[Shard], bool] = lambda _: True,
+        *,
+        archive: bool = True,
     ) -> list[Shard]:
         """Return the newest usable shards that together hold `full_rows` samples, oldest first.
 
@@ -178,7 +196,7 @@ class Shards:
         """
         chosen: list[Shard] = []
         rows = 0
-        for _, sha256 in reversed(self._by_age.get(config, ())):
+        for _, sha256 in reversed(self._get_order(config, archive=archive)):
             if rows >= full_rows or len(chosen) >= MAX_TRAINING_SHARDS:
                 break
             shard = self.rows[sha256]
@@ -345,7 +363,16 @@ class Shards:
         self._runs[facts.run_id] = tuple(sorted((*self._runs.get(facts.run_id, ()), game_range)))
         if not shard.dropped:
             self._counted[facts.config] = self._counted.get(facts.config, Totals()).plus(facts)
+            if is_archive_run(facts.run_id):
+                self._count_archive(facts, 1)
+            else:
+                order = self._selfplay_by_age.setdefault(facts.config, [])
+                insort(order, (shard.index, facts.sha256))
         insort(self._index_for(shard), (shard.index, facts.sha256))
+
+    def _count_archive(self, facts: ShardFacts, times: int) -> None:
+        totals = self._archive_totals.get(facts.config, Totals())
+        self._archive_totals[facts.config] = totals.plus(facts, times)
 
     def _index_for(self, shard: Shard) -> list[tuple[int, str]]:
         orders = self._dropped if shard.dropped else self._by_age
@@ -361,6 +388,12 @@ class Shards:
         """Remove a row and its index entries. The caller updates the totals."""
         facts = shard.facts
         del self._index_for(shard)[self._find_position(shard)], self.rows[facts.sha256]
+        if not shard.dropped:
+            if is_archive_run(facts.run_id):
+                self._count_archive(facts, -1)
+            else:
+                order = self._selfplay_by_age[facts.config]
+                del order[bisect_left(order, (shard.index, facts.sha256))]
         runs = tuple(games for games in self._runs.pop(facts.run_id) if games[2] != facts.sha256)
         if runs:
             self._runs[facts.run_id] = runs

@@ -1,5 +1,7 @@
 """Archive shards are trained on in parts, and never displace or retire self-play games."""
 
+from functools import partial
+
 import pytest
 from cluster_support import CONFIG, Ledger, sha, shard, training_outcome
 from msgspec.structs import replace
@@ -143,3 +145,29 @@ def test_retirement_and_allocation_ignore_the_archive(ledger):
     assert observe(ledger) == observe(control)
     assert len(control.state.shards.rows) < 100
     assert archive <= ledger.state.shards.rows.keys()
+
+
+def test_selfplay_index_follows_every_change(ledger):
+    play(ledger, range(1, 5))
+    archive = sorted(import_archive(ledger, 1_000))
+    shards = ledger.state.shards
+
+    def check():
+        rows = list(shards.newest_first(CONFIG))
+        expected = shards.totals_for(CONFIG)
+        for row in filter(is_archive, rows):
+            expected = expected.plus(row.facts, -1)
+        assert shards.selfplay_totals_for(CONFIG) == expected
+        selfplay = [row for row in rows if not is_archive(row)]
+        assert list(shards.newest_first(CONFIG, archive=False)) == selfplay
+
+    for first, second in ((sha(2), sha(1)), archive[:2]):
+        for change in (partial(shards.drop, at_ms=1), shards.undrop) * 2:
+            change(shards.rows[first])
+            check()
+        shards.drop(shards.rows[first], 1)
+        shards.purge(shards.rows[first])
+        shards.forget(second)
+        check()
+    shards.retire(10_000, CONFIG, [sha(3), archive[2]], 1)
+    check()
