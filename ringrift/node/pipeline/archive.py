@@ -5,10 +5,13 @@ kept outside the window. Consecutive training jobs each add one part of the arch
 until all of it has been used. Afterward, it only fills up a window that is still small.
 
 No extra state is needed: `games_fitted` counts games from the oldest shard, so a job that reports
-fewer games than the total leaves the newest shards for the next job.
+fewer games than the total leaves the newest shards for the next job. That position
+never passes an archive shard whose holders are unreachable. Until they return, training follows
+the self-play games that were registered since the previous job.
 """
 
 from collections.abc import Callable, Sequence
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from ringrift.node.state.shards import Shard
@@ -29,6 +32,20 @@ class Coverage(NamedTuple):
     rows: int
 
 
+class ArchiveSelection(NamedTuple):
+    """The archive's contribution to a training job.
+
+    Attributes:
+        shards: The archive shards to train on.
+        covered: The totals that the job covers. These exclude the shards left for later jobs.
+        stalled: The shards left for later jobs, if the first of them is unreachable.
+    """
+
+    shards: list[Shard]
+    covered: Coverage
+    stalled: Sequence[Shard] = ()
+
+
 def is_archive(shard: Shard) -> bool:
     """Return whether a shard holds imported games without search results."""
     return is_archive_run(shard.facts.run_id)
@@ -41,7 +58,7 @@ def select_archive_shards(
     attempted: Coverage,
     window_start_rows: int,
     usable: Callable[[Shard], bool],
-) -> tuple[list[Shard], Coverage]:
+) -> ArchiveSelection:
     """Choose the archive shards for a training job.
 
     Args:
@@ -51,15 +68,17 @@ def select_archive_shards(
         attempted: What earlier jobs have covered.
         window_start_rows: The size below which a window is filled up from the archive.
         usable: Returns whether a shard's file is available.
-
-    Returns:
-        The shards, and the totals that the job covers. These exclude the next job's part.
     """
     totals, room = state.shards.totals_for(config), MAX_TRAINING_SHARDS - len(selfplay)
     if room == 0 or state.shards.selfplay_totals_for(config).games == totals.games:
-        return [], Coverage(totals.games, totals.full_rows)
+        return ArchiveSelection([], Coverage(totals.games, totals.full_rows))
     untrained = _list_newest_shards(state, config, totals.games - attempted.games)
-    part, deferred = _take_part(untrained, PART_SIZE_FACTOR * window_start_rows, room, usable)
+
+    def is_lost(shard: Shard) -> bool:
+        return not state.has_reachable_holder(shard.holders, frozenset())
+
+    max_samples = PART_SIZE_FACTOR * window_start_rows
+    part, deferred = _take_part(untrained, max_samples, room, usable, is_lost)
     covered = Coverage(
         totals.games - sum(shard.facts.games for shard in deferred),
         totals.full_rows - sum(shard.facts.full_rows for shard in deferred),
@@ -74,7 +93,8 @@ def select_archive_shards(
         if is_archive(shard) and shard.facts.sha256 not in taken and usable(shard):
             filler.append(shard)
             missing -= shard.facts.decisions
-    return [*reversed(filler), *part], covered
+    stalled = deferred if deferred and not usable(deferred[0]) else ()
+    return ArchiveSelection([*reversed(filler), *part], covered, stalled)
 
 
 def _list_newest_shards(state: ClusterState, config: str, games: int) -> list[Shard]:
@@ -89,24 +109,42 @@ def _list_newest_shards(state: ClusterState, config: str, games: int) -> list[Sh
 
 
 def _take_part(
-    untrained: Sequence[Shard], max_samples: int, max_shards: int, usable: Callable[[Shard], bool]
+    untrained: Sequence[Shard],
+    max_samples: int,
+    max_shards: int,
+    usable: Callable[[Shard], bool],
+    is_lost: Callable[[Shard], bool],
 ) -> tuple[list[Shard], Sequence[Shard]]:
     """Return the oldest archive shards up to the limits, and the shards left for later jobs.
 
-    A job needs policy targets, so shards without any have a budget of their own and never end a
-    part. Those beyond that budget are not trained on.
+    A job needs policy targets, so shards without any have a budget of their own. Those beyond that
+    budget are not trained on. An unreachable shard ends the part, and a lost shard is skipped.
     """
     part: list[Shard] = []
     samples = value_only_samples = 0
     for position, shard in enumerate(untrained):
-        if not is_archive(shard) or not usable(shard):
+        if not is_archive(shard) or is_lost(shard):
             continue
         if shard.facts.full_rows:
-            if samples >= max_samples or len(part) >= max_shards:
+            if samples >= max_samples or len(part) >= max_shards or not usable(shard):
                 return part, untrained[position:]
             samples += shard.facts.decisions
             part.append(shard)
         elif value_only_samples < max_samples and len(part) < max_shards // 2:
+            if not usable(shard):
+                return part, untrained[position:]
             value_only_samples += shard.facts.decisions
             part.append(shard)
     return part, ()
+
+
+def count_recent_selfplay_samples(state: ClusterState, config: str, shards: Sequence[Shard]) -> int:
+    """Count the self-play samples in `shards` that were registered after the last training job."""
+    # An item's ID is its log index. Once the item is archived, its model approximates the time.
+    model = next(iter(state.models.newest_first(config)), None)
+    last_index = max(
+        (item.id for item in state.work.matching(config, "training")),
+        default=0 if model is None else model.index,
+    )
+    recent = takewhile(lambda shard: shard.index > last_index, reversed(shards))
+    return sum(shard.facts.full_rows for shard in recent if not is_archive(shard))

@@ -6,7 +6,12 @@ from itertools import islice, pairwise
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.archive import Coverage, select_archive_shards
+from ringrift.node.pipeline.archive import (
+    ArchiveSelection,
+    Coverage,
+    count_recent_selfplay_samples,
+    select_archive_shards,
+)
 from ringrift.node.pipeline.devices import (
     build_training_requirements,
     can_start_preset,
@@ -65,7 +70,7 @@ def schedule_training(
         for config in settings.configs
         if state.configs.is_active(config) and _is_training_due(state, config, settings)
         for job in plan_training_job(
-            state, state.configs.rows[config], settings, unreachable, blocked
+            state, state.configs.rows[config], settings, unreachable, blocked, only_if_due=True
         )
     )
     return list(islice(due, MAX_JOBS_PER_ROUND))
@@ -184,14 +189,24 @@ def plan_training_job(
     settings: PipelineSettings,
     unreachable: AbstractSet[str],
     blocked: AbstractSet[str] = frozenset(),
+    *,
+    only_if_due: bool = False,
 ) -> list[AddWork]:
-    """Return a configuration's next training job, or [] if its games or parent are unavailable."""
+    """Return a configuration's next training job, or [] if its games or parent are unavailable.
+
+    With `only_if_due`, also return [] if an unreachable archive shard leaves too few new samples.
+    """
     lineage, preset = _select_lineage(state, row.name, settings, unreachable)
     if not _can_start_training(state, lineage, row, unreachable):
         return []
-    window, samples, covered = _select_window(state, row.name, settings, unreachable)
+    window, samples, (_, covered, stalled) = _select_window(state, row.name, settings, unreachable)
     if not any(shard.facts.full_rows for shard in window):
         return []
+    recent = count_recent_selfplay_samples(state, row.name, stalled)
+    if stalled and only_if_due:
+        advanced = max(0, covered.rows - _find_attempted_coverage(state, row.name).rows)
+        if advanced + recent < compute_required_new_samples(state, row.name, settings):
+            return []
     failed = _find_last_failed_job(state, row.name)
     parent, rollback = _choose_parent(
         state, row, lineage, unreachable, may_revert=settings.feedback_regression and failed is None
@@ -207,7 +222,9 @@ def plan_training_job(
         parent=None if parent is None else parent.sha256,
         parent_state=None if parent is None or reset_optimizer else parent.provenance.state,
         # Every sample is new to a fresh model, but only samples in the window are drawn.
-        new_rows=min(samples, covered.rows - (0 if from_scratch else row.rows_fitted)),
+        new_rows=min(
+            samples, max(0, covered.rows - (0 if from_scratch else row.rows_fitted)) + recent
+        ),
         games_seen=covered.games,
         rows_seen=covered.rows,
         learning_rate=settings.learning_rate,
@@ -243,8 +260,8 @@ def plan_training_job(
 
 def _select_window(
     state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
-) -> tuple[list[Shard], int, Coverage]:
-    """Return a job's shards, the size of its window and the totals that it covers.
+) -> tuple[list[Shard], int, ArchiveSelection]:
+    """Return a job's shards, the size of its window and the archive's contribution.
 
     Archive shards are added to the self-play window. They come first, as the oldest games, so a job
     that is short of memory leaves them out before any self-play game.
@@ -255,7 +272,7 @@ def _select_window(
 
     samples = compute_training_window(state, config, settings)
     selfplay = state.shards.newest(config, samples, is_reachable, archive=False)
-    archive, covered = select_archive_shards(
+    archive = select_archive_shards(
         state,
         config,
         selfplay,
@@ -263,10 +280,10 @@ def _select_window(
         settings.window_start_rows,
         is_reachable,
     )
-    window = [*archive, *selfplay]
-    if archive:
+    window = [*archive.shards, *selfplay]
+    if archive.shards:
         samples = min(sum(shard.facts.full_rows for shard in window), MAX_WINDOW_SAMPLES)
-    return window, samples, covered
+    return window, samples, archive
 
 
 def _compute_max_reuse(state: ClusterState, config: str, settings: PipelineSettings) -> float:

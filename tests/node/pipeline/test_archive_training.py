@@ -3,7 +3,7 @@
 from functools import partial
 
 import pytest
-from cluster_support import CONFIG, Ledger, sha, shard, training_outcome
+from cluster_support import CONFIG, Ledger, join_command, sha, shard, training_outcome
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.allocation import ShareAllocator
@@ -43,18 +43,26 @@ def import_archive(ledger, games, *, first=100_000, policy=True) -> set[str]:
     return set(map(sha, numbers))
 
 
+def move_to_new_node(ledger, hashes, node) -> None:
+    ledger.do(join_command(node, supports=SAFE_OPERATIONS))
+    ledger.do(c.ReportFiles(node=node, has=tuple(hashes)))
+    ledger.do(c.ReportFiles(node="n", lacks=tuple(hashes)))
+    assert {ledger.state.shards.rows[sha256].holders for sha256 in hashes} == {(node,)}
+
+
 def play(ledger, numbers) -> None:
     for number in numbers:
         ledger.register(number, games=128)
 
 
-def plan(ledger) -> TrainingWork | None:
-    return next((work.payload for work in schedule_training(ledger.state, SETTINGS)), None)
+def plan(ledger, unreachable=frozenset()) -> TrainingWork | None:
+    planned = schedule_training(ledger.state, SETTINGS, unreachable)
+    return next((work.payload for work in planned), None)
 
 
-def train_until_idle(ledger) -> list[TrainingWork]:
+def train_until_idle(ledger, unreachable=frozenset()) -> list[TrainingWork]:
     jobs = []
-    while job := plan(ledger):
+    while job := plan(ledger, unreachable):
         jobs.append(job)
         item = ledger.add(job)
         outcome = training_outcome(sha(900_000 + item))
@@ -171,3 +179,21 @@ def test_selfplay_index_follows_every_change(ledger):
         check()
     shards.retire(10_000, CONFIG, [sha(3), archive[2]], 1)
     check()
+
+
+def test_unreachable_archive_is_deferred_while_selfplay_training_continues(ledger):
+    archive = import_archive(ledger, 5_000)
+    move_to_new_node(ledger, archive, "far")
+    assert train_until_idle(ledger, {"far"}) == []
+    for first in (1, 11):
+        play(ledger, range(first, first + 10))
+        (job,) = train_until_idle(ledger, {"far"})
+        assert archive.isdisjoint(job.shards) and job.new_rows == 10 * 640
+    assert archive <= {sha256 for job in train_until_idle(ledger) for sha256 in job.shards}
+
+
+def test_lost_archive_shards_are_skipped(ledger):
+    move_to_new_node(ledger, import_archive(ledger, 1_000), "far")
+    kept = import_archive(ledger, 1_000, first=200_000)
+    ledger.do(c.RevokeMember(member="far", by="n"))
+    assert [set(job.shards) for job in train_until_idle(ledger)] == [kept]
