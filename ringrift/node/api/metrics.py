@@ -217,8 +217,10 @@ def _sample_work(status: StatusView) -> Iterator[Sample]:
         for head in LOSS_HEADS:
             yield "ringrift_training_loss", (config, head), progress.figures.get(f"{head}_loss")
 
-    if len(running) < status.work_counts.get("claimed", 0):
-        return  # The list is truncated, so a sum over it would be too low.
+    # Training and evaluation are listed first, so they are complete if any other item follows.
+    fills_list = sum(item.kind != "selfplay" for item in running) == len(status.work)
+    if fills_list and len(running) < status.work_counts.get("claimed", 0):
+        return  # A sum over the truncated list could be too low.
     speeds = defaultdict[str, float](float)
     for item in running:
         progress = item.progress if item.kind == "evaluation" else None

@@ -113,6 +113,8 @@ def test_running_jobs_export_speed_and_known_losses() -> None:
     evaluation = 'ringrift_evaluation_games_per_second{config="hex8_2p"}'
     assert samples[evaluation] == 3
     assert evaluation not in export(replace(status, work_counts={"claimed": 500}))
+    listed = (*jobs, make_job("selfplay", GAMES_UNIT, 5.0))
+    assert export(replace(status, work=listed, work_counts={"claimed": 500}))[evaluation] == 3
 
 
 def test_losses_come_from_the_newest_trained_model() -> None:
