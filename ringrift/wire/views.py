@@ -818,7 +818,7 @@ class StatusView(View, frozen=True):
         election_s: Seconds without a leader before the latest election that this node observed.
         role: `leader`, or `follower` for every other node, including non-voters.
         is_leader: Whether this node is the leader.
-        voters_alive: The number of voters known to be alive.
+        voters_alive: The number of voters that are alive and responding.
         voter_quorum_size: The number of voters that form a majority.
         self: This node, in the format of `peers`.
         peers: The other current nodes by ID, for monitoring scripts of the previous system.

@@ -133,7 +133,6 @@ def _group_samples(
 
 
 def _sample_consensus(status: StatusView) -> Iterator[Sample]:
-    alive = {node.id for node in status.nodes if node.alive and not node.silent}
     values = {
         "ringrift_voter_quorum_ok": status.voter_quorum_ok,
         "ringrift_has_leader": status.leader_id is not None,
@@ -147,7 +146,7 @@ def _sample_consensus(status: StatusView) -> Iterator[Sample]:
     if status.nodes:  # Otherwise this node has not received the cluster state.
         yield "ringrift_peers_alive", (), status.alive_peers
         yield "ringrift_voters", (), len(status.voters)
-        yield "ringrift_voters_alive", (), len(alive.intersection(status.voters))
+        yield "ringrift_voters_alive", (), status.voters_alive
 
 
 def _sample_local_node(status: StatusView) -> Iterator[Sample]:

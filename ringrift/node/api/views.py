@@ -226,6 +226,7 @@ def build_status_view(
         for node in nodes
     }
     voters = observed.current_voters(state)
+    responding = {node.id for node in nodes if node.alive and not node.silent}
     status = StatusView(
         **asdict(process),
         at=observed.now_ms / 1000,
@@ -272,7 +273,7 @@ def build_status_view(
         backups=_list_backups(state, observed),
         role=get_role(process.node_id, observed),
         is_leader=observed.leader_id == process.node_id,
-        voters_alive=sum(observed.is_alive(voter) is True for voter in voters) if voters else None,
+        voters_alive=len(responding.intersection(voters)) if voters else None,
         voter_quorum_size=len(voters) // 2 + 1 if voters else None,
         self=peers.get(process.node_id),
         peers={node: peer for node, peer in peers.items() if node != process.node_id},

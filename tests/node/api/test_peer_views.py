@@ -25,6 +25,7 @@ def fetch_status(**observed: object) -> dict:
     gpu_boot = make_boot(abilities=replace(make_abilities(), gpu="H100"))
     for node, boot in (("gpu", gpu_boot), ("dead", make_boot()), ("new", make_boot())):
         ledger.do(c.JoinMember(node=node, name=node, life=boot))
+    ledger.state.voters = ("n", "gpu", "dead")
     ledger.add()
     ledger.claim(node="gpu")
     gpus = tuple(Gpu(busy_percent=busy, memory_used_bytes=0, memory_bytes=1) for busy in (1, 5))
@@ -80,3 +81,8 @@ def test_unknown_values_are_omitted() -> None:
     assert [node for node, peer in peers.items() if peer.get("memory_percent", 0) > 10] == ["gpu"]
     assert not {"cpu_percent", "disk_percent", "gpu_percent"} & peers["dead"].keys()
     assert all(None not in peer.values() for peer in peers.values())
+
+
+def test_silent_voter_is_not_counted_as_alive() -> None:
+    assert fetch_status()["voters_alive"] == 2
+    assert fetch_status(silent=frozenset({"gpu"}))["voters_alive"] == 1

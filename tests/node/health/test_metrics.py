@@ -76,7 +76,13 @@ def test_remote_nodes_are_exported_and_unknown_values_are_omitted() -> None:
     )
     backups = (BackupAgeView("up", 5.0, 600.0), BackupAgeView("down", None, 600.0))
     samples = export(
-        replace(status, nodes=nodes, voters=("up", "down", "restarting"), backups=backups)
+        replace(
+            status,
+            nodes=nodes,
+            voters=("up", "down", "restarting"),
+            voters_alive=1,
+            backups=backups,
+        )
     )
     expected = {
         'ringrift_node_up{node="up"}': 1,
