@@ -187,7 +187,7 @@ def _format_configs(status: StatusView, width: int | None) -> Block:
             (
                 config.name,
                 text.count(config.games),
-                text.rate(config.games_per_s),
+                text.rate(config.current_games_per_s),
                 str(config.generation),
                 text.player(config.champion),
                 text.elo(config.champion_rating),

@@ -180,8 +180,8 @@ def format_status_line(status: StatusView) -> str:
         if config.games == 0 and config.mode == "paused":
             continue
         summary = f"{config.name}: {text.count(config.games)} games"
-        if config.games_per_s is not None:
-            summary += f" at {text.rate(config.games_per_s)}"
+        if config.current_games_per_s is not None:
+            summary += f" at {text.rate(config.current_games_per_s)}"
         summary += f", generation {config.generation}"
         summary += f", {text.count(config.games_since_training)} games since it was trained"
         if config.champion is not None:

@@ -437,7 +437,7 @@ class ConfigView(View, frozen=True):
         games: Total games.
         shards: Total shards.
         full_rows: Total full-search samples.
-        games_per_s: The speed of its running self-play jobs, or else its recent average.
+        games_per_s: The rate at which its games were recently registered.
         generation: The latest model generation.
         generator: The hash of the self-play model.
         champion: The hash of the champion.
@@ -448,6 +448,7 @@ class ConfigView(View, frozen=True):
         stages: How recently each pipeline stage completed.
         new_rows: Full-search samples added since the last training attempt.
         rows_due: The new samples required for the next training job, or None if none is planned.
+        live_games_per_s: The speed of its running self-play jobs, or else `games_per_s`.
     """
 
     name: str
@@ -466,6 +467,12 @@ class ConfigView(View, frozen=True):
     stages: tuple[StageAgeView, ...] | None = None
     new_rows: int | None = None
     rows_due: int | None = None
+    live_games_per_s: float | None = None
+
+    @property
+    def current_games_per_s(self) -> float | None:
+        """The speed to display: the live estimate, or the registered rate from an older node."""
+        return self.games_per_s if self.live_games_per_s is None else self.live_games_per_s
 
 
 class GpuView(View, frozen=True):

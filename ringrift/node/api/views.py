@@ -495,7 +495,7 @@ def _build_config_view(
     ratings: dict[str, RatingView],
     observed: Observation,
     stages: Mapping[str, tuple[StageAgeView, ...]],
-    games_per_s: float | None,
+    live_games_per_s: float | None,
 ) -> ConfigView:
     totals = state.shards.totals_for(row.name)
     before = state.models.champion_before(row)
@@ -505,7 +505,8 @@ def _build_config_view(
         games=totals.games,
         shards=totals.shards,
         full_rows=totals.full_rows,
-        games_per_s=games_per_s,
+        games_per_s=observed.history.games_per_s(row.name),
+        live_games_per_s=live_games_per_s,
         generation=row.generation,
         generator=row.generator,
         champion=row.champion,

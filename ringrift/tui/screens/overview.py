@@ -156,8 +156,8 @@ def _build_config_table(data: ClusterData) -> Table[ConfigView]:
             Column("TREND", draw_trend, drop=2),
             Column(
                 "GAMES/H",
-                lambda config: nodes.format_optional(text.hourly(config.games_per_s)),
-                lambda config: config.games_per_s,
+                lambda config: nodes.format_optional(text.hourly(config.current_games_per_s)),
+                lambda config: config.current_games_per_s,
                 right=True,
                 drop=1,
             ),

@@ -89,7 +89,7 @@ def test_speed_is_known_before_first_shard_and_unknown_before_first_game() -> No
     def get_rates(observed: Observation) -> list[float | None]:
         status = make_status(ledger, observed)
         nodes = [node.games_per_s for node in status.nodes]
-        return [status.games_per_s, status.configs[0].games_per_s, *nodes]
+        return [status.games_per_s, status.configs[0].live_games_per_s, *nodes]
 
     assert get_rates(observe(gpu=receive(), other=receive())) == [None, None, 0.0, None, None]
     fast, slow = receive(selfplay_rates={CONFIG: 2.0}), receive(selfplay_rates={CONFIG: 0.5})
@@ -100,6 +100,13 @@ def test_speed_is_known_before_first_shard_and_unknown_before_first_game() -> No
     history.games_per_s = lambda config: 9.0
     mixed = dataclasses.replace(observe(gpu=fast), history=history)
     assert get_rates(mixed) == [9.0, 9.0, 0.0, 6.0, None]
+
+    # The released field counts only registered games, so that it reveals a stall.
+    history.games_per_s = lambda config: 0.25
+    stalled = dataclasses.replace(observe(gpu=fast, other=slow), history=history)
+    config = make_status(ledger, stalled).configs[0]
+    assert (config.games_per_s, config.current_games_per_s) == (0.25, 6.5)
+    assert replace(config, live_games_per_s=None).current_games_per_s == 0.25
 
 
 def test_rate_carries_over_to_new_jobs() -> None:
