@@ -13,7 +13,8 @@ from ringrift.wire.logs import LogLevel
 from ringrift.wire.setting_names import display_name
 
 
-def _format_duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
+    """Format a duration in seconds, minutes or hours."""
     if seconds < 120:
         return f"{seconds:.0f} s"
     return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
@@ -405,7 +406,7 @@ class ProblemEnded(Event, frozen=True, tag="PROBLEM_ENDED"):
     seconds: float
 
     def summary(self) -> str:
-        return self.says.format(duration=_format_duration(self.seconds), what=self.what)
+        return self.says.format(duration=format_duration(self.seconds), what=self.what)
 
 
 class CircuitOpened(Event, frozen=True, tag="CIRCUIT_OPENED"):

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 import msgspec
 
 from ringrift.node.health.alert_ledger import Alert
+from ringrift.wire.events import format_duration
 from ringrift.wire.text import printable
 
 MAX_LISTED_ALERTS = 10
@@ -44,7 +45,7 @@ def _format_text(alerts: Sequence[Alert], cluster: str, node: str) -> str:
     lines: list[str] = []
     for position, alert in enumerate(alerts[:MAX_LISTED_ALERTS]):
         if alert.ended_ms is not None:
-            duration = _format_duration((alert.ended_ms - alert.started_ms) / 1000)
+            duration = format_duration((alert.ended_ms - alert.started_ms) / 1000)
             lines.append(f"*Resolved* after {duration}: {_escape(alert.title)}")
             continue
         flapping = " (flapping)" if alert.flaps > 1 else ""
@@ -66,9 +67,3 @@ def _escape(text: str) -> str:
 
 def _format_time(at_ms: int) -> str:
     return f"{dt.datetime.fromtimestamp(at_ms // 1000, dt.UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-
-def _format_duration(seconds: float) -> str:
-    if seconds < 120:
-        return f"{seconds:.0f} s"
-    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
