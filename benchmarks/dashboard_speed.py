@@ -11,6 +11,7 @@ import argparse
 import fcntl
 import os
 import pty
+import re
 import select
 import socketserver
 import statistics
@@ -36,17 +37,19 @@ from ringrift.wire.games import GamesView
 from ringrift.wire.views import EventsView
 
 QUIET_S = 0.06
-"""A frame is complete when no output has arrived for this long."""
+"""The pause between key presses."""
+FRAME_END = re.compile(rb"\x1b\[(\d+;\d+H|\?2026l)$")
 KEYS = {
     "overview": "1jjjk\tjjjk\t\t",
     "nodes": "2jjjjjksssssGgSS",
     "work": "3jjjjjksssjjGgSSssssss",
-    "learning": "4jjjjk\tjj\t",
+    "learning": "4jjkk\tjk\t",
     "models": "5jjjjkGg",
     "health": "6\t\t",
-    "events": "7jjjjkvjjv",
+    "events": "7jjkkvjkv",
     "settings": "9jk",
 }
+"""Every key must change the screen. Otherwise, the next periodic refresh is timed instead."""
 PEER = """
 import sys
 from textual.app import App
@@ -177,7 +180,8 @@ class Terminal:
         self._master, slave = pty.openpty()
         fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", lines, columns, 0, 0))
         env = os.environ | {"TERM": "xterm-256color", "COLORTERM": "truecolor"}
-        env.pop("PYTHONDONTWRITEBYTECODE", None)
+        for name in ("PYTHONDONTWRITEBYTECODE", "LINES", "COLUMNS", "NO_COLOR"):
+            env.pop(name, None)
         self._started = time.perf_counter()
         self.process = subprocess.Popen(command, stdin=slave, stdout=slave, stderr=slave, env=env)
         os.close(slave)
@@ -203,16 +207,16 @@ class Terminal:
     def press(self, key: str) -> float | None:
         """Return the seconds from a key press to the end of the first frame that follows it.
 
-        Returns None if nothing changed. Each frame ends by moving the cursor home.
+        Returns None if nothing changed. Each frame ends by restoring the cursor position.
         """
         self.drain(QUIET_S)
         started, output = time.perf_counter(), b""
         os.write(self._master, key.encode())
         while select.select([self._master], [], [], 0.5)[0]:
             output += os.read(self._master, 1 << 16)
-            if output.endswith((b"\x1b[1;1H", b"\x1b[?2026l")):
+            if FRAME_END.search(output[-32:]):
                 return time.perf_counter() - started
-        assert not output, "the frame did not end as expected"
+        assert not output, f"unexpected end of frame after {key!r}: {output[-80:]!r}"
         return None
 
     def measure_cpu_percent(self, seconds: float) -> float:
@@ -266,11 +270,13 @@ def main() -> None:
         with suppress(KeyboardInterrupt):
             terminal.wait_for(b"hexagonal_4p")
             terminal.drain(1)
-            all_keys: list[float] = []
-            for screen, keys in KEYS.items():
-                times_ms = measure_keys(terminal, keys * 4)
+            terminal.press("9")
+            by_screen: dict[str, list[float]] = {screen: [] for screen in KEYS}
+            for screen, keys in list(KEYS.items()) * 4:
+                by_screen[screen] += measure_keys(terminal, keys)
+            for screen, times_ms in by_screen.items():
                 print(f"  {screen}: {format_latencies(times_ms)}")
-                all_keys += times_ms
+            all_keys = [ms for times_ms in by_screen.values() for ms in times_ms]
             print(f"key to redraw: {format_latencies(all_keys)}")
             print(f"  peer: {format_latencies(peer_keys)}")
             for screen in ("overview", "nodes", "work"):

@@ -1,5 +1,6 @@
 """Start the dashboard in a terminal, or render one screen as an image, text or JSON."""
 
+import gc
 from collections.abc import Sequence
 from contextlib import aclosing
 from pathlib import Path
@@ -41,6 +42,10 @@ async def attach(
     """Show the dashboard until the user quits. See `Connection` for the failover arguments."""
     from ringrift.tui.app import Dashboard
 
+    # A full garbage collection delays a key press by about 70 ms on a large cluster. Exclude the
+    # imported modules from it, and run it less often.
+    gc.freeze()
+    gc.set_threshold(10_000)
     async with aclosing(Connection(address, fallbacks, credentials)) as connection:
         session = create_session(screen)
         app = Dashboard(connection, readonly=readonly, owns_node=owns_node, session=session)
