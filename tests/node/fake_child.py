@@ -93,6 +93,14 @@ def run_selfplay(spec: dict, pace_s: float) -> None:
     emit(line="finished", result=result, partial=played < spec["games"])
 
 
+def build_weights(spec: dict) -> bytes:
+    """Return a unique safetensors file with metadata and no tensors, which can be exported."""
+    metadata = json.dumps({"config": spec["config"], "nonce": os.urandom(16).hex()})
+    header = json.dumps({"__metadata__": {"ringrift": metadata}}, separators=(",", ":")).encode()
+    header += b" " * (-len(header) % 8)
+    return len(header).to_bytes(8, "little") + header
+
+
 def run_training(spec: dict, pace_s: float) -> None:
     emit(line="progress", done=0, total=1, unit="rows", rate=None)
     if wait_for_stop(pace_s):
@@ -101,7 +109,7 @@ def run_training(spec: dict, pace_s: float) -> None:
         (folder / f"{spec['run_id']}-0.checkpoint").write_bytes(b"checkpoint")
         emit(line="finished", result=None, partial=True)
         return
-    path, sha256, size = write_output(Path(spec["out_dir"]), os.urandom(64), ".safetensors")
+    path, sha256, size = write_output(Path(spec["out_dir"]), build_weights(spec), ".safetensors")
     state = write_output(Path(spec["out_dir"]), os.urandom(64), ".state")
     result = {
         "of": "training", "path": path, "sha256": sha256, "bytes": size,
