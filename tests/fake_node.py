@@ -1,6 +1,7 @@
 """A fake node that serves fixed data on a Unix socket and records submitted actions."""
 
 import socketserver
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,6 +27,10 @@ class FakeNode(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
         self.raw: dict[str, tuple[int, bytes]] = {}
         self.actions: list[ActionRequest] = []
         self.status = dashboard.STATUS
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        if not isinstance(sys.exception(), ConnectionError):  # Requests can be cancelled.
+            super().handle_error(request, client_address)
 
     def respond(self, method: str, target: str, body: bytes) -> tuple[int, Any]:
         url = urlsplit(target)

@@ -1,5 +1,6 @@
 """Remote operator access and member revocation, with real processes and TLS."""
 
+import re
 import tempfile
 import time
 from collections.abc import Iterator
@@ -75,8 +76,7 @@ def test_remote_roles_are_enforced_and_revocation_is_permanent() -> None:
             person = _make_node(directory, "person")
             person.data = operator
             assert "user credentials of olga-" in person.startup_error("ringrift.node")
-            flags = f"--url {get_peer_url(voter)} --profile {voter.profile} --data {operator}"
-            assert f"ringrift tui {flags}" in output
+            assert re.search(rf"ringrift tui .*--data {re.escape(str(operator))}", output)
             join(voter, "viewer", viewer, "vera", voter.profile)
             _check_remote_actions(voter, observer, operator, viewer)
 

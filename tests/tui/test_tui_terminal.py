@@ -8,6 +8,7 @@ import select
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import get_args
@@ -87,16 +88,20 @@ def capture_output(data: str, **environment: str) -> str:
     """Return what the dashboard draws on a terminal while its stderr is redirected."""
     terminal, inside = pty.openpty()
     words = [sys.executable, "-c", IN_A_LARGE_TERMINAL, "tui", "--data", data]
-    ours = {key: value for key, value in os.environ.items() if key not in ("NO_COLOR", "COLORTERM")}
+    overrides = ("NO_COLOR", "COLORTERM", "LINES", "COLUMNS")
+    ours = {key: value for key, value in os.environ.items() if key not in overrides}
     with subprocess.Popen(
         words, stdin=inside, stdout=inside, stderr=subprocess.DEVNULL, env=ours | environment
     ) as program:
         os.close(inside)  # so that reading stops when the process exits
-        output = b""
-        while b"move 40 of 40" not in output:  # The recent game is the last panel to load.
-            assert select.select([terminal], [], [], LIMIT_S)[0]
-            output += os.read(terminal, 1 << 16)
-        program.kill()
+        output, deadline = b"", time.monotonic() + LIMIT_S
+        try:
+            while b"move 40 of 40" not in output:  # The recent game is the last panel to load.
+                assert time.monotonic() < deadline
+                assert select.select([terminal], [], [], LIMIT_S)[0]
+                output += os.read(terminal, 1 << 16)
+        finally:
+            program.kill()
     os.close(terminal)
     return output.decode(errors="ignore")
 

@@ -190,7 +190,8 @@ def test_node_recovers_a_file_that_another_node_lost(site: Site) -> None:
 def test_leader_without_backup_waits_for_peer_to_recover_file(site: Site) -> None:
     dead, gossip = set(), {"m": SimpleNamespace(state=SoftState(sick_loops=(LOOP_NAME,)))}
     cluster = SimpleNamespace(fetch=None, dead_nodes=lambda: dead, soft_states=lambda: gossip)
-    leader = Backups(SimpleNamespace(settings=Settings("test")), cluster, site.propose, set)
+    node = SimpleNamespace(settings=Settings("test"), clock=site.clock)
+    leader = Backups(node, cluster, site.propose, set)
     assert leader.recovery_is_pending()
     dead.add("m")
     assert not leader.recovery_is_pending()
