@@ -12,6 +12,8 @@ from ringrift.tui.draw.table import Column, Table, TableState, TableView
 from ringrift.tui.model_index import DAY_S, ModelIndex
 from ringrift.tui.panels.configs import get_stage_age
 from ringrift.tui.panels.curves import draw_elo_panel
+from ringrift.tui.panels.series import Window
+from ringrift.wire.views import DayView
 
 SAMPLES = st.lists(st.none() | st.floats(0, 1), max_size=50)
 
@@ -113,3 +115,8 @@ def test_limited_palettes_keep_the_cursor_and_severities_distinct(system):
     colors = (theme.BACKGROUND, theme.CURSOR_BACKGROUND, theme.GOOD, theme.AMBER, theme.RED)
     adapted = {theme.adapt_style(color, system) for color in colors}
     assert len(adapted) == len(colors) and all(color.startswith("color(") for color in adapted)
+
+
+def test_throughput_before_the_first_sample_is_unknown_for_the_whole_window() -> None:
+    view = DayView(at=100.0, step_s=10, games={}, health=(None,) * 30, load={})
+    assert list(Window(view, 30).get_games_per_hour()) == [None] * 30

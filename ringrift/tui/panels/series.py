@@ -60,6 +60,8 @@ class Window:
             return _average_recent(
                 hourly, max(1, min(SMOOTHING_S // view.step_s, self.steps // 10))
             )
+        if not view.games:
+            return [None] * self.steps
         counts = zip(*(games[-self.steps :] for games in view.games.values()), strict=True)
         return [HOUR_S * sum(step) / view.step_s for step in counts]
 
