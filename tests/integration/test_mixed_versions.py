@@ -213,7 +213,10 @@ def exercise_models(operator: Operator, serial: int) -> None:
     path.write_bytes(weights)
     for file in (shard, path):
         operator.run(f"import {file}")
-        operator.expect_refusal(f"import {file}")
+        if operator.cli.name == "new":
+            assert "0 of 1 files imported" in operator.run(f"import {file}")
+        else:
+            operator.expect_refusal(f"import {file}")
     champion = operator.state().configs.rows[CONFIG].champion
     operator.run(f"promote {CONFIG} {hashlib.sha256(weights).hexdigest()}")
     operator.expect_refusal(f"promote {CONFIG} 000000000000")
