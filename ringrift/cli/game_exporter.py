@@ -39,7 +39,7 @@ class ExportResult:
 def check_export_path(out: Path, *, force: bool) -> None:
     """Exit with code 2 unless `out` has a supported suffix and may be written."""
     if not out.name.lower().endswith(SUFFIXES):
-        fail(f"Cannot determine the format of {out}: expected a name ending in {', '.join(SUFFIXES)}", 2)
+        fail(f"Unknown file format for {out}: expected a name ending in {', '.join(SUFFIXES)}", 2)
     check_output_path(out, force=force)
 
 
