@@ -101,11 +101,11 @@ def _report_failing_loops(
 ) -> Finding:
     kinds = {loop.advice.kind for loop in loops if loop.advice}
     own = [each for each in status.problems or () if each.about == status.node_id]
-    cures = [each.cure for each in own if each.kind in kinds and each.cure]
+    fixes = [each.cure for each in own if each.kind in kinds and each.cure]
     return failed(
         value,
         cause=format_list([f"loop {loop.name}: {loop.reason}" for loop in loops], "; "),
-        fix=" ".join(cures) or fix,
+        fix=" ".join(fixes) or fix,
         explains=[f"{kind}:{status.node_id}" for kind in ("loop_fails", *kinds)],
     )
 

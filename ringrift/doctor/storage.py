@@ -63,8 +63,8 @@ def check_backups(context: Context) -> Finding:
     loop = find_loop(status, "backup")
     if loop is not None and loop.healthy is False:
         kind = loop.advice.kind if loop.advice else "backup_failed"
-        cures = [each.cure for each in status.problems or () if each.kind == kind and each.cure]
-        fix = cures[0] if cures else context.format_command("backup", "status")
+        fixes = [each.cure for each in status.problems or () if each.kind == kind and each.cure]
+        fix = fixes[0] if fixes else context.format_command("backup", "status")
         value = f"backups fail on {status.name}"
         return failed(value, cause=loop.reason, fix=fix, explains=["backup", kind])
     if status.backups is None:
