@@ -1,0 +1,126 @@
+"""The response bodies of a node's read-only HTTP routes.
+
+Unknown values are None, never zero or a default. Ages are in seconds before the response's `at`, so
+clients need not compare clocks across machines. Older nodes may omit fields that have defaults.
+"""
+
+from ringrift.wire.views.base import ErrorView, MetricValue, View
+from ringrift.wire.views.configs import ConfigMode, ConfigView, StageAgeView
+from ringrift.wire.views.health import (
+    Advice,
+    CircuitState,
+    CircuitView,
+    FixStep,
+    HealthView,
+    LoopState,
+    LoopView,
+    ProblemView,
+    ScoreComponentView,
+    Severity,
+    Subject,
+)
+from ringrift.wire.views.history import AuditLineView, AuditView, DayView, EventsView, EventView
+from ringrift.wire.views.learning import (
+    FEEDBACK_SETTING,
+    ArchitectureView,
+    FeedbackName,
+    FeedbackView,
+    ShareView,
+)
+from ringrift.wire.views.models import (
+    CheckView,
+    MatchView,
+    ModelStatus,
+    ModelsView,
+    ModelView,
+    RatingView,
+    TrainingView,
+    VerdictView,
+)
+from ringrift.wire.views.nodes import (
+    GpuView,
+    MemberView,
+    NodeMode,
+    NodeView,
+    PeerRole,
+    PeerView,
+    SentinelView,
+)
+from ringrift.wire.views.settings import (
+    ADOPTED,
+    FROM_PROFILE,
+    SettingChangeView,
+    SettingsView,
+    SettingView,
+)
+from ringrift.wire.views.status import BackupAgeView, Readiness, ReplicasView, StatusView
+from ringrift.wire.views.work import (
+    ProgressView,
+    StageState,
+    StageView,
+    WaitCountView,
+    WaitReasonView,
+    WorkState,
+    WorkView,
+)
+
+__all__ = [
+    "ADOPTED",
+    "FEEDBACK_SETTING",
+    "FROM_PROFILE",
+    "Advice",
+    "ArchitectureView",
+    "AuditLineView",
+    "AuditView",
+    "BackupAgeView",
+    "CheckView",
+    "CircuitState",
+    "CircuitView",
+    "ConfigMode",
+    "ConfigView",
+    "DayView",
+    "ErrorView",
+    "EventView",
+    "EventsView",
+    "FeedbackName",
+    "FeedbackView",
+    "FixStep",
+    "GpuView",
+    "HealthView",
+    "LoopState",
+    "LoopView",
+    "MatchView",
+    "MemberView",
+    "MetricValue",
+    "ModelStatus",
+    "ModelView",
+    "ModelsView",
+    "NodeMode",
+    "NodeView",
+    "PeerRole",
+    "PeerView",
+    "ProblemView",
+    "ProgressView",
+    "RatingView",
+    "Readiness",
+    "ReplicasView",
+    "ScoreComponentView",
+    "SentinelView",
+    "SettingChangeView",
+    "SettingView",
+    "SettingsView",
+    "Severity",
+    "ShareView",
+    "StageAgeView",
+    "StageState",
+    "StageView",
+    "StatusView",
+    "Subject",
+    "TrainingView",
+    "VerdictView",
+    "View",
+    "WaitCountView",
+    "WaitReasonView",
+    "WorkState",
+    "WorkView",
+]

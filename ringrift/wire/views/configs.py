@@ -1,0 +1,75 @@
+"""Views of a game configuration's training status."""
+
+from typing import Literal
+
+from ringrift.wire.views.base import View
+from ringrift.wire.views.learning import ShareView
+from ringrift.wire.views.models import RatingView
+
+ConfigMode = Literal["active", "paused"]
+
+
+class StageAgeView(View, frozen=True):
+    """How recently a pipeline stage completed work for one game configuration.
+
+    Attributes:
+        name: The stage's name.
+        age_s: Seconds since it last completed, or None if it never has.
+        limit_s: The age beyond which it counts as stalled.
+        busy: Whether it is running.
+        uptime_s: The longest uptime of a current node. A stall requires this to exceed `limit_s`
+            too.
+    """
+
+    name: str
+    age_s: float | None
+    limit_s: float
+    busy: bool
+    uptime_s: float | None = None
+
+
+class ConfigView(View, frozen=True):
+    """The training status of a game configuration.
+
+    Attributes:
+        name: The configuration's name, such as `hex8_2p`.
+        mode: Whether it is active or paused.
+        games: Total games.
+        shards: Total shards.
+        full_rows: Total full-search samples.
+        games_per_s: The rate at which its games were recently registered.
+        generation: The latest model generation.
+        generator: The hash of the self-play model.
+        champion: The hash of the champion.
+        champion_rating: The champion's rating.
+        games_since_training: Games added since the last training job.
+        champion_before: The model that a rollback would restore.
+        share: The configuration's share of self-play.
+        stages: How recently each pipeline stage completed.
+        new_rows: Full-search samples added since the last training attempt.
+        rows_due: The new samples required for the next training job, or None if none is planned.
+        live_games_per_s: The speed of its running self-play jobs, or else `games_per_s`.
+    """
+
+    name: str
+    mode: ConfigMode
+    games: int
+    shards: int
+    full_rows: int
+    games_per_s: float | None
+    generation: int
+    generator: str | None
+    champion: str | None
+    champion_rating: RatingView | None
+    games_since_training: int
+    champion_before: str | None = None
+    share: ShareView | None = None
+    stages: tuple[StageAgeView, ...] | None = None
+    new_rows: int | None = None
+    rows_due: int | None = None
+    live_games_per_s: float | None = None
+
+    @property
+    def current_games_per_s(self) -> float | None:
+        """The speed to display: the live estimate, or the registered rate from an older node."""
+        return self.games_per_s if self.live_games_per_s is None else self.live_games_per_s

@@ -1,0 +1,159 @@
+"""Views of models, their matches and their ratings."""
+
+from typing import Literal
+
+from ringrift.wire.views.base import View
+
+ModelStatus = Literal["candidate", "generator", "champion", "rejected", "retired"]
+
+
+class RatingView(View, frozen=True):
+    """A maximum-likelihood rating relative to the game configuration's anchor baseline.
+
+    Attributes:
+        elo: The Elo rating, or None if unrated.
+        standard_error: The rating's standard error.
+        games: The number of rated games.
+        warm_start: The baseline whose games trained the first model, or None without a warm start.
+    """
+
+    elo: float | None
+    standard_error: float | None
+    games: int
+    warm_start: str | None = None
+
+
+class MatchView(View, frozen=True):
+    """The combined results of one model against one opponent.
+
+    Attributes:
+        opponent: A model hash or baseline name.
+        games: Games played.
+        wins: Games won.
+        openings: Openings played, each in every seat rotation.
+        score: The fraction of games won.
+        low: The lower 95% confidence bound on the score, with each opening as one sample.
+        high: The upper 95% confidence bound.
+        early: Whether early stopping was allowed, which biases the score away from even.
+    """
+
+    opponent: str
+    games: int
+    wins: int
+    openings: int
+    score: float
+    low: float
+    high: float
+    early: bool = False
+
+
+class CheckView(View, frozen=True):
+    """One promotion check.
+
+    Attributes:
+        name: The check's name.
+        required: The threshold.
+        actual: The measured result.
+        passed: Whether it passed, or None if it is informational.
+    """
+
+    name: str
+    required: str
+    actual: str
+    passed: bool | None
+
+
+class VerdictView(View, frozen=True):
+    """The promotion decision for a candidate.
+
+    Attributes:
+        decision: The outcome.
+        against: The champion that it was compared with, if any.
+        checks: The checks behind the decision.
+        reason: The explanation for a decision made without checks.
+    """
+
+    decision: Literal["promoted", "rejected", "undecided"]
+    against: str | None
+    checks: tuple[CheckView, ...]
+    reason: str = ""
+
+
+class TrainingView(View, frozen=True):
+    """Statistics from the training job that produced a model.
+
+    Attributes:
+        rows: Samples in the dataset.
+        rows_drawn: Samples drawn during training.
+        steps: Optimizer steps.
+        reuse: Samples drawn per new full-search sample.
+        policy_loss: The training policy loss.
+        value_loss: The training value loss.
+        holdout_policy_loss: The validation policy loss.
+        holdout_value_loss: The validation value loss.
+        seconds: The job's duration.
+        architecture: The network architecture.
+    """
+
+    rows: int
+    rows_drawn: int
+    steps: int
+    reuse: float
+    policy_loss: float
+    value_loss: float
+    holdout_policy_loss: float | None
+    holdout_value_loss: float | None
+    seconds: float
+    architecture: str | None = None
+
+
+class ModelView(View, frozen=True):
+    """A model's origin, strength and promotion status.
+
+    Attributes:
+        sha256: The hash of its weights file.
+        config: The game configuration.
+        generation: The model's sequence number within the configuration.
+        parent: The model that it was trained from.
+        status: The model's current role. `generator` is the self-play model.
+        games_seen: The configuration's game count when it was trained; 0 if it was imported.
+        age_s: Seconds since it was published.
+        rating: The model's rating.
+        matches: The model's results against each opponent.
+        verdict: The model's promotion decision, if any.
+        training: The model's training statistics, or None if it was imported.
+        origin: For an imported model, its source and the member that imported it.
+        promoted_s: Seconds since each of its promotions in this node's history.
+    """
+
+    sha256: str
+    config: str
+    generation: int
+    parent: str | None
+    status: ModelStatus
+    games_seen: int
+    age_s: float | None
+    rating: RatingView
+    matches: tuple[MatchView, ...]
+    verdict: VerdictView | None
+    training: TrainingView | None
+    origin: str | None = None
+    promoted_s: tuple[float, ...] = ()
+
+
+class ModelsView(View, frozen=True):
+    """The response of `GET /models`.
+
+    Attributes:
+        at: When the view was built, in Unix seconds.
+        anchor: The baseline that fixes the rating scale.
+        anchor_elo: The anchor's rating.
+        models: The models, oldest first.
+        baselines: Baseline ratings, by game configuration and baseline name.
+    """
+
+    at: float
+    anchor: str
+    anchor_elo: float
+    models: tuple[ModelView, ...]
+    baselines: dict[str, dict[str, RatingView]]
