@@ -42,7 +42,7 @@ from ringrift.node.raft.replica import ReplicaStoppedError
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork
+from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork, TransferWork
 from ringrift.train.base.artifacts import write_file
 from ringrift.wire.job import (
     COMPILING,
@@ -186,7 +186,7 @@ class LearningRun:
             case SelfplayWork(weights=weights) as work:
                 untrained = work.active_teacher or "the untrained model"
                 return untrained if weights is None else display_name(weights)
-            case TrainingWork():
+            case TrainingWork() | TransferWork():
                 return f"model {len(self.progress.candidates) + 1}"
 
     def _build_match_event(self, item: Item, done: EvaluationDone) -> MatchPlayed:

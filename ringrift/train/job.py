@@ -39,6 +39,7 @@ from ringrift.wire.job import (
     JobSpec,
     SelfplayJob,
     TrainingJob,
+    TransferJob,
 )
 
 if TYPE_CHECKING:
@@ -191,6 +192,7 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
     from ringrift.train.games.selfplay import run_selfplay
     from ringrift.train.inference.backend import open_inference_backend
     from ringrift.train.training.trainer import TrainingContext, train_model
+    from ringrift.train.training.transfer import run_transfer
 
     torch.set_num_threads(spec.threads)
     if isinstance(spec, SelfplayJob):
@@ -205,6 +207,8 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
             return run_evaluation(
                 spec, world, lambda weights, games: make_evaluator(weights, 0, games)
             )
+    if isinstance(spec, TransferJob):
+        return Finished(result=run_transfer(spec))
     with open_process_group() as group:
         torch.set_num_threads(max(1, spec.threads // group.size))
         done = train_model(

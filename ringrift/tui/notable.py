@@ -31,6 +31,7 @@ NOTABLE_EVENTS: Final = {
             "MEMBER_REVOKED",
             "MEMBER_ROLE_CHANGED",
             "MODEL_IMPORTED",
+            "MODEL_TRANSFERRED",
             "NODE_MODE_CHANGED",
             "NODE_STARTED",
             "SETTINGS_CHANGED",

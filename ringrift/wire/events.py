@@ -306,6 +306,16 @@ class ModelImported(Event, frozen=True, tag="MODEL_IMPORTED"):
     source: str
 
 
+class ModelTransferred(Event, frozen=True, tag="MODEL_TRANSFERRED"):
+    """Another configuration's model was converted into a candidate."""
+
+    says: ClassVar = "{config} generation {generation} ({model:.8}) transferred from {source}"
+    config: str
+    model: str
+    generation: int
+    source: str
+
+
 class EvaluationCompleted(Event, frozen=True, tag="EVALUATION_COMPLETED"):
     """An evaluation match finished."""
 
@@ -458,6 +468,7 @@ AnyEvent = (
     | TrainingRolledBack
     | ModelPublished
     | ModelImported
+    | ModelTransferred
     | EvaluationCompleted
     | GeneratorChanged
     | ModelPromoted

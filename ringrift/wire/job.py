@@ -20,6 +20,8 @@ Threads = Annotated[int, msgspec.Meta(ge=1, le=256)]
 Path = Annotated[str, msgspec.Meta(min_length=1, max_length=4096)]
 Share = Annotated[float, msgspec.Meta(ge=0, le=1)]
 Turns = Annotated[int, msgspec.Meta(ge=1, le=100)]
+Temperature = Annotated[float, msgspec.Meta(ge=0, le=10)]
+Weighting = Annotated[str, msgspec.Meta(max_length=32)]
 Head = Literal["owner", "eliminations"]
 ConfigName = Annotated[str, msgspec.Meta(pattern="^(hex8|square8|square19|hexagonal)_[234]p$")]
 
@@ -95,7 +97,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     random_openings: Share = 0.5
     opening_turns: Turns = 3
     sampled_turns: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 2
-    temperature: Annotated[float, msgspec.Meta(ge=0, le=10)] = 1.0
+    temperature: Temperature = 1.0
     opponent: Annotated[str, msgspec.Meta(max_length=64)] | None = None
     opponent_share: Share = 0.0
     teacher: Teacher | None = None
@@ -138,11 +140,20 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     checkpoint_dir: Path | None = None
     export_dir: Path | None = None
     precision: Literal["auto", "float32", "bfloat16"] = "float32"
-    weighting: Annotated[str, msgspec.Meta(max_length=32)] = "uniform"
+    weighting: Weighting = "uniform"
     preset: Annotated[str, msgspec.Meta(max_length=32)] = "tiny"
     heads: tuple[Head, ...] = ("owner", "eliminations")
     dataset_bytes: Annotated[int, msgspec.Meta(ge=1)] = 4 << 30
     checkpoint: Weights | None = None
+
+
+class TransferJob(_Job, frozen=True, tag="transfer"):
+    """Convert `source`, a model for `source_config`, to this job's configuration."""
+
+    source: Weights
+    source_config: ConfigName
+    out_dir: Path
+    threads: Threads = 1
 
 
 class EvaluationJob(_Job, frozen=True, tag="evaluation"):
@@ -174,7 +185,7 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
     error: Annotated[float, msgspec.Meta(gt=0, lt=0.5)] | None = None
 
 
-JobSpec = SelfplayJob | TrainingJob | EvaluationJob
+JobSpec = SelfplayJob | TrainingJob | TransferJob | EvaluationJob
 
 
 class Progress(msgspec.Struct, frozen=True, tag="progress", tag_field="line"):
@@ -206,6 +217,22 @@ class ShardQuality(
     simulations: Annotated[float, msgspec.Meta(ge=0, le=1e6)] | None
     entropy: Share | None
     repeated: Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+
+
+VICTORY_TYPES: Final = ("elimination", "territory", "lps_rounds", "last_survivor", "stalemate")
+GameCount = Annotated[int, msgspec.Meta(ge=0, le=ENDLESS_GAMES)]
+
+
+class GameStats(msgspec.Struct, frozen=True, forbid_unknown_fields=True, array_like=True, gc=False):
+    """How the games in a shard ended.
+
+    Attributes:
+        seat_wins: Wins per seat, in games that began at the standard start without a baseline.
+        victories: Games per victory type, in the order of `VICTORY_TYPES`.
+    """
+
+    seat_wins: Annotated[tuple[GameCount, ...], msgspec.Meta(min_length=2, max_length=4)]
+    victories: Annotated[tuple[GameCount, ...], msgspec.Meta(max_length=8)]
 
 
 class ShardWritten(msgspec.Struct, frozen=True, tag="shard", tag_field="line"):
@@ -242,6 +269,7 @@ class TrainingDone(msgspec.Struct, frozen=True, tag="training", tag_field="of"):
         rows: The number of samples in the dataset.
         reuse: Samples drawn per new full-search sample.
         state_path: The optimizer state, which the next training job takes as `parent_state`.
+        loss_spikes: The number of steps whose loss was far above the running mean.
     """
 
     path: str
@@ -261,6 +289,15 @@ class TrainingDone(msgspec.Struct, frozen=True, tag="training", tag_field="of"):
     state_path: str | None = None
     state_sha256: Sha256 | None = None
     state_bytes: int | None = None
+    loss_spikes: int = 0
+
+
+class TransferDone(msgspec.Struct, frozen=True, tag="transfer", tag_field="of"):
+    """The weights file of a transferred model."""
+
+    path: str
+    sha256: Sha256
+    bytes: int
 
 
 class EvaluationDone(msgspec.Struct, frozen=True, tag="evaluation", tag_field="of"):
@@ -294,7 +331,7 @@ class EvaluationDone(msgspec.Struct, frozen=True, tag="evaluation", tag_field="o
 class Finished(msgspec.Struct, frozen=True, tag="finished", tag_field="line"):
     """The job succeeded. `partial` is true if it was stopped early and has partial results."""
 
-    result: SelfplayDone | TrainingDone | EvaluationDone | None
+    result: SelfplayDone | TrainingDone | TransferDone | EvaluationDone | None
     partial: bool = False
 
 

@@ -11,7 +11,14 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.health.running import RunningWork
 from ringrift.node.health.waiting import QueueExplainer
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork
+from ringrift.node.state.work import (
+    EvaluationWork,
+    Item,
+    SelfplayOptions,
+    SelfplayWork,
+    TrainingWork,
+    TransferWork,
+)
 from ringrift.wire.details import AttemptView, WorkDetailView
 from ringrift.wire.views import WaitReasonView, WorkView
 
@@ -111,9 +118,11 @@ def summarize_work(item: Item) -> str:
             player = "an untrained model" if weights is None else weights[:8]
             return f"{games} games with {player}"
         case TrainingWork(shards=shards, parent=parent, new_rows=new_rows, preset=preset):
-            kind = "model" if preset is UNSET else f"{preset} model"
+            kind = f"{preset} model" if preset else "model"
             origin = f"a new {kind}" if parent is None else parent[:8]
             return f"train {origin} on {len(shards)} shards ({new_rows} new samples)"
+        case TransferWork(source=source, source_config=source_config):
+            return f"transfer {source[:8]} from {source_config}"
         case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings, error=error):
             qualifier = "" if error is None else "up to "
             return f"{candidate[:8]} against {opponent[:16]} from {qualifier}{openings} openings"
@@ -141,8 +150,9 @@ def _format_parameters(item: Item) -> dict[str, str]:
     values: dict[str, object] = asdict(item.payload)
     if isinstance(item.payload, TrainingWork):
         values["shards"] = len(item.payload.shards)
-    if isinstance(item.payload, SelfplayWork) and item.payload.active_teacher is None:
-        del values["teacher"]
+    if isinstance(item.payload, SelfplayWork):
+        options = item.payload.options or SelfplayOptions()
+        values |= {"teacher": item.payload.active_teacher, "options": None, **asdict(options)}
     values |= {
         "timeout": f"{item.timeout_s} s",
         "requires_gpu": "yes" if item.needs.gpu else None,

@@ -46,8 +46,7 @@ class Plateau:
 
 def architecture_name(model: Model) -> str | None:
     """Return a model's architecture, or None for imports and models from older versions."""
-    architecture = UNSET if model.training is None else model.training.architecture
-    return None if architecture is UNSET else architecture
+    return model.provenance.architecture or None
 
 
 def architectures_differ(one: Model, other: Model) -> bool:

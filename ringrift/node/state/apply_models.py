@@ -5,12 +5,12 @@ from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state.files import FORMER_CHAMPIONS
-from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model, validate_usable_model
-from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork
+from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork, TransferWork
 from ringrift.wire.events import (
     AnyEvent,
     ChampionLost,
@@ -49,14 +49,26 @@ def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect
         return Effect(Refused.of("verdict_outdated", model=command.model[:12]))
     model = tables.models.set_verdict(command.model, verdict)
     _replace_champion(tables, command.config, command.model)
-    # Restart the lineage at an imported champion, or training would use newer, unrelated models.
-    restarts = model.imported is not UNSET and tables.charter.current.format >= SAFE_OPERATIONS
+    restarts = _needs_lineage_restart(tables, model)
     restarted = _restart_lineage(tables, model, position) if restarts else ()
     event = ModelPromoted(config=command.config, model=command.model, reason=str(verdict.reason))
     return Effect(
         Done.of("model_promoted", model=command.model[:12], config=command.config),
         (event, *restarted),
     )
+
+
+def _needs_lineage_restart(tables: Tables, champion: Model) -> bool:
+    """Whether training would otherwise continue from models unrelated to an imported champion."""
+    state_format = tables.charter.current.format
+    if champion.imported is UNSET or state_format < SAFE_OPERATIONS:
+        return False
+    # A configuration's first model is trained further while it is being evaluated.
+    is_parent = any(
+        model.parent == champion.sha256 and not model.rolled_back
+        for model in tables.models.newest_first(champion.config)
+    )
+    return state_format < LEARNING_CONTROLS or not is_parent
 
 
 def reject(tables: Tables, command: c.Reject, position: LogPosition) -> Effect:
@@ -172,6 +184,8 @@ def _uses_any_model(item: Item, models: set[str]) -> bool:
             return item.state == "claimed" and weights in models
         case TrainingWork(parent=parent):
             return parent in models
+        case TransferWork(source=source):
+            return source in models
         case EvaluationWork(candidate=candidate, opponent=opponent):
             return candidate in models or opponent in models
 

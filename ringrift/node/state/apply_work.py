@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Member
 from ringrift.node.state.messages import Message
-from ringrift.node.state.models import MAX_MODELS, Model
+from ringrift.node.state.models import MAX_MODELS, Imported, Model
 from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Claimed, Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model, validate_usable_model
@@ -25,6 +25,8 @@ from ringrift.node.state.work import (
     SelfplayWork,
     TrainingOutcome,
     TrainingWork,
+    TransferOutcome,
+    TransferWork,
     live_item_limit,
 )
 from ringrift.wire.events import TrainingRolledBack, WorkClaimed
@@ -245,6 +247,10 @@ def _validate_payload(tables: Tables, config: str, payload: Payload) -> Refused 
                 if row is None or row.dropped or row.facts.config != config:
                     return Refused.of("unknown_shard", config=config, shard=shard[:12])
             return None if parent is None else validate_usable_model(tables, config, parent)
+        case TransferWork(source=source, source_config=source_config):
+            for open_item in tables.work.live(config, "training"):
+                return Refused.of("training_in_progress", config=config, item=open_item.id)
+            return validate_usable_model(tables, source_config, source)
         case EvaluationWork(candidate=candidate, opponent=opponent) as work:
             refused = validate_model(tables, config, candidate)
             if refused is None and len(opponent) == SHA256_LENGTH:
@@ -295,6 +301,8 @@ def _complete(tables: Tables, item: Item, outcome: Outcome, position: LogPositio
             return tables.work.complete(item, position.at_ms, outcome)
         case TrainingWork() as work, TrainingOutcome():
             return _publish_model(tables, item, work, outcome, position)
+        case TransferWork() as work, TransferOutcome():
+            return _publish_transferred_model(tables, item, work, outcome, position)
         case EvaluationWork() as work, EvaluationOutcome():
             seats = int(item.config.rpartition("_")[2][:1])
             if len(outcome.histogram) != seats + 1 or not sum(outcome.histogram):
@@ -340,6 +348,43 @@ def _publish_model(
             games_seen=work.games_seen,
             rows_seen=work.rows_seen,
             training=outcome,
+        )
+    )
+    return Effect(
+        Done.of("model_published", config=item.config, generation=row.generation),
+        events + published,
+    )
+
+
+def _publish_transferred_model(
+    tables: Tables, item: Item, work: TransferWork, outcome: TransferOutcome, position: LogPosition
+) -> Effect:
+    assert item.claim is not None, item
+    if len(tables.models.rows) >= MAX_MODELS:
+        return Effect(Refused.of("too_many_models", limit=MAX_MODELS))
+    events = tables.work.complete(item, position.at_ms, None).events
+    if outcome.model in tables.models.rows:
+        return Effect(Done.of("model_unchanged", model=outcome.model[:12]), events)
+    row = tables.configs.rows[item.config]
+    row = tables.configs.rows[item.config] = replace(row, generation=row.generation + 1)
+    published = tables.models.publish(
+        Model(
+            sha256=outcome.model,
+            config=item.config,
+            generation=row.generation,
+            parent=work.source,
+            index=position.index,
+            at_ms=position.at_ms,
+            item=item.id,
+            maker=item.claim.node,
+            games_seen=0,
+            rows_seen=0,
+            training=None,
+            copies=(item.claim.node,),
+            state_copies=(),
+            imported=Imported(
+                work.source_config, work.by, outcome.bytes, None, outcome.architecture
+            ),
         )
     )
     return Effect(

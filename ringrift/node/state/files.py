@@ -10,7 +10,7 @@ from typing import Literal, NamedTuple
 
 from ringrift.node.state.models import Model, is_trusted
 from ringrift.node.state.tables import Tables
-from ringrift.node.state.work import EvaluationWork, TrainingWork
+from ringrift.node.state.work import EvaluationWork, TrainingWork, TransferWork
 
 FileKind = Literal["shard", "network", "optimiser"]
 FORMER_CHAMPIONS, SPARE_PARENTS = 2, 2
@@ -61,6 +61,8 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         match item.payload:
             case TrainingWork(parent=str() as parent):
                 resumable[parent] = None
+            case TransferWork(source=source):
+                weights[source] = None
             case EvaluationWork(candidate=candidate, opponent=opponent):
                 weights |= dict.fromkeys([candidate, opponent])
             case _:

@@ -6,7 +6,8 @@ therefore wait until every node supports them:
 
 1. List the change in `SINCE` under the next format, and raise `NEWEST`.
 2. Append new fields as `field: T | UnsetType = UNSET`. Unset fields are not encoded, so existing
-   rows keep their bytes. In an array-encoded row, all preceding fields must be set too.
+   rows keep their bytes. In an array-encoded row, all preceding fields must be set too, if only
+   to None.
 3. Gate the field, command or behaviour on `charter.current.format`. The leader upgrades the format
    automatically (`raft/autopilot.py`) once all nodes support it.
 4. Migrate existing rows in `apply_members.raise_format`, which all nodes run at the same index.
@@ -97,7 +98,10 @@ SAFE_OPERATIONS = 10
 RESULT_CODES = 11
 """Stores result codes and arguments instead of English text, and each setting's history."""
 
-NEWEST = 11
+LEARNING_CONTROLS = 12
+"""Adds model transfer, large-board lookahead, job options, game statistics and rating matches."""
+
+NEWEST = 12
 """The newest format that this version supports."""
 
 SINCE: dict[str, int] = {
@@ -140,6 +144,12 @@ SINCE: dict[str, int] = {
     "SetChampion.restart_lineage": SAFE_OPERATIONS,
     "UndropGames": SAFE_OPERATIONS,
     "Verdict.rolled_back": SAFE_OPERATIONS,
+    "SelfplayWork.options": LEARNING_CONTROLS,
+    "ShardFacts.stats": LEARNING_CONTROLS,
+    "TrainingOutcome.loss_spikes": LEARNING_CONTROLS,
+    "TrainingWork.weighting": LEARNING_CONTROLS,
+    "TransferOutcome": LEARNING_CONTROLS,
+    "TransferWork": LEARNING_CONTROLS,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

@@ -23,6 +23,7 @@ from ringrift.wire.events import (
     EvaluationCompleted,
     ModelImported,
     ModelPublished,
+    ModelTransferred,
 )
 from ringrift.wire.job import ConfigName, Sha256, Teacher
 
@@ -55,18 +56,21 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Imported(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The origin of an imported model.
+    """The origin of a model that was imported, or transferred from another configuration.
 
     Attributes:
-        source: A description supplied by the importing operator, `by`.
+        source: A description supplied by the importing operator, `by`. For a transfer, the name of
+            the source configuration.
         bytes: Size of the weights file.
         state: Hash of the optimizer state.
+        architecture: The architecture of a transferred model (format 12).
     """
 
     source: Line
     by: str
     bytes: Count
     state: Sha256 | None
+    architecture: str | UnsetType | None = UNSET
 
 
 class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
@@ -74,7 +78,7 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
 
     Attributes:
         index: Log index at which it was published.
-        item: ID of the training item, or 0 for an import.
+        item: ID of the training or transfer item, or 0 for an import.
         maker: The node that trained or imported it.
         games_seen, rows_seen: The configuration's game and sample totals when the item was queued,
             or 0 for an import.
@@ -82,7 +86,7 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         matches: Results by opponent, which is a baseline name or a model hash.
         copies, state_copies: Nodes that hold the weights and the optimizer state. Unset until the
             first report (format 3).
-        imported: The origin of an import (format 4).
+        imported: The origin of an import (format 4) or a transfer (format 12).
     """
 
     sha256: Sha256
@@ -109,6 +113,11 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
             return self.imported
         assert self.training is not None, self
         return self.training
+
+    @property
+    def transferred_from(self) -> str | None:
+        """The configuration that `parent` belongs to, if this model was transferred."""
+        return self.imported.source if self.imported is not UNSET and self.item else None
 
     @property
     def promoted(self) -> bool:
@@ -206,6 +215,10 @@ class Models:
             case TrainingOutcome(rows=rows):
                 event = ModelPublished(
                     config=config, model=sha256, generation=generation, rows=rows
+                )
+            case Imported(source=source) if model.transferred_from:
+                event = ModelTransferred(
+                    config=config, model=sha256, generation=generation, source=source
                 )
             case Imported(source=source):
                 event = ModelImported(

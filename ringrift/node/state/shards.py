@@ -25,7 +25,7 @@ from ringrift.node.state.table import Table
 from ringrift.node.state.work import MAX_TRAINING_SHARDS, Count
 from ringrift.wire.archive import is_archive_run
 from ringrift.wire.events import ShardRegistered
-from ringrift.wire.job import ConfigName, Positive, RunId, Sha256, ShardQuality
+from ringrift.wire.job import ConfigName, GameStats, Positive, RunId, Sha256, ShardQuality
 
 MAX_SHARDS = 60_000
 MAX_REMEMBERED_BYTES = 1 << 20
@@ -47,6 +47,7 @@ class ShardFacts(
         steps: Total number of moves.
         source: Hash of the self-play model, or "untrained".
         quality: Data quality metrics, if the file has them (format 6).
+        stats: How the games ended, if the file records it (format 12).
     """
 
     sha256: Sha256
@@ -60,6 +61,7 @@ class ShardFacts(
     steps: Count
     source: Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{64}|untrained)$")]
     quality: ShardQuality | UnsetType = UNSET
+    stats: GameStats | UnsetType = UNSET
 
 
 class Shard(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=False):
@@ -215,8 +217,8 @@ class Shards:
         facts = shard.facts
         known = self.rows.get(facts.sha256)
         if known is not None:
-            # Quality metrics may be missing from either submission, so ignore them.
-            if known.facts != replace(facts, quality=known.facts.quality):
+            # Metrics may be missing from either submission, so ignore them.
+            if known.facts != replace(facts, quality=known.facts.quality, stats=known.facts.stats):
                 return Effect(Refused.of("shard_conflict", shard=facts.sha256[:12]))
             return Effect(ShardKept(facts.sha256, known.late))
         if len(self.rows) >= MAX_SHARDS:

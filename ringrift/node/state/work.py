@@ -10,8 +10,9 @@ from typing import Annotated, Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
-from ringrift.node.state.formats import REPLICA_TRACKING
+from ringrift.node.state.formats import REPLICA_TRACKING, Actor
 from ringrift.node.state.messages import Text
 from ringrift.train.stats.rating import build_histogram
 from ringrift.wire.job import (
@@ -21,14 +22,18 @@ from ringrift.wire.job import (
     Preset,
     SelfplayDone,
     Sha256,
+    Share,
     Simulations,
     Teacher,
+    Temperature,
     TrainingDone,
+    Weighting,
 )
 from ringrift.wire.work_kinds import Kind as Kind
 
 WorkState = Literal["pending", "claimed", "completed", "failed", "cancelled"]
 Opponent = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
+ArchitectureName = Annotated[str, msgspec.Meta(max_length=64)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 MAX_LIVE_ITEMS, MAX_LIVE_ITEMS_V3 = 1_000, 5_000
@@ -58,6 +63,16 @@ EVALUATION_PRIORITY = 80
 SELFPLAY_PRIORITY = 50
 
 
+class SelfplayOptions(
+    msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, gc=False
+):
+    """Optional settings of a self-play item. The fields match `wire.job.SelfplayJob`."""
+
+    temperature: Temperature = 1.0
+    opponent: Opponent | None = None
+    opponent_share: Share = 0.0
+
+
 class SelfplayWork(
     msgspec.Struct,
     frozen=True,
@@ -83,7 +98,12 @@ class SelfplayWork(
     cheap_considered: Simulations
     full_fraction: float
     weights: Sha256 | None = None
-    teacher: Teacher | UnsetType = UNSET
+    teacher: Teacher | UnsetType | None = UNSET
+    options: SelfplayOptions | UnsetType = UNSET
+
+    def with_options(self, options: SelfplayOptions) -> "SelfplayWork":
+        """Return a copy with `options` set, which requires state format 12."""
+        return replace(self, teacher=self.teacher or None, options=options)
 
     @property
     def active_teacher(self) -> Teacher | None:
@@ -109,6 +129,7 @@ class TrainingWork(
         parent_state: The optimizer state to resume from, or None to reset the optimizer.
         rollback: Why `parent` is the champion instead of the newest model, if it is.
         preset: The architecture to create if there is no parent (format 7).
+        weighting: The sample weighting strategy (format 12). The default is uniform.
     """
 
     shards: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=1_500)]
@@ -122,7 +143,36 @@ class TrainingWork(
     window_rows: Positive
     parent_state: Sha256 | None = None
     rollback: Annotated[str, msgspec.Meta(max_length=200)] | None = None
-    preset: Preset | UnsetType = UNSET
+    preset: Preset | UnsetType | None = UNSET
+    weighting: Weighting | UnsetType = UNSET
+
+    def with_weighting(self, weighting: str) -> "TrainingWork":
+        """Return a copy with `weighting` set, which requires state format 12."""
+        return replace(self, preset=self.preset or None, weighting=weighting)
+
+
+class TransferWork(
+    msgspec.Struct,
+    frozen=True,
+    tag="transfer",
+    tag_field="kind",
+    forbid_unknown_fields=True,
+    gc=False,
+    array_like=True,
+):
+    """A request to convert another configuration's model into a candidate (format 12).
+
+    Transfers are queued as training work, because they also produce a configuration's next model.
+
+    Attributes:
+        source: The model to convert.
+        source_config: The configuration that `source` belongs to.
+        by: The member or controller that requested the transfer.
+    """
+
+    source: Sha256
+    source_config: ConfigName
+    by: Actor
 
 
 class EvaluationWork(
@@ -149,7 +199,7 @@ class EvaluationWork(
     first_opening: Annotated[int, msgspec.Meta(ge=0, le=10_000)] | UnsetType = UNSET
 
 
-Payload = SelfplayWork | TrainingWork | EvaluationWork
+Payload = SelfplayWork | TrainingWork | TransferWork | EvaluationWork
 
 
 class SelfplayOutcome(
@@ -172,7 +222,8 @@ class TrainingOutcome(
     """A trained model's hash, file size and training metrics.
 
     `state` is the hash of the optimizer state. `architecture` is the description produced by
-    `train.base.header` (format 6).
+    `train.base.header` (format 6). `loss_spikes` counts the steps with an anomalous loss (format
+    12).
     """
 
     model: Sha256
@@ -189,7 +240,8 @@ class TrainingOutcome(
     parameters_changed: bool
     seconds: float
     state: Sha256 | None = None
-    architecture: Annotated[str, msgspec.Meta(max_length=64)] | UnsetType = UNSET
+    architecture: ArchitectureName | UnsetType | None = UNSET
+    loss_spikes: Count | UnsetType = UNSET
 
     @staticmethod
     def from_result(done: TrainingDone) -> "TrainingOutcome":
@@ -209,6 +261,16 @@ class TrainingOutcome(
             seconds=done.seconds,
             state=done.state_sha256,
         )
+
+
+class TransferOutcome(
+    msgspec.Struct, frozen=True, tag="transfer", tag_field="kind", gc=False, array_like=True
+):
+    """A transferred model's hash, file size and architecture."""
+
+    model: Sha256
+    bytes: Count
+    architecture: ArchitectureName | None
 
 
 class EvaluationOutcome(
@@ -251,7 +313,7 @@ class EvaluationOutcome(
         )
 
 
-Outcome = SelfplayOutcome | TrainingOutcome | EvaluationOutcome
+Outcome = SelfplayOutcome | TrainingOutcome | TransferOutcome | EvaluationOutcome
 
 
 class Needs(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False, array_like=True):
@@ -317,6 +379,7 @@ class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True)
 _KINDS: dict[type[Payload], Kind] = {
     SelfplayWork: "selfplay",
     TrainingWork: "training",
+    TransferWork: "training",
     EvaluationWork: "evaluation",
 }
 

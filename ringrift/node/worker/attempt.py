@@ -32,12 +32,17 @@ from ringrift.node.state.commands import (
     encode_command,
     truncate_reason,
 )
-from ringrift.node.state.formats import LOST_FILES, REPLICA_TRACKING, SHARD_QUALITY
+from ringrift.node.state.formats import (
+    LEARNING_CONTROLS,
+    LOST_FILES,
+    REPLICA_TRACKING,
+    SHARD_QUALITY,
+)
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import Item, Kind, Payload
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.job_log import JobLog, format_fields
-from ringrift.node.worker.kinds import HANDLERS, list_input_files
+from ringrift.node.worker.kinds import get_handler, list_input_files
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.node.worker.workspace import (
@@ -48,7 +53,7 @@ from ringrift.node.worker.workspace import (
     Workspace,
     claim_directory,
 )
-from ringrift.train.data.shards import read_quality
+from ringrift.train.data.shards import read_metrics
 from ringrift.wire.job import (
     Failed,
     Finished,
@@ -107,7 +112,7 @@ class Attempt:
 
     def __init__(self, context: AttemptContext, item: Item, claim: int, slots: int) -> None:
         self.item, self.claim, self.slots = item, claim, slots
-        self.handler = HANDLERS[item.kind]
+        self.handler = get_handler(item)
         self.claim_dir = claim_directory(context.workspace.directory, item.id, claim)
         self.started_at = context.awake_clock.now()
         self.progress: Progress | None = None
@@ -343,8 +348,10 @@ class Attempt:
         if path.parent != self.claim_dir.out:
             raise JobError(f"shard was written to {path.parent}, outside the output directory")
         if self._state_format >= SHARD_QUALITY:
-            quality = await self._blocking(partial(read_quality, path))
+            quality, stats = await self._blocking(partial(read_metrics, path))
             facts = replace(facts, quality=quality or UNSET)
+            if quality and stats and self._state_format >= LEARNING_CONTROLS:
+                facts = replace(facts, stats=stats)
         command = RegisterShard(item=self.item.id, claim=self.claim, shard=facts)
         _check_bounds(command)
         await self._store_file(path, line.sha256, line.bytes)

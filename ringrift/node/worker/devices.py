@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from itertools import takewhile
 
 from ringrift.node.health.machine import GpuReading
-from ringrift.node.worker.kinds import HANDLERS, job_kind
+from ringrift.node.worker.kinds import get_job_handler, job_kind
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE as VISIBLE_DEVICES_VARIABLE
 from ringrift.train.base.gpus import format_cuda_unavailable
 from ringrift.wire.job import Failed, Finished, JobSpec
@@ -127,7 +127,7 @@ class GpuAllocator:
             yield ""
             return
         kind = job_kind(job)
-        if limit := HANDLERS[kind].max_reserved_gpus(job):
+        if limit := get_job_handler(job).max_reserved_gpus(job):
             gpus = reserved = choose_training_gpus(job_counts, (+self._reserved).keys(), limit)
         else:
             gpus, reserved = (min(job_counts, key=job_counts.__getitem__),), ()

@@ -25,7 +25,7 @@ from ringrift.train.base.artifacts import (
     write_artifact,
 )
 from ringrift.wire.decoding import msgpack_decoder
-from ringrift.wire.job import ShardQuality
+from ringrift.wire.job import GameStats, ShardQuality
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -253,12 +253,14 @@ class _Body(msgspec.Struct, frozen=True, array_like=True):
     header: ShardHeader
     games: tuple[PackedGame, ...]
     quality: ShardQuality | None = None
+    stats: GameStats | None = None
 
 
-class _QualityOnlyBody(msgspec.Struct, frozen=True, array_like=True):
+class _MetricsOnlyBody(msgspec.Struct, frozen=True, array_like=True):
     header: msgspec.Raw
     games: msgspec.Raw
     quality: ShardQuality | None = None
+    stats: GameStats | None = None
 
 
 class _MovesOnlyGame(msgspec.Struct, frozen=True, array_like=True):
@@ -383,16 +385,22 @@ def read_shard(path: Path, sha256: str | None = None) -> tuple[ShardHeader, list
     return header, games
 
 
-def read_quality(path: Path) -> ShardQuality | None:
-    """Return a shard's stored quality metrics without decoding its games.
+def read_metrics(path: Path) -> tuple[ShardQuality | None, GameStats | None]:
+    """Return a shard's stored quality metrics and game statistics without decoding its games.
 
-    Return None if the shard predates these metrics or is invalid; `read_shard` reports the error.
+    Each is None if the shard predates it or is invalid; `read_shard` reports the error.
     """
     try:
         _, packed = unseal("shard", read_artifact(path), _SUPPORTED_VERSIONS)
-        return msgpack_decoder(_QualityOnlyBody).decode(packed).quality
+        body = msgpack_decoder(_MetricsOnlyBody).decode(packed)
     except ValueError:
-        return None
+        return None, None
+    return body.quality, body.stats
+
+
+def read_quality(path: Path) -> ShardQuality | None:
+    """Return only the quality metrics of `read_metrics`."""
+    return read_metrics(path)[0]
 
 
 def read_moves(path: Path, sha256: str) -> list[tuple[str, ...]]:

@@ -8,7 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.state.formats import ARCHITECTURE_NAMES
+from ringrift.node.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS
 from ringrift.node.state.work import TrainingOutcome, TrainingWork
 from ringrift.node.worker.kinds.base import (
     BuildContext,
@@ -66,7 +66,8 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             learning_rate=work.learning_rate,
             batch_size=work.batch_size,
             max_reuse=work.max_reuse,
-            preset="tiny" if work.preset is UNSET else work.preset,
+            preset=work.preset or "tiny",
+            weighting=work.weighting or "uniform",
             window_rows=work.window_rows,
             dataset_bytes=max(1, context.memory_bytes // 2),
             checkpoint=checkpoint,
@@ -83,7 +84,9 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         if context.state_format < ARCHITECTURE_NAMES:
             return outcome
         architecture = read_architecture(context.out_dir / f"{outcome.model}.safetensors")
-        return replace(outcome, architecture=architecture or UNSET)
+        if context.state_format < LEARNING_CONTROLS:
+            return replace(outcome, architecture=architecture or UNSET)
+        return replace(outcome, architecture=architecture, loss_spikes=result.loss_spikes)
 
     def list_outputs(self, result: TrainingDone) -> Sequence[OutputFile]:
         files = [OutputFile(result.path, result.sha256, result.bytes)]
