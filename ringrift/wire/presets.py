@@ -21,4 +21,4 @@ LOOKAHEAD_PRESETS: Final[frozenset[Preset]] = frozenset({"scout", "scout64"})
 CPU_PRESETS: Final[frozenset[Preset]] = frozenset({*LOOKAHEAD_PRESETS, "tiny", "tiny64"})
 """Presets that are too small to benefit from a GPU."""
 LOOKAHEAD_BOARDS: Final = ("hex8", "square8")
-"""Boards that support lookahead features because their cells fit in a 64-bit mask."""
+"""Boards that have lookahead features since state format 9. The others need format 12."""

@@ -19,7 +19,7 @@ from ringrift.engine.notation import cell_numbers, parse_state
 from ringrift.train.data.replay import Referee
 from ringrift.train.inference.backend import open_inference_backend
 from ringrift.train.inference.evaluator import Evaluator, utilities
-from ringrift.train.network import ArchitectureError, initial_network, lookahead, turns
+from ringrift.train.network import initial_network, lookahead, turns
 from ringrift.train.network.lookahead import Lookahead
 from ringrift.train.network.turns import GAINS
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
@@ -27,6 +27,7 @@ from ringrift.wire.job import Weights
 
 HEX8 = Config.parse("hex8_2p")
 SMALL = [Config(board, seats) for board in ("hex8", "square8") for seats in (2, 3, 4)]
+LARGE = [Config("square19", 2), Config("hexagonal", 3)]
 
 
 @cache
@@ -168,7 +169,7 @@ def test_features_match_the_pinned_digest():
     assert digest.hexdigest()[:16] == "e9ec43a7036ae523"
 
 
-@pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
+@pytest.mark.parametrize("config", SMALL[::5] + LARGE, ids=lambda config: config.name)
 def test_logits_are_distinct_and_sum_origin_and_destination(config):
     t, head = s.tables_for(config), Lookahead(config)
     cell_outputs = np.random.default_rng(0).random((t.cells, head.outputs))
@@ -181,7 +182,7 @@ def test_logits_are_distinct_and_sum_origin_and_destination(config):
                 assert logit == cell_outputs[field_a(choice), 0] + cell_outputs[field_b(choice), 1]
 
 
-@pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
+@pytest.mark.parametrize("config", SMALL[::5] + LARGE, ids=lambda config: config.name)
 def test_inference_matches_the_training_forward_pass(config):
     network = randomized_network(config, outlook=True, stem=1, channels=32)
     torch.nn.init.normal_(network.value.wins.weight, 0, 0.02, torch.Generator().manual_seed(0))
@@ -212,12 +213,6 @@ def test_gpu_job_evaluates_lookahead_models_in_process(tmp_path, monkeypatch):
     file = save_preset(tmp_path, "scout")
     with open_inference_backend(HEX8.name) as get_evaluator:
         assert get_evaluator(Weights(file.sha256, str(file.path)), 0, 16).is_fused
-
-
-@pytest.mark.parametrize("config", ["square19_2p", "hexagonal_3p"])
-def test_lookahead_is_rejected_on_large_boards(config):
-    with pytest.raises(ArchitectureError, match="only hex8 and square8"):
-        initial_network(Config.parse(config), 0, "scout")
 
 
 def test_planes_with_the_wrong_shape_are_rejected():

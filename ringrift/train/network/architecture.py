@@ -13,7 +13,6 @@ from msgspec import Meta
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
 from ringrift.wire.decoding import convert
-from ringrift.wire.presets import LOOKAHEAD_BOARDS
 
 Preset = Mapping[str, int | float]
 
@@ -56,7 +55,7 @@ PRESETS: Mapping[str, Preset] = {
     },
 }
 
-LOOKAHEAD_BOARD_BY_SIDE = {BOARDS[board].side: board for board in LOOKAHEAD_BOARDS}
+LOOKAHEAD_BOARD_BY_SIDE = {board.side: name for name, board in BOARDS.items()}
 
 Size = Annotated[int, Meta(ge=1, le=2048)]
 # 0 disables the component.
@@ -92,7 +91,7 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         value_hidden: Size of the value head's hidden layer.
         owner: Add an auxiliary head that predicts final cell ownership.
         eliminations: Add an auxiliary head that predicts final elimination counts.
-        outlook: Add lookahead features to the input. Supported on hex8 and square8 only.
+        outlook: Add lookahead features to the input.
     """
 
     blocks: Count
@@ -120,8 +119,8 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise ArchitectureError(f"Invalid stem {self.stem}: the kernel size must be odd.")
         if self.outlook and self.height not in LOOKAHEAD_BOARD_BY_SIDE:
             raise ArchitectureError(
-                f"Lookahead features (outlook) support only {' and '.join(LOOKAHEAD_BOARDS)}. "
-                "On larger boards, use a preset without them, such as tiny."
+                f"Invalid height {self.height}: lookahead features (outlook) need the planes of "
+                f"one of these boards: {', '.join(BOARDS)}."
             )
         if self.squeeze > self.channels:
             raise ArchitectureError(

@@ -39,7 +39,8 @@ from ringrift.engine.state import (
     tables_for,
 )
 from ringrift.train.network import turns
-from ringrift.train.network.turns import GAINS, HELD, START, Turn, merge_max, popcount
+from ringrift.train.network.bitboards import contains, empty_like, popcount, single_like
+from ringrift.train.network.turns import GAINS, HELD, START, Turn, merge_max
 from ringrift.train.network.vectors import Floats, Integers
 
 PLACE_ONE, PLACE_TWO, LEAVE, LAND = range(4)
@@ -64,16 +65,16 @@ class LookaheadScratch(NamedTuple):
 
     tables: Tables
     turn: Turn
-    gains: Integers  # [KINDS, cells, GAINS]
+    gains: Integers  # [KINDS, squares, GAINS]
     best: Integers  # [GAINS]
     declined: Integers  # [GAINS]
 
 
 def new_lookahead_scratch(config: Config) -> LookaheadScratch:
-    """Allocate lookahead buffers for a board with at most `turns.MAX_CELLS` cells."""
-    t = tables_for(config)
-    gains = np.zeros((KINDS, t.cells, GAINS), np.int64)
-    return LookaheadScratch(t, turns.new_turn(config), gains, *np.zeros((2, GAINS), np.int64))
+    """Allocate lookahead buffers for a game configuration."""
+    turn = turns.new_turn(config)
+    gains = np.zeros((KINDS, len(turn.piles), GAINS), np.int64)
+    return LookaheadScratch(tables_for(config), turn, gains, *np.zeros((2, GAINS), np.int64))
 
 
 @kernel
@@ -88,21 +89,22 @@ def _write_position_features(look: LookaheadScratch, rows: Floats) -> None:
     t, turn = look.tables, look.turn
     _decode_board(t, turn, rows)
     _explore_choices(look, rows)
-    start, first = turn.steps[START], t.planes
+    start, first = turn.boards[START], t.planes
     current_lead = turns.LEAD_OFFSET + popcount(start[HELD])
-    own, other = turns.find_enclosed_cells(turn, start[turns.WALLS] | turn.markers[0]), 0
+    own = turns.find_enclosed_cells(turn, start[turns.WALLS] | turn.markers[0])
+    other = empty_like(own)
     for seat in range(1, t.players):
         current_lead -= popcount(start[HELD + seat])
         other |= turns.find_enclosed_cells(turn, start[turns.WALLS] | turn.markers[seat])
     for cell in range(t.cells):
-        out = rows[cell, first:]
+        out, square = rows[cell, first:], turn.squares[cell]
         for i in range(CUT_OFF):
             out[i] = 0
         for kind in range(KINDS):
-            if look.gains[kind, cell, turns.POSSIBLE]:
-                merge_max(look.gains[kind, cell], look.best)
-                _write_gains(look.gains[kind, cell], current_lead, out[kind * GAINS :])
-        out[CUT_OFF], out[CUT_OFF + 1] = own >> cell & 1, other >> cell & 1
+            if look.gains[kind, square, turns.POSSIBLE]:
+                merge_max(look.gains[kind, square], look.best)
+                _write_gains(look.gains[kind, square], current_lead, out[kind * GAINS :])
+        out[CUT_OFF], out[CUT_OFF + 1] = contains(own, square), contains(other, square)
     merge_max(look.declined, look.best)
     _write_gains(look.best, current_lead, rows[0, first + BEST :])
     _write_gains(look.declined, current_lead, rows[0, first + DECLINED :])
@@ -140,12 +142,16 @@ def _denormalize(fraction: float, scale: int) -> int:
 @kernel
 def _decode_board(t: Tables, turn: Turn, rows: Floats) -> None:
     """Reconstruct the starting position of `turn` from the input planes."""
-    start, lead, territory = turn.steps[START], 0, 0
-    for buffer in (start, turn.piles, turn.heights, turn.markers, turn.rings):
+    start, lead, territory = turn.boards[START], 0, 0
+    for buffer in (turn.steps[START], turn.piles, turn.heights, turn.rings):
         buffer.fill(0)
+    for sets in (start, turn.markers):
+        for i in range(len(sets)):
+            sets[i] = empty_like(sets[i])
     for cell in range(t.cells):
+        bit = single_like(turn.board[0], turn.squares[cell])
         for seat in range(t.players):
-            first, bit = SEAT_PLANES * seat, turn.bit[cell]
+            first = SEAT_PLANES * seat
             if rows[cell, first + _MARKER] > 0:
                 turn.markers[seat] |= bit
                 start[turns.OTHER_MARKERS if seat else turns.OWN_MARKERS] |= bit
@@ -155,11 +161,12 @@ def _decode_board(t: Tables, turn: Turn, rows: Floats) -> None:
                 lead += -1 if seat else 1
             elif rows[cell, first + _CONTROLS] > 0:
                 start[HELD + seat] |= bit
-                _decode_stack(turn, rows[cell], cell, seat)
+                _decode_stack(turn, rows[cell], turn.squares[cell], seat)
                 break
-    start[turns.CELL] = -1
+    turn.steps[START, turns.CELL] = -1
     turn.lacking[turns.RINGS] = t.threshold - _denormalize(rows[0, _ELIMINATED], t.threshold)
     turn.lacking[turns.TERRITORY] = max(t.territory - territory, 1 - lead)
+    turns.begin_turn(turn)
 
 
 @kernel
@@ -196,25 +203,24 @@ def _explore_choices(look: LookaheadScratch, rows: Floats) -> None:
     look.declined.fill(0)
     can_place = phases[RING_PLACEMENT] > 0
     can_move = can_place or phases[MOVEMENT] > 0
-    must = 0
+    movers = held = turn.boards[START, HELD]
     for cell in range(t.cells):
         if rows[cell, SEAT_PLANES * t.players + PHASE_PLANES + _MUST] > 0:
-            must = turn.bit[cell]
+            movers = held & single_like(held, turn.squares[cell])
     if not (can_move or phases[CHAIN_CAPTURE] > 0):
         if phases[PHASE_PLANES + _OWES_RING] > 0:
             start[turns.ELIMINATED] = 1
         if phases[PHASE_PLANES + _OWES_CAP] > 0:
-            start[turns.ELIMINATED] = turns.largest_cap(turn, START, start[HELD])
+            start[turns.ELIMINATED] = turns.largest_cap(turn, START, held)
         turn.claims.fill(0)
         turns.score_turn_end(turn, START)
         merge_max(turn.end, look.declined)
         if phases[CAPTURE] == 0:
-            for cell in range(t.cells):
+            for cell in turn.squares:
                 merge_max(turn.claims[cell], gains[LEAVE, cell])
             return
-    movers = start[HELD] & must if must else start[HELD]
-    for cell in range(t.cells):
-        if movers & turn.bit[cell]:
+    for cell in turn.squares:
+        if contains(movers, cell):
             turns.explore_stack(
                 turn, cell, int64(0), can_move, turns.YES, gains[LEAVE, cell], gains[LAND]
             )
@@ -232,13 +238,13 @@ def _explore_placements(turn: Turn, hand: int, gains: Integers) -> None:
     seat has no stack, so new stacks are searched in depth only if the mover has no stack or an
     opponent has at most one.
     """
-    start = turn.steps[START]
-    tactical = start[HELD] == 0
+    start = turn.boards[START]
+    tactical = not start[HELD]
     for seat in range(1, len(turn.markers)):
         tactical |= turn.rings[seat] > 0 and popcount(start[HELD + seat]) <= 1
     taken = start[turns.WALLS] | start[turns.OWN_MARKERS] | start[turns.OTHER_MARKERS]
-    for cell in range(len(turn.bit)):
-        if taken & turn.bit[cell] == 0:
+    for cell in turn.squares:
+        if not contains(taken, cell):
             is_new = turn.heights[cell] == 0
             for kind in range(min(hand, 2 if tactical and is_new else 1)):
                 deep = tactical or not is_new
