@@ -210,6 +210,7 @@ class CheckpointInfo(msgspec.Struct, frozen=True, kw_only=True):
         counts: The denominators for `sums`.
         monitor: State of the loss monitor.
         dataset: Identifier of the training data. Empty in checkpoints from older versions.
+        loss_spikes: Number of steps with an anomalous loss so far.
     """
 
     step: int
@@ -218,6 +219,7 @@ class CheckpointInfo(msgspec.Struct, frozen=True, kw_only=True):
     counts: list[tuple[float, ...]]
     monitor: tuple[float, float, int, int]
     dataset: str = ""
+    loss_spikes: int = 0
 
 
 Facts = TypeVar("Facts", TrainingStateInfo, CheckpointInfo)
