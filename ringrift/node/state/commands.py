@@ -345,12 +345,18 @@ class AddWork(CommandBase, frozen=True, tag="add_work"):
 
 
 class ClaimWork(CommandBase, frozen=True, tag="claim_work"):
-    """Claim up to `slots` items of `kinds`, highest priority first. Returns `Claimed`."""
+    """Claim up to `slots` items of `kinds`, highest priority first. Returns `Claimed`.
+
+    `skip` lists the (kind, configuration) pairs that the node is backing off from (format 12).
+    """
 
     node: NodeId
     boot: Index
     kinds: Annotated[tuple[Kind, ...], msgspec.Meta(min_length=1, max_length=8)]
     slots: Annotated[int, msgspec.Meta(ge=1, le=256)]
+    skip: (
+        Annotated[tuple[tuple[Kind, ConfigName], ...], msgspec.Meta(max_length=96)] | UnsetType
+    ) = UNSET
 
 
 class CompleteWork(CommandBase, frozen=True, tag="complete_work"):
