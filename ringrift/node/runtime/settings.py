@@ -156,6 +156,13 @@ class WorkerSettings(Section, frozen=True):
     heartbeat_timeout_s: Annotated[
         Seconds, Meta(description="time without a heartbeat after which a job is killed")
     ] = 60.0
+    stall_timeout_s: Annotated[
+        Seconds,
+        Meta(
+            description="time without progress after which a job is stopped; time spent suspended "
+            "or waiting for a CPU does not count"
+        ),
+    ] = 600.0
     stop_grace_s: Annotated[
         Seconds, Meta(description="time between SIGTERM and SIGKILL for a job to save its results")
     ] = 30.0
@@ -223,11 +230,31 @@ class PipelineSettings(Section, frozen=True):
     network: Annotated[
         Preset | Literal[""],
         Meta(
-            description="architecture to train; v3 and later wait for a GPU training node, and "
-            "scout architectures apply only to small boards; empty keeps the current architecture "
-            "(initially scout on small boards and tiny on large boards)"
+            description="architecture to train; v3 and later wait for a GPU training node; empty "
+            "keeps the current architecture (initially scout)"
         ),
     ] = ""
+    transfer: Annotated[
+        bool,
+        Meta(
+            description="start a game configuration that has no model from the champion of a "
+            "related configuration, and delay its self-play until that champion is ready"
+        ),
+    ] = True
+    transfer_samples: Annotated[
+        Count,
+        Meta(
+            description="full-search samples that a champion must have been trained on before it "
+            "is transferred automatically"
+        ),
+    ] = 150_000
+    max_samples_per_game: Annotated[
+        Count,
+        Meta(
+            description="full-search samples per game that count towards the training threshold "
+            "and window, so that long games need as many games as short ones"
+        ),
+    ] = 32
     fit_first_rows: Annotated[
         Count, Meta(description="lower bound on the new full-search samples that trigger training")
     ] = 1_500
