@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import SelfplayOutcome, SelfplayWork
+from ringrift.node.state.work import SelfplayOptions, SelfplayOutcome, SelfplayWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.wire import game_files
 from ringrift.wire.job import SelfplayDone, SelfplayJob, ShardWritten
@@ -24,6 +24,7 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
         return [work.weights]
 
     def build_job(self, work: SelfplayWork, context: BuildContext) -> SelfplayJob:
+        options = work.options or SelfplayOptions()
         return SelfplayJob(
             config=context.config,
             run_id=context.run_id,
@@ -39,6 +40,9 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
             cheap_simulations=work.cheap_simulations,
             cheap_considered=work.cheap_considered,
             full_fraction=work.full_fraction,
+            temperature=options.temperature,
+            opponent=options.opponent,
+            opponent_share=options.opponent_share,
             carry=str(context.cache_dir / f"{context.run_id}.carry"),
             adopt=tuple(map(str, sorted(context.cache_dir.glob("*.carry")))),
             ongoing=True,
