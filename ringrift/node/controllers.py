@@ -8,7 +8,7 @@ import itertools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from ringrift.node.pipeline import departures, expiry, shared
+from ringrift.node.pipeline import departures, expiry, seeding, shared
 from ringrift.node.pipeline.allocation import Shares
 from ringrift.node.pipeline.evaluation import (
     choose_selfplay_models,
@@ -98,6 +98,9 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
     def queue_training(ctx: ControlContext) -> Sequence[Command]:
         return schedule_training(ctx.state, ctx.pipeline, ctx.unreachable(), ctx.unable_to_train())
 
+    def queue_transfers(ctx: ControlContext) -> Sequence[Command]:
+        return seeding.schedule_transfers(ctx.state, ctx.pipeline, ctx.unreachable())
+
     def retire_data(ctx: ControlContext) -> Sequence[Command]:
         return retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms)
 
@@ -124,6 +127,7 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
             shared.NAME, slow, lambda ctx: shared.share_leader_profile(ctx.state, ctx.profile)
         ),
         Controller("populator", fast, queue_selfplay),
+        Controller(seeding.NAME, fast, queue_transfers),
         Controller("training-trigger", fast, queue_training),
         Controller("retirement", fast, retire_data, reactive=False),
         Controller("evaluation", fast, lambda ctx: schedule_evaluations(ctx.state, ctx.pipeline)),

@@ -154,6 +154,18 @@ class AddEvaluation(_Action, frozen=True, tag="add_evaluation"):
     node: Name | None = None
 
 
+class TransferModel(_Action, frozen=True, tag="transfer_model"):
+    """Queue the conversion of another configuration's model into a candidate.
+
+    Attributes:
+        config: The game configuration that receives the candidate.
+        source: The source model's hash prefix. Defaults to the most closely related champion.
+    """
+
+    config: ConfigName
+    source: HashPrefix | None = None
+
+
 class CreateToken(_Action, frozen=True, tag="create_token"):
     """Create a join token. Its secret appears only in the reply.
 
@@ -354,6 +366,7 @@ ActionRequest = (
     | ImportNetwork
     | RevokeToken
     | DropGames
+    | TransferModel
 )
 
 

@@ -122,6 +122,12 @@ def run_training(spec: dict, pace_s: float) -> None:
     emit(line="finished", result=result, partial=False)
 
 
+def run_transfer(spec: dict, pace_s: float) -> None:
+    weights = build_weights({**spec, "parent": spec["source"]})
+    path, sha256, size = write_output(Path(spec["out_dir"]), weights, ".safetensors")
+    emit(line="finished", result={"of": "transfer", "path": path, "sha256": sha256, "bytes": size})
+
+
 def run_evaluation(spec: dict, pace_s: float) -> None:
     if wait_for_stop(pace_s):
         emit(line="finished", result=None, partial=True)
@@ -169,9 +175,13 @@ def main() -> None:
             if stopped:
                 sys.exit(0)
     else:
-        {"selfplay": run_selfplay, "training": run_training, "evaluation": run_evaluation}[
-            spec["kind"]
-        ](spec, pace_s)
+        jobs = {
+            "selfplay": run_selfplay,
+            "training": run_training,
+            "transfer": run_transfer,
+            "evaluation": run_evaluation,
+        }
+        jobs[spec["kind"]](spec, pace_s)
 
 
 main()

@@ -21,6 +21,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import TransferOutcome, TransferWork
 from ringrift.wire import events as e
 from ringrift.wire.raft import Entry
 
@@ -63,6 +64,10 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     )
     scripted.do(c.SetChampion(config=CONFIG, model=sha(6), reason="it is better", by="n"))
     scripted.do(c.RollBack(config=CONFIG, champion=sha(6), reason="it is worse", by="n"))
+    scripted.do(c.SetConfigMode(config="hex8_3p", mode="active", by="n"))
+    item = scripted.add(TransferWork(sha(5), CONFIG, "n"), priority=1_000, config="hex8_3p")
+    transferred = TransferOutcome(sha(7), 9, None)
+    scripted.do(c.CompleteWork(item=item, claim=scripted.claim().claim, outcome=transferred))
     for command in (c.DropGames, c.UndropGames):
         scripted.do(command(config=CONFIG, selection="run 3", shards=(sha(3),), by="n"))
     scripted.do(c.ScheduleRetirement(config=CONFIG, through=1))

@@ -24,7 +24,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state import formats
 from ringrift.node.state.members import Reach, Role
 from ringrift.node.state.models import Check, Verdict
-from ringrift.node.state.work import EvaluationWork, Needs, Payload
+from ringrift.node.state.work import EvaluationWork, Needs, Payload, TransferOutcome, TransferWork
 from ringrift.wire.job import ShardQuality
 
 TRANSCRIPTS = Path(__file__).with_name("transcripts")
@@ -434,6 +434,23 @@ def dropped_games(log: Transcript) -> None:
     log.do(c.ForgetShards(shards=(sha(1), sha(3)), only_dropped=True))
     for config, through in ((OTHER_CONFIG, 5), (CONFIG, 0), (CONFIG, 5)):
         log.do(c.ScheduleRetirement(config=config, through=through))
+
+
+@since(12)
+def transfers(log: Transcript) -> None:
+    publish(log, A)
+    log.do(c.SetConfigMode(config=OTHER_CONFIG, mode="active", by="n"))
+    log.do(add_work(TransferWork(B, CONFIG, "n"), config=OTHER_CONFIG))
+    for _ in range(2):
+        log.twice(add_work(TransferWork(A, CONFIG, "n"), config=OTHER_CONFIG))
+        claimed = log.claim()
+        outcome = TransferOutcome(B, 9, "2 × 32, outlook")
+        complete = c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome)
+        with log.limit("MAX_MODELS", len(log.state.models.rows)):
+            log.do(complete)
+        log.do(complete)
+    log.publish(int(C, 16), parent=B, config=OTHER_CONFIG)
+    log.do(replace(promote(B, against=None), config=OTHER_CONFIG))
 
 
 @since(1)

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from ringrift.node.api.game_selection import build_drop_commands, describe_selection, select_shards
+from ringrift.node.api.manual_transfer import build_manual_transfer
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.api.references import (
     resolve_config,
@@ -21,6 +22,7 @@ from ringrift.node.api.references import (
 )
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.devices import find_lookahead_format
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.raft.proposer import SessionLostError
 from ringrift.node.raft.replica import CommitResult, ReplicaError
@@ -48,6 +50,7 @@ from ringrift.wire.actions import (
     SetChampion,
     ShareSettings,
     TransferLeadership,
+    TransferModel,
 )
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.setting_text import describe_changes
@@ -136,6 +139,8 @@ class ActionHandler:
                 if isinstance(work := command.payload, EvaluationWork):
                     for model in self.state().models.rows.keys() & {work.candidate, work.opponent}:
                         await self._require_file(model, "Choose another model")
+            case TransferModel():
+                return await self._transfer_model(request, by)
             case CreateToken():
                 return await self._create_token(request, by)
             case RevokeToken():
@@ -161,6 +166,18 @@ class ActionHandler:
                 and not state.members.find_outdated_nodes(formats.NEWEST, state.voters)
             ):
                 await self.clock.sleep(POLL_INTERVAL_S)
+
+    async def _transfer_model(self, request: TransferModel, by: str) -> ActionReply:
+        state = self.state()
+        settings = effective_section(state, self.settings.pipeline)
+        command, source = build_manual_transfer(state, request, settings, self.unreachable(), by)
+        await self._require_file(source.sha256, "Choose another source model")
+        reply = await self._submit(command)
+        return ActionReply(
+            reply.index,
+            f"transfer of {source.config} generation {source.generation} to {request.config} is "
+            f"queued as #{reply.index}",
+        )
 
     async def _create_token(self, request: CreateToken, by: str) -> ActionReply:
         if self.new_token is None:
@@ -303,9 +320,20 @@ class ActionHandler:
                 size = await self._require_size(shard.sha256)
                 return {"shard": ShardFacts(**msgspec.structs.asdict(shard), bytes=size)}
             case ImportNetwork(model=model, state=state):
+                self._check_lookahead_support(request)
                 if state is not None:
                     await self._require_size(state)
                 return {"bytes": await self._require_size(model)}
+
+    def _check_lookahead_support(self, request: ImportNetwork) -> None:
+        # The state format check covers only the small boards, which gained lookahead earlier.
+        needed, active = find_lookahead_format(request.config), self.state().charter.current.format
+        if request.outlook and formats.LOOKAHEAD_MODELS <= active < needed:
+            raise RequestError(
+                403,
+                f"Lookahead models for {request.config} need format {needed}, but the cluster uses "
+                f"state format {active}. Upgrade every node first",
+            )
 
     async def _require_size(self, sha256: str) -> int:
         size = await self.fetch_size(sha256)

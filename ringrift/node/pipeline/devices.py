@@ -4,7 +4,7 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ringrift.engine.config import Config
-from ringrift.node.state.formats import CPU_FALLBACK, LOOKAHEAD_MODELS
+from ringrift.node.state.formats import CPU_FALLBACK, LEARNING_CONTROLS, LOOKAHEAD_MODELS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Kind, Needs, TrainingWork
@@ -24,9 +24,14 @@ def can_start_preset(
 ) -> bool:
     """Return whether a preset supports the board and can be trained on the reachable nodes."""
     if preset in LOOKAHEAD_PRESETS:
-        supported = Config.parse(config).board in LOOKAHEAD_BOARDS
-        return supported and state.charter.current.format >= LOOKAHEAD_MODELS
+        return state.charter.current.format >= find_lookahead_format(config)
     return preset not in GPU_ONLY_PRESETS or has_gpu_node(state, "training", unreachable)
+
+
+def find_lookahead_format(config: str) -> int:
+    """Return the first state format in which every node can compute a board's lookahead."""
+    is_small = Config.parse(config).board in LOOKAHEAD_BOARDS
+    return LOOKAHEAD_MODELS if is_small else LEARNING_CONTROLS
 
 
 def build_training_requirements(

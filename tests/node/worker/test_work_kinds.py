@@ -96,7 +96,8 @@ def item_with(payload: Payload, **changes: object) -> Item:
 def test_every_kind_has_a_handler_and_structs() -> None:
     assert tuple(HANDLERS) == WORK_KINDS
     for union in (Payload, JobSpec, Outcome):
-        assert {struct.__struct_config__.tag for struct in get_args(union)} == set(WORK_KINDS)
+        tags = {struct.__struct_config__.tag for struct in get_args(union)}
+        assert tags == {*WORK_KINDS, "transfer"}
     for kind, handler in HANDLERS.items():
         assert handler.result_type.__struct_config__.tag == kind
 
@@ -108,7 +109,7 @@ def test_selfplay_job_receives_all_payload_fields() -> None:
     assert (job.weights.path, job.threads, job.run_id) == (f"/blobs/{MODEL}", 2, RUN)
     assert (job.carry, job.adopt, job.ongoing) == (f"/kept/hex8_2p/{RUN}.carry", (), True)
     for name in SelfplayWork.__struct_fields__:
-        if name not in ("weights", "teacher"):
+        if name not in ("weights", "teacher", "options"):
             assert getattr(job, name) == getattr(SELFPLAY, name)
 
 
