@@ -177,7 +177,11 @@ class _RunDisplay:
                 print(line, flush=True)
             if now - self._last >= STATUS_INTERVAL_S:
                 self._last = now
-                print(view.format_status_line(learning.progress, learning.at_s), flush=True)
+                activities = learning.activities.values()
+                print(
+                    view.format_status_line(learning.progress, learning.at_s, activities),
+                    flush=True,
+                )
 
     def close(self) -> None:
         """Restore the terminal."""

@@ -21,7 +21,12 @@ from ringrift.learn.events import (
     TrainingStarted,
 )
 from ringrift.train.stats.rating import Histogram, Score, build_histogram
-from ringrift.train.stats.window import WARM_START_SAMPLES, training_threshold
+from ringrift.train.stats.window import (
+    MAX_SAMPLES_PER_GAME,
+    WARM_START_SAMPLES,
+    long_game_factor,
+    training_threshold,
+)
 
 
 def is_model(player: str) -> bool:
@@ -110,12 +115,14 @@ class Progress:
         settings = self.settings
         if settings.warm_start and not self.candidates and self.full_rows < WARM_START_SAMPLES:
             return WARM_START_SAMPLES
-        return training_threshold(
-            self.full_rows,
+        factor = long_game_factor(self.full_rows, self.games, MAX_SAMPLES_PER_GAME)
+        threshold = training_threshold(
+            round(self.full_rows / factor),
             share=settings.rows_share,
             first=settings.first_rows,
             most=settings.most_rows,
         )
+        return round(threshold * factor)
 
     @property
     def generator(self) -> str | None:

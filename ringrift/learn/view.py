@@ -1,6 +1,6 @@
 """Render the status of a learning run as text."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -128,11 +128,22 @@ def format_score(pairing: Pairing) -> str:
     return f"{share:.1%} [{low:.1%}, {high:.1%}] of {games} games"
 
 
-def format_status_line(progress: Progress, at_s: float) -> str:
-    """Summarize the run in one line."""
+def format_status_line(
+    progress: Progress, at_s: float, activities: Iterable[JobActivity] = ()
+) -> str:
+    """Summarize the run in one line.
+
+    The decision rate shows progress on large boards, where a game can take minutes.
+    """
+    rate = sum(
+        work.advance.figures.get("decisions_per_s", 0.0)
+        for work in activities
+        if work.stage == "selfplay" and work.advance is not None
+    )
+    speed = f" ({rate:,.0f} decisions/s)" if rate else ""
     return (
-        f"{format_elapsed(at_s)}  {progress.games:,} games, {progress.full_rows:,} full-search "
-        "samples, "
+        f"{format_elapsed(at_s)}  {progress.games:,} games{speed}, {progress.full_rows:,} "
+        "full-search samples, "
         f"{len(progress.candidates)} models, {progress.new_rows:,} of "
         f"{progress.required_samples:,} new samples for the next training job"
     )

@@ -175,7 +175,7 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
 
     candidate: Weights
     opponent: Weights | Annotated[str, msgspec.Meta(max_length=64)]
-    openings: Annotated[int, msgspec.Meta(ge=20, le=10_000)] = 20
+    openings: Annotated[int, msgspec.Meta(ge=1, le=10_000)] = 20
     simulations: Annotated[int, msgspec.Meta(ge=0, le=4096)] = 32
     threads: Threads = 1
     reverse: bool = False

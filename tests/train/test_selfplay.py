@@ -21,11 +21,11 @@ from selfplay_support import (
 )
 
 from ringrift.engine.config import Config
-from ringrift.engine.state import tables_for
-from ringrift.train.data.shards import GameRecord, RecordError, read_shard
+from ringrift.engine.state import REASON_NAMES, tables_for
+from ringrift.train.data.shards import GameRecord, RecordError, read_metrics, read_shard
 from ringrift.train.games.batch import CarryError, Opponent, read_carry, write_carry
 from ringrift.train.games.selfplay import ShardBuffer
-from ringrift.wire.job import Progress, SelfplayDone, ShardWritten, Weights
+from ringrift.wire.job import VICTORY_TYPES, Progress, SelfplayDone, ShardWritten, Weights
 
 NEW = Weights("f" * 64, "/nowhere")
 
@@ -274,3 +274,36 @@ def test_opponent_and_share_must_be_set_together(tmp_path: Path, fields: dict):
     with pytest.raises(ValueError, match="must be set together"):
         run_selfplay_job(make_job(tmp_path, **fields))
     assert list(tmp_path.iterdir()) == []
+
+
+def test_ongoing_job_writes_slow_games_before_a_shard_is_full(tmp_path: Path):
+    job = make_job(tmp_path, games=12, games_per_shard=128, ongoing=True)
+    end, lines = run_selfplay_job(job)
+    shards = [line for line in lines if isinstance(line, ShardWritten)]
+    assert len(shards) > 1
+    assert [game.number for game in read_games(lines)] == list(range(get_result(end).games))
+
+
+def test_progress_counts_decisions_before_the_first_game_ends(tmp_path: Path):
+    _, lines = run_selfplay_job(make_job(tmp_path), steps=40)
+    reports = [line for line in lines if isinstance(line, Progress)]
+    assert reports[-1].done == 0
+    assert reports[-1].figures["decisions"] > reports[0].figures["decisions"]
+
+
+@pytest.mark.parametrize("opponent_share", [0.0, 1.0])
+def test_shard_statistics_count_seat_wins_only_in_standard_selfplay(tmp_path, opponent_share):
+    opponent = "random-1" if opponent_share else None
+    job = make_job(
+        tmp_path, games=8, games_per_shard=8, opponent=opponent, opponent_share=opponent_share
+    )
+    _, lines = run_selfplay_job(job)
+    [shard] = [line for line in lines if isinstance(line, ShardWritten)]
+    _, stats = read_metrics(Path(shard.path))
+    standard = [game.winner for game in read_games(lines) if game.opening_turns == 0]
+    assert 0 < len(standard) < sum(stats.victories) == 8
+    assert stats.seat_wins == ((0, 0) if opponent else (standard.count(0), standard.count(1)))
+
+
+def test_victory_types_match_the_engine():
+    assert REASON_NAMES[1:] == VICTORY_TYPES

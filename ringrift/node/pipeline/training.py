@@ -34,6 +34,7 @@ from ringrift.node.state.work import TRAINING_PRIORITY, Kind, Needs, TrainingWor
 from ringrift.train.feedback.regression import rollback_reason
 from ringrift.train.stats.window import (
     WARM_START_SAMPLES,
+    long_game_factor,
     training_core_count,
     training_threshold,
     window_rows,
@@ -122,12 +123,23 @@ def compute_required_new_samples(
     available = state.shards.totals_for(config).full_rows
     if available < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
         return WARM_START_SAMPLES
-    return training_threshold(
-        state.shards.selfplay_totals_for(config).full_rows,
+    counted, factor = _count_selfplay_samples(state, config, settings)
+    threshold = training_threshold(
+        counted,
         share=settings.fit_rows_share,
         first=settings.fit_first_rows,
         most=settings.fit_most_rows,
     )
+    return round(threshold * factor)
+
+
+def _count_selfplay_samples(
+    state: ClusterState, config: str, settings: PipelineSettings
+) -> tuple[int, float]:
+    """Return the samples that count towards thresholds, and the actual samples per counted one."""
+    totals = state.shards.selfplay_totals_for(config)
+    factor = long_game_factor(totals.full_rows, totals.games, settings.max_samples_per_game)
+    return round(totals.full_rows / factor), factor
 
 
 def _select_lineage(
@@ -298,8 +310,9 @@ def _compute_max_reuse(state: ClusterState, config: str, settings: PipelineSetti
 
 def compute_training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """Return the size of a configuration's self-play window, in full-search samples."""
-    seen = state.shards.selfplay_totals_for(config).full_rows
-    return min(window_rows(seen, settings.window_start_rows), MAX_WINDOW_SAMPLES)
+    counted, factor = _count_selfplay_samples(state, config, settings)
+    window = round(window_rows(counted, settings.window_start_rows) * factor)
+    return min(window, MAX_WINDOW_SAMPLES)
 
 
 def _find_last_failed_job(state: ClusterState, config: str) -> TrainingWork | None:

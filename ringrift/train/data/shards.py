@@ -6,6 +6,7 @@ a new format version must add a decoder instead of changing an existing one.
 """
 
 import math
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,7 +26,7 @@ from ringrift.train.base.artifacts import (
     write_artifact,
 )
 from ringrift.wire.decoding import msgpack_decoder
-from ringrift.wire.job import GameStats, ShardQuality
+from ringrift.wire.job import VICTORY_TYPES, GameStats, ShardQuality
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -181,6 +182,7 @@ class GameRecord:
             keeps the index from its original run.
         models: Players in order of first use: a model hash, "untrained" or a baseline name.
         opening_turns: Number of initial random turns, or None if unknown.
+        victory: One of `VICTORY_TYPES`. Shards store only the totals, so it is None after reading.
     """
 
     number: int
@@ -191,6 +193,7 @@ class GameRecord:
     opened: int
     models: tuple[str, ...]
     opening_turns: int | None
+    victory: str | None = None
 
 
 class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
@@ -252,8 +255,6 @@ class PackedGame(msgspec.Struct, frozen=True, array_like=True):
 class _Body(msgspec.Struct, frozen=True, array_like=True):
     header: ShardHeader
     games: tuple[PackedGame, ...]
-    quality: ShardQuality | None = None
-    stats: GameStats | None = None
 
 
 class _MetricsOnlyBody(msgspec.Struct, frozen=True, array_like=True):
@@ -310,6 +311,24 @@ def _count_repeated_decisions(games: Sequence[GameRecord]) -> int:
     return count
 
 
+def summarize_games(games: Sequence[GameRecord]) -> GameStats | None:
+    """Count wins by seat and victories by type, or return None if a victory type is unknown."""
+    victories = Counter(game.victory for game in games)
+    if None in victories:
+        return None
+    wins = Counter(game.winner for game in games if _is_standard_selfplay(game))
+    return GameStats(
+        seat_wins=tuple(wins[seat] for seat in range(len(games[0].ranking))),
+        victories=tuple(victories[name] for name in VICTORY_TYPES),
+    )
+
+
+def _is_standard_selfplay(game: GameRecord) -> bool:
+    # A baseline opponent is listed as a player but records no decisions.
+    searching = {row.model for row in game.rows}
+    return game.opening_turns == 0 and len(searching) == len(game.models)
+
+
 def write_shard(directory: Path, header: ShardHeader, games: Sequence[GameRecord]) -> ShardFile:
     """Atomically write games to `<sha256>.shard`. The output is deterministic.
 
@@ -326,7 +345,9 @@ def write_shard(directory: Path, header: ShardHeader, games: Sequence[GameRecord
     """
     _check_games(header, games)
     packed = [pack_as(PackedGame, game) for game in games]
-    return write_packed_shard(directory, header, packed, measure_quality(games))
+    return write_packed_shard(
+        directory, header, packed, measure_quality(games), summarize_games(games)
+    )
 
 
 def write_packed_shard(
@@ -334,9 +355,12 @@ def write_packed_shard(
     header: ShardHeader,
     games: Sequence[PackedGame],
     quality: ShardQuality | None = None,
+    stats: GameStats | None = None,
 ) -> ShardFile:
     """Write games that are already packed, without validating them. See `write_shard`."""
-    content = seal("shard", VERSION, msgspec.msgpack.encode(_Body(header, tuple(games), quality)))
+    # Omitting absent statistics keeps the hashes of shards that are converted again unchanged.
+    body = (header, games, quality) if stats is None else (header, games, quality, stats)
+    content = seal("shard", VERSION, msgspec.msgpack.encode(body))
     try:
         file = write_artifact(directory, "shard", lambda out: out.write(content))
     except OSError as error:

@@ -26,7 +26,17 @@ from numpy.typing import NDArray
 
 from ringrift.bounded import read_bounded
 from ringrift.engine.rng import Rng, randbelow, seed_rng, uniform
-from ringrift.engine.state import PART, SEAT, TURN, Moves, Row, Tables, new_state
+from ringrift.engine.state import (
+    PART,
+    REASON,
+    REASON_NAMES,
+    SEAT,
+    TURN,
+    Moves,
+    Row,
+    Tables,
+    new_state,
+)
 from ringrift.train.base.artifacts import (
     MAX_SEALED_BYTES,
     SealError,
@@ -379,6 +389,7 @@ class GameBatch:
             opened=game.opened,
             models=tuple(game.models),
             opening_turns=game.opening_turns,
+            victory=REASON_NAMES[int(final[REASON])],
         )
 
     def _snapshot_game(self, game: _Game) -> UnfinishedGame:

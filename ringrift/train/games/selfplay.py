@@ -1,8 +1,8 @@
 """Run a self-play job, write its games to shards and report progress.
 
-A shard is written every `games_per_shard` games. When the job stops, the remaining finished games
-go into a final shard and unfinished games go into the carry file. A later run can resume them, even
-with a different model.
+A shard is written every `games_per_shard` games, or earlier if an ongoing job's games are slow.
+When the job stops, the remaining finished games go into a final shard and unfinished games go into
+the carry file. A later run can resume them, even with a different model.
 """
 
 import logging
@@ -40,6 +40,9 @@ from ringrift.wire.job import (
 
 _LOG = logging.getLogger(__name__)
 _UNTRAINED = "untrained"
+FIRST_SHARD_S, MAX_SHARD_S = 20.0, 160.0
+"""Time after which an ongoing job writes a partial shard. It doubles with each shard, so that the
+first games arrive quickly but a long job does not flood the shard index."""
 
 
 @dataclass(slots=True)
@@ -58,6 +61,21 @@ class ShardBuffer:
         """Remove and return all buffered games."""
         games, self._waiting = self._waiting, []
         return games
+
+
+@dataclass(slots=True)
+class ShardTimer:
+    """The deadline for writing the buffered games as a partial shard."""
+
+    started_at: float
+    interval_s: float = FIRST_SHARD_S
+
+    def is_due(self, now: float) -> bool:
+        return now - self.started_at >= self.interval_s
+
+    def restart(self, now: float) -> None:
+        """Start timing the next shard, with a longer interval."""
+        self.started_at, self.interval_s = now, min(2 * self.interval_s, MAX_SHARD_S)
 
 
 def run_selfplay(job: SelfplayJob, evaluator: SearchEvaluator, world: JobContext) -> Finished:
@@ -126,6 +144,7 @@ def _play_and_write(
     reporter = ProgressReporter(context, unit=GAMES_UNIT, total=job.games)
     sampler = GameSampler(job, tables_for(Config.parse(job.config)), context.clock, time.time)
     done, decisions = 0, 0
+    timer = ShardTimer(started)
     server_error = None
     while not (complete := batch.is_finished or done >= job.games) and not context.stopping():
         try:
@@ -140,7 +159,12 @@ def _play_and_write(
             shard = buffer.add(game)
             if shard:
                 context.emit(_write_shard(job, shard))
-        reporter.report(done, {"decisions": batch.decisions, "evaluations": batch.evaluations})
+                timer.restart(context.clock())
+        if job.ongoing and timer.is_due(context.clock()) and (shard := buffer.flush()):
+            context.emit(_write_shard(job, shard))
+            timer.restart(context.clock())
+        counters = {"decisions": batch.decisions, "evaluations": batch.evaluations}
+        reporter.report(done, counters, {"decisions": batch.decisions})
     rest = buffer.flush()
     if rest:
         context.emit(_write_shard(job, rest))

@@ -7,6 +7,8 @@ from weak early models drop out quickly, while later games stay longer.
 GROWTH_EXPONENT = 0.75
 GROWTH_SCALE = 0.4
 LAPTOP_START_ROWS = 20_000
+MAX_SAMPLES_PER_GAME = 32
+"""The default of `pipeline.max_samples_per_game`. Small-board games stay below it."""
 
 
 WARM_START_SAMPLES = 20_000
@@ -46,3 +48,11 @@ def window_rows(seen: int, start: int = LAPTOP_START_ROWS) -> int:
         return seen
     grown = ((seen / start) ** GROWTH_EXPONENT - 1) / GROWTH_EXPONENT
     return int(start * (1 + GROWTH_SCALE * grown))
+
+
+def long_game_factor(samples: int, games: int, max_samples_per_game: int) -> float:
+    """Return the factor, at least 1, by which long games raise thresholds that count samples.
+
+    All samples from a game share its outcome, so the value head learns from the number of games.
+    """
+    return max(1.0, samples / (max(1, games) * max_samples_per_game))

@@ -149,6 +149,7 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
         state_path=str(state.path),
         state_sha256=state.sha256,
         state_bytes=state.bytes,
+        loss_spikes=run.loss_spikes,
     )
 
 
@@ -188,7 +189,7 @@ class _TrainingLoop:
         if not window.dataset.full[self.drawn].any():
             raise TrainingError(f"No full-search samples were drawn (new_rows is {job.new_rows}).")
         self.steps = -(-len(self.drawn) // job.batch_size)
-        self._monitor = LossMonitor()
+        self._monitor, self.loss_spikes = LossMonitor(), 0
         self._sums: list[tuple[float, ...]] = []
         self._counts: list[tuple[float, ...]] = []
         self._micro_batches = context.team.parts
@@ -249,6 +250,7 @@ class _TrainingLoop:
                     f"{len(rows) // self._micro_batches}."
                 )
         anomaly = self._monitor.detect_anomaly(step_losses.loss)
+        self.loss_spikes += self._monitor.spikes > 0
         if anomaly is None and learning:
             rate = learner.learning_rate(job.learning_rate, len(rows), job.batch_size)
             anomaly = None if learner.step(rate, len(rows)) else "the gradient is not finite"
@@ -293,6 +295,7 @@ class _TrainingLoop:
             counts=self._counts,
             monitor=(monitor.mean, monitor.variance, monitor.steps, monitor.spikes),
             dataset=self._dataset,
+            loss_spikes=self.loss_spikes,
         )
         save_checkpoint(self._checkpoint, self._learner.tensors(), metadata)
 
@@ -337,7 +340,7 @@ class _TrainingLoop:
 
     def _restore_progress(self, metadata: CheckpointInfo) -> int:
         self._sums, self._counts = metadata.sums, metadata.counts
-        self._monitor = LossMonitor(*metadata.monitor)
+        self._monitor, self.loss_spikes = LossMonitor(*metadata.monitor), metadata.loss_spikes
         return metadata.step
 
 
