@@ -2,8 +2,9 @@
 
 Each configuration evaluates one candidate at a time. The candidate plays the champion in chunks
 until the sequential test ends, and then plays the baselines unless it lost. Without a champion it
-plays only the baselines. Between chunks, a newer candidate can supersede an unpromising one so that
-evaluation keeps up with training. Consecutive replacements are limited so that tests still finish.
+plays only the baselines. A candidate that beats the heuristic baseline skips the random baseline.
+Between chunks, a newer candidate can supersede an unpromising one so that evaluation keeps up with
+training. Consecutive replacements are limited so that tests still finish.
 
 `ringrift.train.stats.promotion` provides the statistics. Its results are stored in the commands, so
 the reasons for every verdict remain available.
@@ -30,11 +31,12 @@ from ringrift.node.state.commands import (
     SetGenerator,
     truncate_reason,
 )
-from ringrift.node.state.formats import PARTIAL_MATCHES
+from ringrift.node.state.formats import LEARNING_CONTROLS, PARTIAL_MATCHES
 from ringrift.node.state.models import Check, ConfigRow, Model, Verdict, list_eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     EVALUATION_PRIORITY,
+    MIN_MATCH_OPENINGS,
     EvaluationOutcome,
     EvaluationWork,
     Item,
@@ -56,6 +58,9 @@ DEADLINE_FRACTION = 0.5
 """Fraction of the evaluation deadline after which a match starts regardless of the budget."""
 # Timeout of a full sequential test relative to a fixed-length match.
 _SEQUENTIAL_TIMEOUT_FACTOR = 4.0
+LARGE_BOARDS = ("square19", "hexagonal")
+LARGE_BOARD_SIMULATION_DIVISOR, MIN_LARGE_BOARD_SIMULATIONS = 4, 8
+"""Matches on large boards use fewer simulations, because their games cost over ten times more."""
 
 
 def schedule_evaluations(state: ClusterState, settings: PipelineSettings) -> list[Command]:
@@ -128,14 +133,28 @@ def _schedule_matches(
             return _abandon(state, model, _describe_failure(work.opponent, item))
     in_progress = {work.opponent for item, work in matches if item.live}
     missing = [opponent for opponent in due if opponent not in in_progress]
-    affordable = _is_within_budget(state, model.config, settings.evaluation_share)
-    if not missing or not (affordable or _is_near_deadline(state, model.config)):
+    if not missing or not _may_start_match(state, model, settings):
         return []
     return [
         match
         for opponent in missing
         for match in _build_match_items(state, model, opponent, settings)
     ]
+
+
+def _may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
+    """Return whether the evaluation budget allows a candidate's next match.
+
+    The budget does not delay a first champion that was transferred or imported, because its
+    configuration has spent hardly any time on self-play. It also does not separate the two baseline
+    matches of a candidate.
+    """
+    if _has_learning_controls(state):
+        is_seed = model.imported is not UNSET and state.configs.rows[model.config].champion is None
+        if is_seed or HEURISTIC in model.matches:
+            return True
+    affordable = _is_within_budget(state, model.config, settings.evaluation_share)
+    return affordable or _is_near_deadline(state, model.config)
 
 
 def list_remaining_opponents(state: ClusterState, model: Model) -> tuple[str, ...]:
@@ -152,7 +171,20 @@ def list_remaining_opponents(state: ClusterState, model: Model) -> tuple[str, ..
     elif test == "continue" and champion in model.matches and not _supports_chunks(state):
         return ()  # The full match ended under a weaker test than the current one.
     due = rules.required_opponents(champion, test)
+    if HEURISTIC in due and _has_learning_controls(state):
+        return _list_next_baseline(model, {work.opponent for _, work in live})
     return tuple(name for name in due if name == champion or name not in model.matches)
+
+
+def _list_next_baseline(model: Model, in_progress: AbstractSet[str]) -> tuple[str, ...]:
+    """Return the heuristic baseline, then the random baseline unless the heuristic was beaten."""
+    for name in (HEURISTIC, RANDOM):
+        score = _to_score(model.matches.get(name))
+        if score is None or score.openings < MIN_MATCH_OPENINGS or name in in_progress:
+            return (name,)
+        if rules.is_significantly_better(score):
+            break
+    return ()
 
 
 def build_champion_test(state: ClusterState, model: Model) -> SequentialTest:
@@ -176,6 +208,10 @@ def _run_champion_test(state: ClusterState, model: Model) -> SequentialResult | 
 
 def _supports_chunks(state: ClusterState) -> bool:
     return state.charter.current.format >= PARTIAL_MATCHES
+
+
+def _has_learning_controls(state: ClusterState) -> bool:
+    return state.charter.current.format >= LEARNING_CONTROLS
 
 
 def _filter_matches(items: Iterable[Item], model: Model) -> list[tuple[Item, EvaluationWork]]:
@@ -249,7 +285,7 @@ def _build_match_items(
         candidate=model.sha256,
         opponent=opponent,
         openings=settings.evaluation_openings,
-        simulations=settings.evaluation_simulations,
+        simulations=choose_match_simulations(state, model.config, settings),
     )
     factor = settings.timeout_factor
     if opponent != state.configs.rows[model.config].champion:
@@ -267,6 +303,15 @@ def _build_match_items(
             factor * _SEQUENTIAL_TIMEOUT_FACTOR,
         )
     return [build_evaluation_item(model.config, work, settings, factor) for work in payloads]
+
+
+def choose_match_simulations(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+    """Return the simulations per move for all of a configuration's matches."""
+    simulations = settings.evaluation_simulations
+    if Config.parse(config).board not in LARGE_BOARDS or not _has_learning_controls(state):
+        return simulations
+    reduced = max(MIN_LARGE_BOARD_SIMULATIONS, simulations // LARGE_BOARD_SIMULATION_DIVISOR)
+    return min(simulations, reduced)
 
 
 def build_evaluation_item(

@@ -48,6 +48,9 @@ MAX_ITEMS = 10_000
 MAX_TRAINING_SHARDS = 1_500
 """Limit on shards per training item: about 100 KiB of hashes, which fits in one command."""
 
+MIN_MATCH_OPENINGS = 20
+"""Length of the shortest match that counts in a promotion decision."""
+
 MAX_DEPENDENCIES = 16
 MAX_EXCLUDED = 8
 """Maximum length of an item's exclusion list, which keeps the most recent failures."""

@@ -289,6 +289,11 @@ def is_significantly_worse(histogram: Histogram | None) -> bool:
     return confidence_interval(histogram)[2] < Score(histogram).even
 
 
+def is_significantly_better(match: Score | None) -> bool:
+    """Return whether a valid match has a lower 95% bound above an even score."""
+    return match is not None and check_diversity(match) is None and _lower_bound(match) > match.even
+
+
 def is_eligible_for_selfplay(reference: Score | None) -> bool:
     """Return True unless a valid match shows that the candidate is significantly worse.
 
@@ -316,7 +321,8 @@ def promotion_verdict(
 
     Args:
         seats: Number of players.
-        random: Score against the random baseline, if played.
+        random: Score against the random baseline, if played. A candidate that significantly beats
+            the heuristic may omit it, and must then pass the same checks against the heuristic.
         heuristic: Score against the heuristic baseline, if played.
         champion: Score against the champion, if played.
         settings: Minimum match size and diversity.
@@ -336,8 +342,10 @@ def promotion_verdict(
         ValueError: A match was played with a different number of seats.
     """
     _check_seats(seats, random, heuristic, champion, champion_against_heuristic)
-    evidence = _check_evidence("random", random, settings)
-    strength = [_check_superiority("random", random, seats)]
+    skips_random = random is None and is_significantly_better(heuristic)
+    name, baseline = ("heuristic", heuristic) if skips_random else ("random", random)
+    evidence = _check_evidence(name, baseline, settings)
+    strength = [_check_superiority(name, baseline, seats)]
     running = lost = False
     if has_champion:
         evidence += _check_evidence("champion", champion, settings)
@@ -350,7 +358,8 @@ def promotion_verdict(
             strength.append(_check_sequential_result(champion, result))
             running, lost = result.verdict == "continue", result.verdict == "rejected"
     mastered = _lower_bound(champion_against_heuristic) > 1 / seats
-    strength.append(_check_heuristic(heuristic, seats, required=has_champion and mastered))
+    if not skips_random:
+        strength.append(_check_heuristic(heuristic, seats, required=has_champion and mastered))
     if lost:
         strength = [check for check in strength if check.opponent == "champion"]
         evidence = [check for check in evidence if check.opponent == "champion"]

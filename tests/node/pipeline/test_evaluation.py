@@ -19,8 +19,9 @@ from ringrift.node.pipeline import evaluation
 from ringrift.node.pipeline import evaluation as promotion
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.results import Done
-from ringrift.node.state.work import EvaluationWork
+from ringrift.node.state.work import EvaluationWork, TransferOutcome, TransferWork
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM, promotion_test
 
 PIPELINE = PipelineSettings(fit_first_rows=320, evaluation_share=1.0)
@@ -296,6 +297,69 @@ def test_failed_or_cancelled_match_leaves_the_candidate_undecided(how: str) -> N
     assert verdict is not None and "random-1" in verdict.reason
     assert ("no weights" in verdict.reason) == (how == "fail")
     assert evaluation.schedule_evaluations(ledger.state, once) == []
+
+
+def transfer_seed(ledger: Ledger, config: str) -> str:
+    """Transfer a new hex8_2p model to another configuration and return the candidate's hash."""
+    source = ledger.publish(5)
+    ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
+    ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
+    item = ledger.add(TransferWork(source, CONFIG, "n"), config=config)
+    outcome = TransferOutcome(sha(6), 1000, None)
+    ledger.do(c.CompleteWork(item=item, claim=ledger.claim().claim, outcome=outcome))
+    return sha(6)
+
+
+@pytest.mark.parametrize(
+    ("results", "played", "decision"),
+    [
+        ([STRONG], [HEURISTIC], "promoted"),
+        ([EVEN, STRONG], [HEURISTIC, RANDOM], "promoted"),
+        ([WEAK, EVEN], [HEURISTIC, RANDOM], "rejected"),
+    ],
+)
+def test_transferred_model_plays_only_the_needed_baselines_without_waiting_for_budget(
+    results: list[tuple[int, ...]], played: list[str], decision: str
+) -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    seed = transfer_seed(ledger, "hexagonal_2p")
+    settings = PipelineSettings(configs=("hexagonal_2p",), evaluation_share=0.0)
+    for opponent, result in zip(played, results, strict=True):
+        planned = evaluation.schedule_evaluations(ledger.state, settings)
+        assert opponents(planned) == [(seed, opponent)]
+        apply_all(ledger, planned)
+        play(ledger, *result)
+    apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
+    verdict = ledger.state.models.rows[seed].verdict
+    assert verdict is not None and verdict.decision == decision
+
+
+def test_repetitive_win_against_the_heuristic_does_not_skip_the_random_baseline() -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    model = ledger.publish(5)
+    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, PIPELINE))
+    claimed, outcome = ledger.claim(), msgspec.structs.replace(match(*STRONG), distinct_games=3)
+    ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
+    assert opponents(evaluation.schedule_evaluations(ledger.state, PIPELINE)) == [(model, RANDOM)]
+
+
+@pytest.mark.parametrize(
+    ("state_format", "config", "setting", "expected"),
+    [
+        (12, "hexagonal_4p", 32, 8),
+        (12, "square19_2p", 200, 50),
+        (12, "square19_2p", 16, 8),
+        (12, "square19_2p", 2, 2),
+        (12, "hex8_2p", 32, 32),
+        (11, "hexagonal_4p", 32, 32),
+    ],
+)
+def test_large_board_matches_use_fewer_simulations(
+    state_format: int, config: str, setting: int, expected: int
+) -> None:
+    state, settings = Ledger.bootstrap(state_format).state, PipelineSettings()
+    settings = msgspec.structs.replace(settings, evaluation_simulations=setting)
+    assert evaluation.choose_match_simulations(state, config, settings) == expected
 
 
 # Promotion and the self-play model
