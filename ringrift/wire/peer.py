@@ -19,6 +19,7 @@ MAX_GOSSIP_UPDATES = 16
 MAX_GOSSIP_SOFT_STATES = 8
 MAX_SYNC_SOFT_STATES = 24
 MAX_GPUS = MAX_UNHEALTHY_LOOPS = 16
+MAX_CONFIGS = 12
 MAX_REASON_CHARS = 100
 """These limits keep the largest gossip message well below the frame size limit."""
 
@@ -67,6 +68,8 @@ class SoftState(_Struct, frozen=True, gc=False, omit_defaults=True):
         mark: The log index and state digest at the latest divergence checkpoint.
         hindered: Each kind of work that the node cannot claim, and the reason. From format 4.
         circuits: The number of circuit breakers that are not closed, and the total. From format 8.
+        skipped_configs: The game configurations whose self-play a circuit breaker blocks. From
+            format 12.
     """
 
     cpu_percent: Percent | None = None
@@ -85,6 +88,7 @@ class SoftState(_Struct, frozen=True, gc=False, omit_defaults=True):
         None
     )
     circuits: tuple[Number, Number] | None = None
+    skipped_configs: Annotated[tuple[Name, ...], msgspec.Meta(max_length=MAX_CONFIGS)] = ()
 
 
 class SoftStateUpdate(
