@@ -1,5 +1,6 @@
 """Apply commands that queue, claim, complete and release work."""
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -35,11 +36,22 @@ EXCLUSIVE_KINDS: tuple[Kind, ...] = ("training", "evaluation")
 """Work kinds limited to one item per node and configuration, to spread them across nodes."""
 
 Rejection = Literal[
-    "kind", "unable", "gpu", "memory", "same", "excluded", "target", "paused", "waiting", "slots"
+    "kind",
+    "skipped",
+    "unable",
+    "gpu",
+    "memory",
+    "same",
+    "excluded",
+    "target",
+    "paused",
+    "waiting",
+    "slots",
 ]
 """The reason that a claim skips a pending item.
 
     kind      The claim did not request this kind of work.
+    skipped   The claim skips this kind of work for the item's configuration.
     unable    The node does not support this kind of work.
     gpu       The item requires a GPU and the node has none.
     memory    The node has too little memory.
@@ -54,10 +66,16 @@ Rejection = Literal[
 
 @dataclass(slots=True)
 class Claimant:
-    """A node that requests work. `busy` holds its exclusive (configuration, kind) pairs."""
+    """A node that requests work.
+
+    Attributes:
+        skip: The (kind, configuration) pairs that it declines.
+        busy: The exclusive (configuration, kind) pairs that it runs.
+    """
 
     member: Member
     kinds: tuple[Kind, ...]
+    skip: Collection[tuple[Kind, str]] = ()
     busy: set[tuple[str, Kind]] = field(default_factory=set)
 
     def record_claim(self, item: Item) -> None:
@@ -66,9 +84,11 @@ class Claimant:
             self.busy.add((item.config, item.kind))
 
 
-def build_claimant(tables: Tables, member: Member, kinds: tuple[Kind, ...]) -> Claimant:
+def build_claimant(
+    tables: Tables, member: Member, kinds: tuple[Kind, ...], skip: Collection[tuple[Kind, str]] = ()
+) -> Claimant:
     """Build a claimant that accounts for the member's existing claims."""
-    claimant = Claimant(member, kinds)
+    claimant = Claimant(member, kinds, skip)
     for item in tables.work.claimed_by(member.id):
         claimant.record_claim(item)
     return claimant
@@ -81,7 +101,7 @@ def claim_work(tables: Tables, command: c.ClaimWork, position: LogPosition) -> E
         return Effect(Refused.of("boot_not_current", node=node, boot=command.boot))
     if not member.is_schedulable:
         return Effect(Refused.of("node_not_active", node=node, mode=member.mode))
-    claimant = build_claimant(tables, member, command.kinds)
+    claimant = build_claimant(tables, member, command.kinds, command.skip or ())
     claim = Claim(position.index, node, command.boot, position.at_ms)
     granted: list[int] = []
     events: list[WorkClaimed] = []
@@ -113,6 +133,8 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
     """Return why a node cannot claim a pending item, or None if it can."""
     if item.kind not in claimant.kinds:
         return "kind"
+    if (item.kind, item.config) in claimant.skip:
+        return "skipped"
     missing = _find_missing_capability(claimant.member, item)
     if missing is not None:
         return missing

@@ -35,6 +35,7 @@ WorkState = Literal["pending", "claimed", "completed", "failed", "cancelled"]
 Opponent = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 ArchitectureName = Annotated[str, msgspec.Meta(max_length=64)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+SourceElo = tuple[Annotated[str, msgspec.Meta(max_length=12)], int]
 
 MAX_LIVE_ITEMS, MAX_LIVE_ITEMS_V3 = 1_000, 5_000
 """Limits on pending plus claimed items, for state formats 1 to 2 and for later formats.
@@ -133,6 +134,8 @@ class TrainingWork(
         rollback: Why `parent` is the champion instead of the newest model, if it is.
         preset: The architecture to create if there is no parent (format 7).
         weighting: The sample weighting strategy (format 12). The default is uniform.
+        source_elos: The Elo of each self-play model in the window, by the first 12 characters of
+            its hash, if `weighting` needs it (format 12).
     """
 
     shards: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=1_500)]
@@ -148,6 +151,9 @@ class TrainingWork(
     rollback: Annotated[str, msgspec.Meta(max_length=200)] | None = None
     preset: Preset | UnsetType | None = UNSET
     weighting: Weighting | UnsetType = UNSET
+    source_elos: Annotated[tuple[SourceElo, ...], msgspec.Meta(max_length=1_500)] | UnsetType = (
+        UNSET
+    )
 
     def with_weighting(self, weighting: str) -> "TrainingWork":
         """Return a copy with `weighting` set, which requires state format 12."""
