@@ -9,6 +9,7 @@ from cyclopts import App, Parameter
 
 from ringrift.cli.export_file import Force, create_output_file
 from ringrift.cli.model_file import MODEL_HELP, open_registry, resolve_hash_prefix
+from ringrift.cli.model_transfer import transfer
 from ringrift.cli.submit import ConfigName, parse_config_name, submit
 from ringrift.cli.target import (
     LOCAL_NODE,
@@ -147,6 +148,9 @@ def export(
             f"Exported {found.config} generation {found.generation} ({found.sha256[:8]}) to "
             f"{path} ({format_size(size)})."
         )
+
+
+app.command(transfer)
 
 
 def _choose_output_path(out: Path | None, stem: str) -> Path:

@@ -47,7 +47,7 @@ def test_models_are_listed_and_shown(data: Path) -> None:
     ]
     assert run_json("models list --config hex8_3p", data) == []
     assert [it["generation"] for it in run_json("models show latest", data)["lineage"]] == [2, 1]
-    assert "random-1" in run("models show", data).stdout
+    assert "heuristic-2" in run("models show", data).stdout
 
 
 def test_export_has_metadata_and_replaces_a_file_only_with_force(data: Path) -> None:

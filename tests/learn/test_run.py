@@ -86,7 +86,7 @@ async def test_run_plays_trains_evaluates_and_promotes(tmp_path: Path) -> None:
     assert progress.games == sum(event.games for event in events if isinstance(event, ShardAdded))
     assert {"selfplay", "evaluation"} <= progress.core_s.keys()
     opponents = {event.opponent for event in events if isinstance(event, MatchPlayed)}
-    assert opponents >= {"random-1", "heuristic-2"}
+    assert "heuristic-2" in opponents
     for index, event in enumerate(events):
         if isinstance(event, TrainingFinished):
             begun = max(n for n, e in enumerate(events[:index]) if isinstance(e, TrainingStarted))

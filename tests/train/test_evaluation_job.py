@@ -118,9 +118,24 @@ def test_inconclusive_test_reports_continue():
 
 
 @pytest.mark.parametrize("error", [None, 0.035])
-def test_stopped_job_has_no_result(error: float | None):
+def test_job_stopped_before_its_first_complete_block_has_no_result(error: float | None):
     finished, _ = run(stop_after=5, error=error)
     assert finished == Finished(result=None, partial=True)
+
+
+def test_stopped_match_and_its_remainder_equal_the_uninterrupted_match():
+    whole = run_to_completion(openings=50, simulations=0)
+    finished, _ = run(stop_after=120, openings=50, simulations=0)
+    first = finished.result
+    assert finished.partial and isinstance(first, EvaluationDone) and 0 < len(first.blocks) < 50
+    played = len(first.blocks)
+    rest = run_to_completion(openings=50 - played, first_opening=played, simulations=0)
+    assert (first.blocks + rest.blocks, first.finals + rest.finals) == (whole.blocks, whole.finals)
+
+
+def test_large_board_match_reports_decisions_before_any_game_ends():
+    _, lines = run(stop_after=3, config="square19_2p", simulations=0)
+    assert [(line.done, line.figures["decisions"]) for line in lines] == [(0, 8), (0, 16), (0, 24)]
 
 
 def test_progress_is_monotonic_across_chunks():

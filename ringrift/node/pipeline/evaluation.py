@@ -215,11 +215,13 @@ def _has_learning_controls(state: ClusterState) -> bool:
 
 
 def _filter_matches(items: Iterable[Item], model: Model) -> list[tuple[Item, EvaluationWork]]:
-    """Return the items that evaluate `model`, with their payloads."""
+    """Return the items that evaluate `model` for promotion, with their payloads."""
     return [
         (item, item.payload)
         for item in items
-        if isinstance(item.payload, EvaluationWork) and item.payload.candidate == model.sha256
+        if isinstance(item.payload, EvaluationWork)
+        and item.payload.candidate == model.sha256
+        and not item.payload.rating
     ]
 
 

@@ -8,6 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.members import Member
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MODELS, Imported, Model
@@ -283,13 +284,16 @@ def _validate_payload(tables: Tables, config: str, payload: Payload) -> Refused 
 def _validate_openings(tables: Tables, config: str, work: EvaluationWork) -> Refused | None:
     """Return a refusal if a match or chunk would repeat or skip an opening."""
     candidate, opponent = work.candidate, work.opponent
-    played = tables.models.rows[candidate].matches.get(opponent)
+    played = tables.models.rows[candidate].matches.get(work.match_key)
     taken = {
         item.id: item.payload.openings
         for item in tables.work.live(config, "evaluation")
         if isinstance(item.payload, EvaluationWork)
-        and (item.payload.candidate, item.payload.opponent) == (candidate, opponent)
+        and (item.payload.candidate, item.payload.match_key) == (candidate, work.match_key)
     }
+    if work.rating and taken:
+        # Cancelling one of several concurrent chunks would make a later chunk repeat openings.
+        return Refused.of("match_in_progress", item=min(taken))
     if work.first_opening is not UNSET:
         next_opening = sum(taken.values()) + (0 if played is None else sum(played.histogram))
         if work.first_opening == next_opening:
@@ -326,16 +330,36 @@ def _complete(tables: Tables, item: Item, outcome: Outcome, position: LogPositio
         case TransferWork() as work, TransferOutcome():
             return _publish_transferred_model(tables, item, work, outcome, position)
         case EvaluationWork() as work, EvaluationOutcome():
-            seats = int(item.config.rpartition("_")[2][:1])
-            if len(outcome.histogram) != seats + 1 or not sum(outcome.histogram):
-                return Effect(Refused.of("histogram_invalid", bins=seats + 1))
-            done = tables.work.complete(item, position.at_ms, None)
-            recorded = tables.models.record_match(
-                work.candidate, work.opponent, outcome, partial=work.first_opening is not UNSET
-            )
-            return Effect(done.result, done.events + recorded)
+            return _record_match(tables, item, work, outcome, position)
         case _:
             return Effect(Refused.of("outcome_kind_mismatch", item=item.id, kind=item.kind))
+
+
+def _record_match(
+    tables: Tables,
+    item: Item,
+    work: EvaluationWork,
+    outcome: EvaluationOutcome,
+    position: LogPosition,
+) -> Effect:
+    """Record a match result. If the job stopped early, requeue the item with the remainder."""
+    seats, played = int(item.config.rpartition("_")[2][:1]), sum(outcome.histogram)
+    if len(outcome.histogram) != seats + 1 or not played:
+        return Effect(Refused.of("histogram_invalid", bins=seats + 1))
+    is_chunk = work.first_opening is not UNSET
+    is_resumable = tables.charter.current.format >= LEARNING_CONTROLS and work.error is None
+    if is_resumable and played < work.openings:
+        remainder = replace(item, payload=work.skip_openings(played))
+        stopped = Failure(f"stopped after {played} of {work.openings} openings", counts=False)
+        ended = tables.work.release(remainder, position.at_ms, stopped)
+    else:
+        ended = tables.work.complete(item, position.at_ms, None)
+    # Before format 12, only sequential tests were played in chunks.
+    is_fixed_length = is_resumable and (work.rating or len(work.opponent) != SHA256_LENGTH)
+    if is_chunk and not is_fixed_length:
+        outcome = replace(outcome, early=True)
+    recorded = tables.models.record_match(work.candidate, work.match_key, outcome, partial=is_chunk)
+    return Effect(ended.result, ended.events + recorded)
 
 
 def _publish_model(

@@ -145,6 +145,7 @@ SINCE: dict[str, int] = {
     "UndropGames": SAFE_OPERATIONS,
     "Verdict.rolled_back": SAFE_OPERATIONS,
     "ClaimWork.skip": LEARNING_CONTROLS,
+    "EvaluationWork.rating": LEARNING_CONTROLS,
     "SelfplayWork.options": LEARNING_CONTROLS,
     "ShardFacts.stats": LEARNING_CONTROLS,
     "TrainingOutcome.loss_spikes": LEARNING_CONTROLS,

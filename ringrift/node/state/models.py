@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ringrift.node.state.messages import Message
 from ringrift.node.state.results import Done, Effect
 from ringrift.node.state.table import Table
-from ringrift.node.state.work import Count, EvaluationOutcome, TrainingOutcome
+from ringrift.node.state.work import RATING_PREFIX, Count, EvaluationOutcome, TrainingOutcome
 from ringrift.wire.events import (
     AnyEvent,
     ConfigModeChanged,
@@ -83,7 +83,8 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         games_seen, rows_seen: The configuration's game and sample totals when the item was queued,
             or 0 for an import.
         training: Training metrics, or None for an import.
-        matches: Results by opponent, which is a baseline name or a model hash.
+        matches: Results by opponent, which is a baseline name or a model hash. The key of a rating
+            match starts with `RATING_PREFIX` (format 12).
         copies, state_copies: Nodes that hold the weights and the optimizer state. Unset until the
             first report (format 3).
         imported: The origin of an import (format 4) or a transfer (format 12).
@@ -239,20 +240,19 @@ class Models:
         return True
 
     def record_match(
-        self, sha256: str, opponent: str, outcome: EvaluationOutcome, *, partial: bool = False
+        self, sha256: str, key: str, outcome: EvaluationOutcome, *, partial: bool = False
     ) -> tuple[AnyEvent, ...]:
         """Record a match. Partial results accumulate; a repeated full match is ignored."""
-        model = self.rows[sha256]
-        before = model.matches.get(opponent)
+        model, opponent = self.rows[sha256], key.removeprefix(RATING_PREFIX)
+        before = model.matches.get(key)
         if before is None:
             if len(model.matches) >= MAX_MATCHES:
                 return ()
-            outcome = replace(outcome, early=True) if partial else outcome
         elif partial:
             outcome = before.plus(outcome)
         else:
             return ()
-        self.rows[sha256] = replace(model, matches=model.matches | {opponent: outcome})
+        self.rows[sha256] = replace(model, matches=model.matches | {key: outcome})
         wins = sum(won * openings for won, openings in enumerate(outcome.histogram))
         games = (len(outcome.histogram) - 1) * sum(outcome.histogram)
         return (

@@ -52,6 +52,9 @@ MAX_TRAINING_SHARDS = 1_500
 MIN_MATCH_OPENINGS = 20
 """Length of the shortest match that counts in a promotion decision."""
 
+RATING_PREFIX = "rating:"
+"""Prefix that distinguishes a rating match from a promotion match in `Model.matches`."""
+
 MAX_DEPENDENCIES = 16
 MAX_EXCLUDED = 8
 """Maximum length of an item's exclusion list, which keeps the most recent failures."""
@@ -64,6 +67,7 @@ def live_item_limit(state_format: int) -> int:
 
 TRAINING_PRIORITY = 100
 EVALUATION_PRIORITY = 80
+RATING_PRIORITY = 60
 SELFPLAY_PRIORITY = 50
 
 
@@ -196,16 +200,30 @@ class EvaluationWork(
     """A request to play `candidate` against a versioned baseline name or a model hash.
 
     Attributes:
+        openings: Number of openings to play. Before format 12, at least `MIN_MATCH_OPENINGS`.
         error: Error rate of a sequential test that can end the match before `openings` is reached.
         first_opening: Offset of this chunk in a longer match, whose results accumulate.
+        rating: Whether this is a rating match (format 12). It has its own openings, is recorded
+            separately from the pair's promotion match, and never affects a verdict.
     """
 
     candidate: Sha256
     opponent: Opponent
-    openings: Annotated[int, msgspec.Meta(ge=20, le=10_000)]
+    openings: Annotated[int, msgspec.Meta(ge=1, le=10_000)]
     simulations: Simulations
     error: Annotated[float, msgspec.Meta(gt=0, lt=0.5)] | None = None
-    first_opening: Annotated[int, msgspec.Meta(ge=0, le=10_000)] | UnsetType = UNSET
+    first_opening: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] | UnsetType = UNSET
+    rating: bool | UnsetType = UNSET
+
+    @property
+    def match_key(self) -> str:
+        """The key of this match's result in `Model.matches`."""
+        return RATING_PREFIX + self.opponent if self.rating else self.opponent
+
+    def skip_openings(self, played: int) -> "EvaluationWork":
+        """Return the work that remains after the first `played` openings."""
+        first_opening = (self.first_opening or 0) + played
+        return replace(self, openings=self.openings - played, first_opening=first_opening)
 
 
 Payload = SelfplayWork | TrainingWork | TransferWork | EvaluationWork
@@ -309,7 +327,7 @@ class EvaluationOutcome(
         )
 
     def plus(self, chunk: "EvaluationOutcome") -> "EvaluationOutcome":
-        """Merge another chunk of a sequential test and return the combined result.
+        """Merge another chunk of the same match and return the combined result.
 
         Chunks never share openings. Duplicate games are detected only within a chunk.
         """
@@ -318,7 +336,7 @@ class EvaluationOutcome(
             self.distinct_openings + chunk.distinct_openings,
             self.distinct_games + chunk.distinct_games,
             self.seconds + chunk.seconds,
-            early=True,
+            early=self.early or chunk.early,
         )
 
 

@@ -12,7 +12,7 @@ k-th opening of a seed does not depend on how many openings are requested.
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import count as numbers
-from itertools import islice
+from itertools import islice, product, starmap
 from pathlib import Path
 
 import numpy as np
@@ -28,7 +28,8 @@ from ringrift.engine.state import SEAT, Moves, Row, Tables, new_state, tables_fo
 from ringrift.train.base.context import JobContext, ProgressReporter, derive_seed
 from ringrift.train.data.replay import Referee, play_random_turns, winning_seat
 from ringrift.train.games.player import NetworkPlayer, Player, Position, baseline, match_player
-from ringrift.train.inference.evaluator import Device, load_evaluator
+from ringrift.train.inference.evaluator import Device, Evaluator, load_evaluator
+from ringrift.train.inference.serving.client import SharedEvaluator
 from ringrift.train.search.search import SearchEvaluator
 from ringrift.train.search.tree import WIN_SHARE
 from ringrift.train.stats.promotion import SequentialTest, find_stopping_point
@@ -51,6 +52,10 @@ _MAX_SLOTS = 128
 # Number of games between checks of the sequential test. A lower value shrinks inference batches,
 # and a higher value wastes games after the test has stopped.
 _GAMES_PER_CHUNK = 64
+# Concurrent games per job. A stopped job loses its unfinished games, so each limit is the smallest
+# that keeps the inference backend efficient.
+_SERVER_CONCURRENCY, _DEFAULT_CONCURRENCY, _FUSED_CONCURRENCY = 256, 64, 16
+_LARGE_BOARD_CONCURRENCY, _MAX_SMALL_BOARD_CELLS = 8, 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,8 +233,10 @@ def play_match(
     stopping: Callable[[], bool],
     progress: Callable[[int, int], None],
     on_result: Callable[[bool], None] = lambda won: None,
+    concurrent_games: int | None = None,
+    keep_partial: bool = False,
 ) -> Match | None:
-    """Play each opening with `lone` in every seat, running all games concurrently.
+    """Play each opening with `lone` in every seat. Games start in the order of their openings.
 
     A block depends only on the players, seed, judge and opening index, so splitting a match into
     parts does not change the result.
@@ -245,9 +252,12 @@ def play_match(
         stopping: Polled before each round of moves.
         progress: Called with (games finished, decisions made) after each round.
         on_result: Called after each game with whether `lone` won it.
+        concurrent_games: Maximum number of games in progress. By default, all games start together.
+        keep_partial: If stopped, return the blocks before the first unfinished game. Later blocks
+            are discarded even if they are complete, because they favour short games.
 
     Returns:
-        The results, or None if `stopping` returned True.
+        The results, or None if `stopping` returned True and no block was kept.
 
     Raises:
         ValueError: Too few suitable openings were found.
@@ -256,34 +266,40 @@ def play_match(
     starts = random_openings(tables, seed, openings, first=first_opening, judge=judge)
     wins = [0] * openings
     finals = [[0] * tables.players for _ in starts]
-    running: list[_Game] = []
-    for i, opening in enumerate(starts):
-        for seat in range(tables.players):
-            state = opening.start.copy()
-            legal, _ = referee.apply_forced_moves(state)
-            rng = seed_rng(derive_seed(seed, "game", first_opening + i, seat))
-            running.append(_Game(i, seat, state, legal, rng))
-    total = len(running)
-    decisions = 0
-    while running:
-        if stopping():
-            return None
+
+    def start_game(index: int, seat: int) -> _Game:
+        state = starts[index].start.copy()
+        legal, _ = referee.apply_forced_moves(state)
+        rng = seed_rng(derive_seed(seed, "game", first_opening + index, seat))
+        return _Game(index, seat, state, legal, rng)
+
+    waiting = starmap(start_game, product(range(openings), range(tables.players)))
+    concurrent_games = concurrent_games or openings * tables.players
+    running = list(islice(waiting, concurrent_games))
+    finished = decisions = 0
+    while running and not stopping():
         decisions += len(running)
         _play_round(referee, running, lone, others)
         for game in running:
             if len(game.legal) == 0:
                 won = winning_seat(game.state) == game.seat
                 wins[game.opening] += won
+                finished += 1
                 on_result(won)
                 finals[game.opening][game.seat] = int(position_hash(tables, game.state))
         running = [game for game in running if len(game.legal) > 0]
-        progress(total - len(running), decisions)
-    return Match(
+        running += islice(waiting, concurrent_games - len(running))
+        progress(finished, decisions)
+    match = Match(
         tuple(wins),
         tuple(opening.key for opening in starts),
         tuple(map(tuple, finals)),
         first_opening,
     )
+    if not running:
+        return match
+    complete_blocks = running[0].opening
+    return match.truncate(complete_blocks) if keep_partial and complete_blocks else None
 
 
 def _play_round(referee: Referee, games: list[_Game], lone: Player, others: Player) -> None:
@@ -305,7 +321,10 @@ EvaluatorLoader = Callable[[Weights, int], SearchEvaluator]
 def run_evaluation(
     job: EvaluationJob, world: JobContext, networks: EvaluatorLoader | None = None
 ) -> Finished:
-    """Run an evaluation job. A job that is stopped early has no result.
+    """Run an evaluation job.
+
+    A stopped fixed-length match returns its first complete blocks as a partial result. A stopped
+    sequential match has no result.
 
     `networks` loads the evaluators. By default, inference runs in this process.
 
@@ -338,7 +357,7 @@ def run_evaluation(
         early=match.early,
         verdict=verdict,
     )
-    return Finished(result=done)
+    return Finished(result=done, partial=job.error is None and len(match.blocks) < job.openings)
 
 
 class _Arena:
@@ -348,6 +367,7 @@ class _Arena:
         self.tables = tables_for(Config.parse(job.config))
         self._job, self._context, self._load = job, context, load
         self._model_players: list[NetworkPlayer] = []
+        self._concurrent_games = _SERVER_CONCURRENCY
         candidate = self._create_player(job.candidate)
         opponent = (
             baseline(job.opponent, self.tables)
@@ -368,7 +388,7 @@ class _Arena:
         self._games = self._decisions = self._candidate_wins = 0
 
     def play_blocks(self, first: int, openings: int) -> Match | None:
-        """Play `openings` blocks from offset `first` in the job. Return None if stopped."""
+        """Play `openings` blocks from offset `first` in the job, or fewer if stopped."""
         games = decisions = 0
 
         def progress(done: int, made: int) -> None:
@@ -379,7 +399,10 @@ class _Arena:
                 "evaluations": sum(player.evaluations for player in self._model_players),
             }
             finished = self._games + games
-            gauges = {"score": self._candidate_wins / finished} if finished else {}
+            # A game on a large board can take a minute, so decisions show progress in between.
+            gauges = {"decisions": float(counters["decisions"])}
+            if finished:
+                gauges["score"] = self._candidate_wins / finished
             self._reporter.report(finished, counters, gauges)
 
         match = play_match(
@@ -393,6 +416,8 @@ class _Arena:
             stopping=self._context.stopping,
             progress=progress,
             on_result=self._count_result,
+            concurrent_games=self._concurrent_games,
+            keep_partial=self._job.error is None,
         )
         self._games += games
         self._decisions += decisions
@@ -404,9 +429,21 @@ class _Arena:
     def _create_player(self, weights: Weights) -> NetworkPlayer:
         slots = min(self._job.openings * self.tables.players, _MAX_SLOTS)
         evaluator = self._load(weights, slots)
+        self._concurrent_games = min(
+            self._concurrent_games, _choose_concurrency(self._job.config, evaluator)
+        )
         player = match_player(self.tables, evaluator, self._job.simulations, slots=slots)
         self._model_players.append(player)
         return player
+
+
+def _choose_concurrency(config: str, evaluator: SearchEvaluator) -> int:
+    if isinstance(evaluator, SharedEvaluator):
+        return _SERVER_CONCURRENCY
+    if Config.parse(config).board_spec.cells > _MAX_SMALL_BOARD_CELLS:
+        return _LARGE_BOARD_CONCURRENCY
+    is_fused = isinstance(evaluator, Evaluator) and evaluator.is_fused
+    return _FUSED_CONCURRENCY if is_fused else _DEFAULT_CONCURRENCY
 
 
 def _load_local_evaluator(job: EvaluationJob, weights: Weights, device: Device) -> SearchEvaluator:

@@ -362,6 +362,54 @@ def test_large_board_matches_use_fewer_simulations(
     assert evaluation.choose_match_simulations(state, config, settings) == expected
 
 
+def list_live_ranges(ledger: Ledger) -> list[tuple[int, int]]:
+    """Return the unfinished matches as (first opening, opening count)."""
+    works = [item.payload for item in ledger.state.work.live(CONFIG, "evaluation")]
+    return [(w.first_opening or 0, w.openings) for w in works if isinstance(w, EvaluationWork)]
+
+
+def test_stopped_baseline_match_resumes_before_the_verdict() -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    model = ledger.publish(5)
+    queue_chunks(ledger)
+    for openings, remainder in ((12, [(12, 8)]), (7, [(19, 1)]), (1, [])):
+        assert promotion.decide_promotions(ledger.state, PROMOTION) == []
+        play(ledger, 0, 0, openings)
+        assert (queue_chunks(ledger), list_live_ranges(ledger)) == ([], remainder)
+    played = ledger.state.models.rows[model].matches[HEURISTIC]
+    assert (played.histogram, played.distinct_games, played.early) == (STRONG, 40, False)
+    apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
+    assert verdicts(ledger) == ["promoted"]
+
+
+def test_cancelled_remainder_leaves_the_candidate_undecided() -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger.publish(5)
+    queue_chunks(ledger)
+    play(ledger, 0, 0, 15)
+    ledger.do(c.CancelWork(item=next(ledger.state.work.pending()).id, by="n"))
+    assert promotion.decide_promotions(ledger.state, PROMOTION) == []
+    queue_chunks(ledger)
+    assert verdicts(ledger) == ["undecided"]
+
+
+def test_stopped_chunk_resumes_while_a_later_chunk_runs() -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger.do(join_command("m", supports=LEARNING_CONTROLS))
+    win_promotion(ledger, ledger.publish(5))
+    ledger.publish(6)
+    for _ in range(2):
+        queue_chunks(ledger)
+        play(ledger, 4, 10, 6)
+    assert queue_chunks(ledger) == [(40, 20), (60, 20)]
+    play(ledger, 1, 2, 1)
+    assert (queue_chunks(ledger), list_live_ranges(ledger)) == ([], [(44, 16), (60, 20)])
+    play(ledger, 4, 8, 4)
+    play(ledger, 4, 10, 6)
+    assert queue_chunks(ledger)[0] == (80, 20)
+    assert ledger.state.models.rows[sha(6)].matches[sha(5)].early
+
+
 # Promotion and the self-play model
 
 

@@ -7,7 +7,7 @@ from typing import get_args
 import msgspec
 import pytest
 
-from ringrift.node.state.formats import ARCHITECTURE_NAMES
+from ringrift.node.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS
 from ringrift.node.state.work import (
     EvaluationOutcome,
     EvaluationWork,
@@ -173,6 +173,25 @@ def test_parts_of_a_match_share_a_seed() -> None:
     assert isinstance(first, EvaluationJob) and isinstance(second, EvaluationJob)
     assert first.seed == second.seed != ""
     assert (first.first_opening, second.first_opening) == (0, 20)
+
+
+def test_rating_match_has_fresh_unfiltered_openings() -> None:
+    test = build_job(item_with(EVALUATION, opponent=SHARD, first_opening=0))
+    rating = build_job(item_with(EVALUATION, opponent=SHARD, first_opening=0, rating=True))
+    assert isinstance(test, EvaluationJob) and isinstance(rating, EvaluationJob)
+    assert test.judge is not None and rating.judge is None
+    assert rating.seed != test.seed and len(rating.seed) <= 64
+
+
+def test_partial_match_is_accepted_only_if_state_format_supports_it() -> None:
+    job, handler = build_job(item(EVALUATION)), HANDLERS["evaluation"]
+    result = EvaluationDone("random-1", (2, 1, 2), 2, 3, 6, 1.0)
+    assert handler.accepts_partial_result(result, LEARNING_CONTROLS)
+    assert not handler.accepts_partial_result(None, LEARNING_CONTROLS)
+    assert not handler.accepts_partial_result(result, LEARNING_CONTROLS - 1)
+    assert validate(job, result, 0, OUT, LEARNING_CONTROLS) == EvaluationOutcome.from_result(result)
+    with pytest.raises(JobError):
+        validate(job, result, 0, OUT, LEARNING_CONTROLS - 1)
 
 
 @pytest.mark.parametrize(

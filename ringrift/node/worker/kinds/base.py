@@ -93,12 +93,15 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
         preemptible: Whether jobs are background work that takes one slot and gives it up to other
             kinds. Such work also stops before its timeout, and is the first to be declined under
             memory pressure.
+        resumable: Whether a stopped job can submit a partial result, after which the item is
+            requeued with the remaining work.
         multi_slot: Whether an item may need several slots, and so must be claimed alone.
         unique_run_id: Whether every start gets a random run ID, even after an interruption.
     """
 
     result_type: type[ResultT]
     preemptible: ClassVar[bool] = False
+    resumable: ClassVar[bool] = False
     multi_slot: ClassVar[bool] = False
     unique_run_id: ClassVar[bool] = False
 
@@ -120,6 +123,10 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
             actual = "no result" if result is None else type(result).__name__
             raise JobError(f"job returned {actual}, expected {self.result_type.__name__}")
         return self.build_outcome(job, result, context)
+
+    def accepts_partial_result(self, result: object, state_format: int, /) -> bool:
+        """Return whether the result of a stopped job should be submitted."""
+        return False
 
     def list_optional_inputs(self, work: WorkT, /) -> Collection[str | None]:
         """Return the inputs that the job can run without."""

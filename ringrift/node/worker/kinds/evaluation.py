@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from msgspec import UNSET
 
+from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.wire.job import EvaluationDone, EvaluationJob
@@ -15,6 +16,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
     """Evaluation jobs, each of which plays all or part of a match."""
 
     result_type = EvaluationDone
+    resumable = True
 
     def list_inputs(self, work: EvaluationWork) -> Sequence[str | None]:
         return [work.candidate, work.opponent if _is_model(work.opponent) else None]
@@ -29,12 +31,15 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
             openings=work.openings,
             simulations=work.simulations,
             threads=context.threads,
-            judge=opponent_model,
+            # Rating matches use unfiltered openings, like the matches against the anchor.
+            judge=None if work.rating else opponent_model,
             error=work.error,
-            # All parts of a match take their openings from the same sequence.
-            seed=work.candidate,
+            seed=_get_opening_seed(work),
             first_opening=0 if work.first_opening is UNSET else work.first_opening,
         )
+
+    def accepts_partial_result(self, result: object, state_format: int) -> bool:
+        return isinstance(result, EvaluationDone) and state_format >= LEARNING_CONTROLS
 
     def build_outcome(
         self, job: EvaluationJob, result: EvaluationDone, context: ResultContext
@@ -43,7 +48,8 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
         seats = int(job.config[-2])
         if result.opponent != opponent:
             raise JobError(f"match was played against {result.opponent}, expected {opponent}")
-        min_openings = job.openings if job.error is None else 1
+        may_end_early = job.error is not None or context.state_format >= LEARNING_CONTROLS
+        min_openings = 1 if may_end_early else job.openings
         if result.rotations != seats or not min_openings <= len(result.blocks) <= job.openings:
             raise JobError(
                 f"expected a match of {job.openings} openings and {seats} rotations, "
@@ -52,6 +58,11 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
         if not all(0 <= wins <= seats for wins in result.blocks):
             raise JobError(f"match reports {max(result.blocks)} wins in a block of {seats} games")
         return EvaluationOutcome.from_result(result)
+
+
+def _get_opening_seed(work: EvaluationWork) -> str:
+    """Return the seed that all parts of a match share. Each rating match has its own seed."""
+    return f"rating-{work.candidate[:28]}-{work.opponent[:28]}" if work.rating else work.candidate
 
 
 def _is_model(opponent: str) -> bool:
