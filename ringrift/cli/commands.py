@@ -146,7 +146,7 @@ COMMAND_GROUPS: Final = {
     ),
     "Control training": (
         Command("config", "config:app", "Show and change cluster settings."),
-        Command("feedback", "config:feedback", "Show, enable or disable training feedback loops."),
+        Command("feedback", "feedback:app", "Show, enable or disable training feedback loops."),
         Command("work", "work:work", "List, inspect, add, cancel and retry work items."),
         Command(
             "pause",

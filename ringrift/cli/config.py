@@ -1,4 +1,4 @@
-"""`ringrift config` and `ringrift feedback`: cluster-wide settings and feedback loops."""
+"""`ringrift config`: cluster-wide settings."""
 
 import difflib
 from collections.abc import Mapping
@@ -21,10 +21,7 @@ from ringrift.wire.setting_names import (
 )
 from ringrift.wire.views import (
     ADOPTED,
-    FEEDBACK_SETTING,
     FROM_PROFILE,
-    FeedbackName,
-    FeedbackView,
     SettingChangeView,
     SettingsView,
     SettingView,
@@ -186,59 +183,3 @@ def _suggest_name(name: str, known: list[str]) -> str:
         if close
         else "; list the settings with `ringrift config show`"
     )
-
-
-feedback = App(name="feedback")
-LoopName = Annotated[FeedbackName, Parameter(help="Name of the feedback loop.")]
-
-
-@feedback.default
-def show_feedback(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Show each feedback loop's signal and effect for each game configuration."""
-    with open_client(target) as client:
-        status = client.status()
-    found, member_names = status.feedback, build_display_names(status)
-    if found is None:
-        fail("This node's version does not support feedback loops. Upgrade it", 1)
-    if as_json:
-        print_json(found)
-        return
-    for row in found:
-        switch = "on " if row.on else "off"
-        print(
-            f"{row.config:<13} {row.name:<10} {switch}  "
-            f"{_format_feedback(row)}{_format_author(row, member_names)}"
-        )
-    if not found:
-        print("no configuration is active")
-
-
-def _format_feedback(row: FeedbackView) -> str:
-    if row.signal is None:
-        return f"not measured yet ({row.unit})"
-    error = "" if row.error is None else f" ± {row.error:.1f}"
-    prefix = "" if row.on else "would be "
-    return (
-        f"{row.signal:.1f}{error} {row.unit}, {text.age(row.age_s)} ago: "
-        f"{prefix}× {row.factor:g} on {row.effect} ({row.low:g} to {row.high:g})"
-        + ("" if row.since_s is None else f", for {text.age(row.since_s)}")
-    )
-
-
-def _format_author(row: FeedbackView, member_names: Mapping[str, str]) -> str:
-    """Describe who last enabled or disabled a feedback loop, or return an empty string."""
-    if row.by is None:
-        return ""
-    return f"; {member_names.get(row.by, row.by)} turned it {'on' if row.on else 'off'}"
-
-
-@feedback.command
-def on(name: LoopName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Enable a feedback loop for the whole cluster."""
-    _submit_settings(target, {FEEDBACK_SETTING.format(name): "true"}, as_json)
-
-
-@feedback.command
-def off(name: LoopName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Disable a feedback loop for the whole cluster. It still reports what it would do."""
-    _submit_settings(target, {FEEDBACK_SETTING.format(name): "false"}, as_json)

@@ -17,6 +17,14 @@ from ringrift.wire.presets import LOOKAHEAD_PRESETS
 from ringrift.wire.setting_names import DuplicateSettingError, display_name, with_stored_names
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
+_LEARNING_CONTROL_SETTINGS = (
+    "pipeline.temperature",
+    "pipeline.opponent",
+    "pipeline.opponent_share",
+    "pipeline.weighting",
+    "pipeline.feedback_exploration",
+)
+
 
 def build_setting_commands(
     state: ClusterState, profile: Settings, values: dict[str, str], by: str
@@ -80,6 +88,7 @@ def _validate(state: ClusterState, current: Settings, values: dict[str, str]) ->
         "pipeline.feedback_growth": formats.LOOKAHEAD_MODELS
         if wanted.pipeline.feedback_growth
         else 1,
+        **dict.fromkeys(_LEARNING_CONTROL_SETTINGS, formats.LEARNING_CONTROLS),
         "pipeline.undo_grace_s": formats.SAFE_OPERATIONS,
         "pipeline.ephemeral_timeout_s": formats.SAFE_OPERATIONS,
     }

@@ -1,4 +1,4 @@
-"""Explain why self-play, training or evaluation has stalled or plateaued. Performs no I/O."""
+"""Explain why self-play, training or evaluation has stalled. Performs no I/O."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
@@ -8,6 +8,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from ringrift.node.health.codes import BlockCode
+from ringrift.node.health.learning_problems import find_learning_problems
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.deadlines import (
@@ -25,8 +26,6 @@ from ringrift.wire.actions import RetryWork, SetNodeMode
 from ringrift.wire.views import FixStep, ProblemView
 from ringrift.wire.work_kinds import WORK_KINDS
 
-PLATEAU_S, PLATEAU_REJECTIONS = 86_400.0, 5
-"""A configuration has plateaued if at least five candidates fail to beat the champion in a day."""
 MAX_QUEUE_WAIT_S = 3600.0
 """Time that a training job or evaluation may wait for a free slot."""
 
@@ -58,7 +57,7 @@ INELIGIBILITY_TEXT: dict[str, tuple[str, str]] = {
 def find_stalls(
     state: ClusterState, observed: Observation, quiet_s: Mapping[str, float]
 ) -> Iterator[ProblemView]:
-    """Yield at most one stall for each active configuration and work kind, and any plateaus.
+    """Yield each active configuration's learning problems, and at most one stall per work kind.
 
     `quiet_s` maps each configuration to the time since its last games, counting only the time in
     which self-play was possible.
@@ -66,7 +65,7 @@ def find_stalls(
     for config in state.configs.rows:
         if not state.configs.is_active(config):
             continue
-        yield from _detect_plateau(state, observed, config)
+        yield from find_learning_problems(state, observed, config)
         for kind in WORK_KINDS:
             items = list(state.work.matching(config, kind))
             stuck = _detect_unschedulable(state, observed, items)
@@ -433,32 +432,3 @@ def _detect_no_games(
         about=config,
         since_s=quiet_s[config],
     )
-
-
-def _detect_plateau(
-    state: ClusterState, observed: Observation, config: str
-) -> Iterator[ProblemView]:
-    """Report a configuration whose candidates have failed to beat the champion for a day."""
-    champion = state.models.rows.get(state.configs.rows[config].champion or "")
-    if champion is None:
-        return
-    rejected = [
-        model
-        for model in state.models.with_verdict(config, "rejected")
-        if model.verdict is not None and model.verdict.against == champion.sha256
-    ]
-    age_s = observed.age_s(rejected[0].at_ms) if rejected else None
-    if age_s is not None and age_s >= PLATEAU_S and len(rejected) >= PLATEAU_REJECTIONS:
-        yield ProblemView(
-            kind="no_stronger",
-            severity="warning",
-            what=f"{config} has stopped improving",
-            because=f"{len(rejected)} candidates failed to beat generation {champion.generation}",
-            fix=(
-                FixStep(text="Check its Elo curve", command=("tui", "--screen", "models")),
-                FixStep(text="More games, longer searches or a larger network may help"),
-            ),
-            subject="config",
-            about=config,
-            since_s=age_s,
-        )

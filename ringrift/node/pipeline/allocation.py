@@ -6,7 +6,7 @@ longer. This module collects the inputs for the formula in `train.feedback.share
 
 import math
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -17,9 +17,11 @@ from ringrift.node.pipeline.feedback import (
     EffectTracker,
     FeedbackInputs,
     compute_feedback,
-    compute_share_factors,
     group_by_config,
+    list_active_factors,
 )
+from ringrift.node.pipeline.quality import QualityEstimate, estimate_quality
+from ringrift.node.pipeline.seeding import find_waiting_configs
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.pipeline.training import compute_required_new_samples, needs_more_samples
 from ringrift.node.runtime.settings import PipelineSettings, get_config_factor
@@ -47,6 +49,8 @@ class Shares:
         failed_games: Games in items that failed permanently during the last hour.
         architectures: Resource usage and rating per architecture.
         required_samples: New samples required for the next training job.
+        quality: The quality of the newest games, where it has been measured.
+        settings: The effective settings from which the shares were computed.
     """
 
     views: Mapping[str, ShareView]
@@ -56,6 +60,8 @@ class Shares:
     failed_games: Mapping[str, int] = field(default_factory=dict[str, int])
     architectures: tuple[ArchitectureView, ...] = ()
     required_samples: Mapping[str, int] = field(default_factory=dict[str, int])
+    quality: Mapping[str, QualityEstimate] = field(default_factory=dict[str, QualityEstimate])
+    settings: PipelineSettings | None = None
 
 
 NO_SHARES: Final = Shares({}, {}, {})
@@ -78,39 +84,66 @@ class ShareAllocator:
         """Return the share of every active configuration at wall-clock time `now_ms`.
 
         `profile` holds this node's settings. `rated` supplies the ratings, if available.
+        Configurations that wait for a transferred model get no share.
         """
         settings = effective_section(state, profile)
-        active = [config for config in settings.configs if state.configs.is_active(config)]
+        waiting = find_waiting_configs(state, settings)
+        active = [
+            config
+            for config in settings.configs
+            if state.configs.is_active(config) and config not in waiting
+        ]
         self._played.update(state, active, now_ms, self._shares.seconds_per_game)
         if abs(now_ms - self._computed_ms) >= REFRESH_INTERVAL_MS or set(self._shares.views) != set(
             active
         ):
-            models = rated.models if rated else ()
-            seconds = _estimate_seconds_per_game(state, active)
-            loops = compute_feedback(
-                state, settings, active, FeedbackInputs(group_by_config(models), seconds, now_ms)
-            )
-            ratings = {model.sha256: model.rating for model in models}
-            needs = {
-                config: _build_inputs(
-                    state, settings, ratings, config, now_ms, compute_share_factors(loops, config)
-                )
-                for config in active
-            }
             self._computed_ms = now_ms
-            self._shares = Shares(
-                _build_share_views(needs, self._played.games, seconds),
-                self._played.weighted_games,
-                seconds,
-                self._effects.add_durations(loops, now_ms),
-                _count_failed_games(state, active, now_ms - HOUR_MS),
-                summarize_architectures(state, active, ratings, seconds),
-                {
-                    config: compute_required_new_samples(state, config, settings)
-                    for config in active
-                },
-            )
+            self._shares = self._refresh(state, settings, active, rated, now_ms)
         return self._shares
+
+    def _refresh(
+        self,
+        state: ClusterState,
+        settings: PipelineSettings,
+        active: list[str],
+        rated: ModelsView | None,
+        now_ms: int,
+    ) -> Shares:
+        models = rated.models if rated else ()
+        ratings = {model.sha256: model.rating for model in models}
+        seconds = _estimate_seconds_per_game(state, active)
+        required = {
+            config: compute_required_new_samples(state, config, settings) for config in active
+        }
+        quality = {
+            config: estimate
+            for config in active
+            if (estimate := estimate_quality(state, config, settings, required[config]))
+        }
+        inputs = FeedbackInputs(group_by_config(models), seconds, quality, now_ms)
+        loops = compute_feedback(state, settings, active, inputs)
+        needs = {
+            config: _build_inputs(
+                state,
+                settings,
+                ratings,
+                config,
+                now_ms,
+                list_active_factors(loops, config, "share"),
+            )
+            for config in active
+        }
+        return Shares(
+            views=_build_share_views(needs, self._played.games, seconds),
+            weighted_games=self._played.weighted_games,
+            seconds_per_game=seconds,
+            loops=self._effects.add_durations(loops, now_ms),
+            failed_games=_count_failed_games(state, active, now_ms - HOUR_MS),
+            architectures=summarize_architectures(state, active, ratings, seconds),
+            required_samples=required,
+            quality=quality,
+            settings=settings,
+        )
 
 
 class RecentGames:
@@ -301,9 +334,10 @@ class FairShareScheduler:
             if isinstance(item.payload, SelfplayWork) and item.config in cells:
                 self._usage[item.config] += item.payload.games
 
-    def next(self) -> tuple[str, int]:
+    def next(self, skip: Container[str] = ()) -> tuple[str, int]:
         """Return the next configuration and its game count, and add the games to its usage."""
-        config = min(self._targets, key=self._compute_relative_usage)
+        candidates = (config for config in self._targets if config not in skip)
+        config = min(candidates, key=self._compute_relative_usage)
         games = self._choose_item_size(config)
         self._usage[config] += games
         return config, games

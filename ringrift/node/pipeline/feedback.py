@@ -1,9 +1,10 @@
 """Compute the signal and effect of each feedback loop for each game configuration.
 
-Signals come only from matches and games; a loop without a signal has no effect. Each loop has a
-cluster setting that enables it. A disabled loop still reports the effect it would have.
+Signals come only from matches, games and training jobs; a loop without a signal has no effect. Each
+loop has a cluster setting that enables it. A disabled loop still reports the effect it would have.
 """
 
+import math
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -13,16 +14,20 @@ from typing import Final
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
+from ringrift.node.pipeline.anomalies import read_loss_history
+from ringrift.node.pipeline.exploration import Trigger, find_regression, find_triggers
 from ringrift.node.pipeline.growth import measure_plateau
-from ringrift.node.pipeline.quality import MAX_REUSE_FACTOR, MIN_REUSE_FACTOR, estimate_quality
-from ringrift.node.pipeline.training import check_regression, compute_required_new_samples
+from ringrift.node.pipeline.intensity import list_intensity_factors
+from ringrift.node.pipeline.quality import MIN_INTENSITY, QualityEstimate
+from ringrift.node.pipeline.training import check_regression
 from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
+from ringrift.train.feedback.boosts import MAX_BOOST
 from ringrift.train.feedback.curriculum import (
     MAX_WEIGHT,
-    MIN_WEIGHT,
     CurriculumState,
     after_failure,
     after_promotion,
@@ -39,6 +44,7 @@ from ringrift.train.stats.rating import (
     velocity,
 )
 from ringrift.wire.views import ADOPTED, FEEDBACK_SETTING, FeedbackView, ModelView
+from ringrift.wire.views.learning import Adjustment
 
 VELOCITY_MODELS: Final = 12
 """Number of recent rated models used to estimate the rate of Elo gain."""
@@ -48,10 +54,11 @@ MAX_VERDICTS: Final = 10
 
 @dataclass(frozen=True, slots=True)
 class FeedbackInputs:
-    """Rated models (oldest first) and slot time per game, by configuration, at `now_ms`."""
+    """Rated models (oldest first), slot time per game and data quality, by configuration."""
 
     models: Mapping[str, list[ModelView]]
     seconds_per_game: Mapping[str, float]
+    quality: Mapping[str, QualityEstimate]
     now_ms: int
 
 
@@ -69,23 +76,32 @@ def compute_feedback(
     """Return the signal and effect of each feedback loop for each game configuration."""
     rows: list[FeedbackView] = []
     for config in configs:
+        regression_row, regression = _measure_regression(state, config, inputs)
         rows += [
             _measure_velocity(state, config, inputs),
             _measure_promotions(state, config, inputs),
-            _measure_regression(state, config, inputs),
-            _measure_quality(state, settings, config, inputs),
+            regression_row,
+            _measure_quality(state, config, inputs),
+            _measure_exploration(state, config, inputs, regression),
             _measure_growth(state, settings, config, inputs),
         ]
     return tuple(_apply_enabled_setting(state, settings, row) for row in rows)
 
 
-def compute_share_factors(rows: tuple[FeedbackView, ...], config: str) -> dict[str, float]:
-    """Return the multipliers that enabled loops apply to a configuration's self-play share."""
+def list_active_factors(
+    rows: tuple[FeedbackView, ...], config: str, adjustment: Adjustment
+) -> dict[str, float]:
+    """Return the multipliers that enabled loops apply to one quantity, by loop name."""
     return {
-        row.name: row.factor
+        row.name: row.adjustments[adjustment]
         for row in rows
-        if row.config == config and row.effect == SHARE_EFFECT and row.on
+        if row.config == config and row.on and row.adjustments and adjustment in row.adjustments
     }
+
+
+def compute_temperature_boost(rows: tuple[FeedbackView, ...], config: str) -> float:
+    """Return the multiplier for a configuration's self-play temperature."""
+    return math.prod(list_active_factors(rows, config, "temperature").values())
 
 
 STARTUP_GRACE_MS: Final = 60_000
@@ -109,7 +125,7 @@ class EffectTracker:
         before, self._seen = self._seen, dict[tuple[str, str], tuple[FeedbackView, int | None]]()
         for row in rows:
             last, since_ms = before.get((row.name, row.config), (row, None))
-            same = (last.factor, last.on) == (row.factor, row.on)
+            same = _summarize_effect(last) == _summarize_effect(row)
             self._seen[row.name, row.config] = row, since_ms if same else new
         return tuple(
             replace(row, since_s=None if since_ms is None else max(0, now_ms - since_ms) / 1000)
@@ -117,8 +133,13 @@ class EffectTracker:
         )
 
 
+def _summarize_effect(row: FeedbackView) -> tuple[object, ...]:
+    return row.factor, row.on, row.adjustments
+
+
 SHARE_EFFECT: Final = "self-play share"
 REUSE_EFFECT: Final = "sample reuse"
+TEMPERATURE_EFFECT: Final = "self-play temperature"
 PARENT_EFFECT: Final = "training parent: newest model (1) or champion (0)"
 SIZE_EFFECT: Final = "network size: unchanged (1) or larger (0)"
 
@@ -131,6 +152,7 @@ def _apply_enabled_setting(
         "promotion": settings.feedback_promotion,
         "regression": settings.feedback_regression,
         "quality": settings.feedback_quality,
+        "exploration": settings.feedback_exploration,
         "growth": settings.feedback_growth,
     }
     setting = state.settings.rows.get(FEEDBACK_SETTING.format(row.name))
@@ -138,13 +160,22 @@ def _apply_enabled_setting(
     return replace(row, on=on[row.name], by=by)
 
 
-def _measure_quality(
-    state: ClusterState, settings: PipelineSettings, config: str, inputs: FeedbackInputs
-) -> FeedbackView:
-    """Reduce sample reuse when games are repetitive or their policy targets are uninformative."""
-    estimate = estimate_quality(
-        state, config, settings, compute_required_new_samples(state, config, settings)
-    )
+def _omit_neutral(factors: Mapping[Adjustment, float]) -> dict[str, float]:
+    return {name: factor for name, factor in factors.items() if factor != 1}
+
+
+def _has_learning_controls(state: ClusterState) -> bool:
+    return state.charter.current.format >= LEARNING_CONTROLS
+
+
+def _measure_quality(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
+    """Train and play less when games are repetitive or their policy targets are uninformative."""
+    estimate = inputs.quality.get(config)
+    factor = 1.0 if estimate is None else estimate.factor
+    factors = list_intensity_factors(state, factor)
+    if _has_learning_controls(state):
+        factors["share"] = factor
+    before = None if estimate is None else estimate.dropped_from
     return FeedbackView(
         name="quality",
         config=config,
@@ -153,10 +184,53 @@ def _measure_quality(
         age_s=None if estimate is None else max(0, inputs.now_ms - estimate.at_ms) / 1000,
         unit="% data quality",
         effect=REUSE_EFFECT,
-        factor=1.0 if estimate is None else estimate.factor,
-        low=MIN_REUSE_FACTOR,
-        high=MAX_REUSE_FACTOR,
+        factor=factor,
+        low=MIN_INTENSITY,
+        high=1.0,
         on=False,
+        adjustments=_omit_neutral(factors),
+        cause=None if before is None else f"critical drop from {100 * before:.0f} %",
+    )
+
+
+def _measure_exploration(
+    state: ClusterState, config: str, inputs: FeedbackInputs, regression: Trigger | None
+) -> FeedbackView:
+    """Raise the temperature after a problem. A loss anomaly also lowers the learning rate."""
+    row = FeedbackView(
+        name="exploration",
+        config=config,
+        signal=None,
+        error=None,
+        age_s=None,
+        unit="active triggers",
+        effect=TEMPERATURE_EFFECT,
+        factor=1.0,
+        low=1.0,
+        high=MAX_BOOST,
+        on=False,
+        adjustments={},
+    )
+    if not _has_learning_controls(state):
+        return replace(row, cause="inactive until all nodes are upgraded")
+    losses = read_loss_history(state, config)
+    triggers = find_triggers(state, config, losses, inputs.quality.get(config), regression)
+    if not triggers and not losses.jobs:
+        return row
+    boost = triggers[0].boost if triggers else 1.0
+    at_ms = triggers[0].at_ms if triggers else losses.jobs[-1].at_ms
+    factors: dict[Adjustment, float] = {
+        "temperature": boost,
+        "learning_rate": losses.learning_rate_factor,
+        "share": losses.boost,
+    }
+    return replace(
+        row,
+        signal=float(len(triggers)),
+        age_s=max(0, inputs.now_ms - at_ms) / 1000,
+        factor=boost,
+        adjustments=_omit_neutral(factors),
+        cause=triggers[0].description if triggers else None,
     )
 
 
@@ -186,6 +260,7 @@ def _measure_velocity(state: ClusterState, config: str, inputs: FeedbackInputs) 
     )
     rated = list(islice(known_elo, VELOCITY_MODELS))
     estimate = velocity([snapshot for _, snapshot in rated])
+    factor = PACE_FACTORS[pace(estimate)]
     # The newest rated model may have been retired since it was rated.
     newest = state.models.rows.get(rated[0][0].sha256) if rated else None
     return FeedbackView(
@@ -198,10 +273,11 @@ def _measure_velocity(state: ClusterState, config: str, inputs: FeedbackInputs) 
         else _seconds_since_evaluation(state, newest, inputs.now_ms),
         unit="Elo per slot-hour",
         effect=SHARE_EFFECT,
-        factor=PACE_FACTORS[pace(estimate)],
+        factor=factor,
         low=min(PACE_FACTORS.values()),
         high=max(PACE_FACTORS.values()),
         on=False,
+        adjustments=_omit_neutral({"share": factor}),
     )
 
 
@@ -220,23 +296,26 @@ def _list_recently_decided_models(state: ClusterState, config: str, now_ms: int)
 def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
     """Raise the self-play share after consecutive rejections, and slightly after promotions.
 
-    Promotions also raise the share of similar configurations.
+    Promotions also raise the share of similar configurations. Only one promotion of each sort
+    counts, or every configuration of a healthy cluster would reach the maximum.
     """
-    decided, curriculum = (
-        _list_recently_decided_models(state, config, inputs.now_ms),
-        CurriculumState(),
-    )
+    decided = _list_recently_decided_models(state, config, inputs.now_ms)
+    curriculum = CurriculumState()
     for model in decided:
-        curriculum = after_promotion(curriculum) if model.promoted else after_failure(curriculum)
-    for other in sorted(state.configs.rows.keys() - {config}):
-        promotions = sum(
-            model.promoted for model in _list_recently_decided_models(state, other, inputs.now_ms)
+        curriculum = (
+            after_promotion(CurriculumState()) if model.promoted else after_failure(curriculum)
         )
-        if promotions:
-            lead = _compute_champion_elo_lead(state, other, config, inputs)
-            share = transfer_share(Config.parse(other), Config.parse(config), lead) or 0.0
-            for _ in range(promotions):
-                curriculum = after_propagation(curriculum, share)
+    related = [
+        transfer_share(
+            Config.parse(other),
+            Config.parse(config),
+            _compute_champion_elo_lead(state, other, config, inputs),
+        )
+        for other in state.configs.rows.keys() - {config}
+        if any(each.promoted for each in _list_recently_decided_models(state, other, inputs.now_ms))
+    ]
+    curriculum = after_propagation(curriculum, max(filter(None, related), default=0.0))
+    factor = curriculum.multiplier if decided else 1.0
     return FeedbackView(
         name="promotion",
         config=config,
@@ -245,10 +324,11 @@ def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs
         age_s=_seconds_since_evaluation(state, decided[-1], inputs.now_ms) if decided else None,
         unit="consecutive rejections",
         effect=SHARE_EFFECT,
-        factor=curriculum.multiplier if decided else 1.0,
-        low=MIN_WEIGHT,
+        factor=factor,
+        low=1.0,
         high=MAX_WEIGHT,
         on=False,
+        adjustments=_omit_neutral({"share": factor}),
     )
 
 
@@ -267,20 +347,28 @@ def _compute_champion_elo_lead(
     return None if elos[0] is None or elos[1] is None else elos[0] - elos[1]
 
 
-def _measure_regression(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
-    """Measure how far the newest candidate's win rate against the champion is below parity."""
+def _measure_regression(
+    state: ClusterState, config: str, inputs: FeedbackInputs
+) -> tuple[FeedbackView, Trigger | None]:
+    """Measure how far the newest candidate's win rate against the champion is below parity.
+
+    Returns:
+        The loop's view, and the regression that raises the self-play share, if there is one.
+    """
     champion = state.configs.rows[config].champion
     newest = next(state.models.newest_first(config), None)
     challengers, reason = list[Model](), None
     if champion is not None and newest is not None:
         challengers, reason = check_regression(state, champion, newest.at_ms)
-    drop = error = age_s = None
+    drop = error = age_s = regression = None
     if challengers and champion is not None:
         histogram = challengers[0].matches[champion].histogram
         share, _, high = confidence_interval(histogram)
         drop, error = 100 * (Score(histogram).even - share), 100 * (high - share) / NORMAL_95
         age_s = _seconds_since_evaluation(state, challengers[0], inputs.now_ms)
-    return FeedbackView(
+        if _has_learning_controls(state):
+            regression = find_regression(challengers, champion)
+    row = FeedbackView(
         name="regression",
         config=config,
         signal=drop,
@@ -292,7 +380,10 @@ def _measure_regression(state: ClusterState, config: str, inputs: FeedbackInputs
         low=0.0,
         high=1.0,
         on=False,
+        adjustments={} if regression is None else {"share": regression.boost},
+        cause=None if regression is None else regression.description,
     )
+    return row, regression
 
 
 def _measure_growth(
@@ -312,6 +403,7 @@ def _measure_growth(
         unit="times the champion's games without a promotion",
         effect=SIZE_EFFECT,
         factor=0.0 if larger else 1.0,
+        adjustments={},
         low=0.0,
         high=1.0,
         on=False,

@@ -1,18 +1,27 @@
 """Keep enough self-play work queued to fill every slot in the cluster."""
 
+from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.allocation import FairShareScheduler, Shares
+from ringrift.node.pipeline.containment import compute_queue_allowances
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.feedback import compute_temperature_boost
 from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.pipeline.training import needs_warm_start
-from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.runtime.settings import MAX_TEMPERATURE, PipelineSettings
 from ringrift.node.state.commands import AddWork, Command, SetConfigMode
-from ringrift.node.state.formats import WARM_STARTS
+from ringrift.node.state.formats import LEARNING_CONTROLS, WARM_STARTS
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import MAX_PENDING, SELFPLAY_PRIORITY, SelfplayWork, live_item_limit
+from ringrift.node.state.work import (
+    MAX_PENDING,
+    SELFPLAY_PRIORITY,
+    SelfplayOptions,
+    SelfplayWork,
+    live_item_limit,
+)
 
 QUEUE_RESERVE = 100
 """Queue capacity reserved for other kinds of work."""
@@ -40,6 +49,7 @@ class SelfplayScheduler:
         settings: PipelineSettings,
         slots: int,
         shares: Shares,
+        blocked_slots: Mapping[str, int] | None = None,
     ) -> list[Command]:
         """Return commands that top up pending self-play, divided according to `shares`.
 
@@ -47,6 +57,9 @@ class SelfplayScheduler:
         not draining. Paused configurations get no work. Nothing is queued while all members are
         draining, the state is full or too many items are pending. Configurations that are missing
         from the state are activated first.
+
+        `blocked_slots` holds the slots, by configuration, whose nodes are backing off from it. Such
+        a configuration has its own limit, and its pending items do not count towards the target.
         """
         configs = settings.configs
         commands: list[Command] = [
@@ -62,11 +75,21 @@ class SelfplayScheduler:
             or (settings.warm_start and _is_warm_start_upgrade_pending(state))
         ):
             return commands
-        missing = _count_missing_items(state, shares, slots * settings.selfplay_pending_per_slot)
+        blocked_slots, wanted = blocked_slots or {}, slots * settings.selfplay_pending_per_slot
+        missing = _count_missing_items(state, shares.views.keys() - blocked_slots.keys(), wanted)
         if missing <= 0 or not shares.views:
             return commands
         turns = FairShareScheduler(state, shares, settings.selfplay_games_per_item)
-        return commands + [_build_next_item(state, *turns.next(), settings) for _ in range(missing)]
+        allowances = compute_queue_allowances(state, shares.views, slots, blocked_slots)
+        for _ in range(missing):
+            exhausted = {config for config, allowance in allowances.items() if allowance == 0}
+            if exhausted == shares.views.keys():
+                break
+            config, games = turns.next(exhausted)
+            if config in allowances:
+                allowances[config] -= 1
+            commands.append(_build_next_item(state, config, games, settings, shares))
+        return commands
 
     def _update_backpressure(self, state: ClusterState) -> bool:
         pending = state.work.pending_counts.total()
@@ -84,42 +107,58 @@ def _is_warm_start_upgrade_pending(state: ClusterState) -> bool:
 
 
 def _build_next_item(
-    state: ClusterState, config: str, games: int, settings: PipelineSettings
+    state: ClusterState, config: str, games: int, settings: PipelineSettings, shares: Shares
 ) -> AddWork:
     """Build the next self-play item, with a teacher if the configuration needs a warm start."""
-    work = build_selfplay_item(config, settings)
+    if state.charter.current.format < LEARNING_CONTROLS:
+        options = SelfplayOptions()
+    else:
+        options = _build_options(settings, compute_temperature_boost(shares.loops, config))
+    work = build_selfplay_item(config, settings, options)
     payload = replace(work.payload, games=games)
     if needs_warm_start(state, config, settings):
         payload = replace(payload, teacher=settings.warm_start)
     return replace(work, payload=payload)
 
 
-def _count_missing_items(state: ClusterState, shares: Shares, wanted: int) -> int:
+def _count_missing_items(state: ClusterState, configs: AbstractSet[str], wanted: int) -> int:
     """Return how many items to queue, limited by the remaining queue capacity."""
     capacity = min(
         live_item_limit(state.charter.current.format) - QUEUE_RESERVE - state.work.live_count,
         MAX_PENDING["selfplay"] - state.work.pending_counts["selfplay"],
     )
     waiting = (item for item in state.work.pending() if item.kind == "selfplay")
-    return min(capacity, wanted - sum(item.config in shares.views for item in waiting))
+    return min(capacity, wanted - sum(item.config in configs for item in waiting))
 
 
-def build_selfplay_item(config: str, settings: PipelineSettings) -> AddWork:
-    """Build a self-play item from the settings."""
+def _build_options(settings: PipelineSettings, boost: float = 1.0) -> SelfplayOptions:
+    temperature = min(MAX_TEMPERATURE, boost * settings.temperature)
+    # A profile and a cluster setting can each supply one half of the pair, and jobs need both.
+    if settings.opponent and settings.opponent_share:
+        return SelfplayOptions(temperature, settings.opponent, settings.opponent_share)
+    return SelfplayOptions(temperature)
+
+
+def build_selfplay_item(
+    config: str, settings: PipelineSettings, options: SelfplayOptions | None = None
+) -> AddWork:
+    """Build a self-play item from the settings. `options` overrides those in the settings."""
     settings = scale_search_budget(settings, config)
+    options = options or _build_options(settings)
+    work = SelfplayWork(
+        games=settings.selfplay_games_per_item,
+        parallel_games=settings.parallel_games,
+        games_per_shard=settings.games_per_shard,
+        full_simulations=settings.full_simulations,
+        full_considered=settings.full_considered,
+        cheap_simulations=settings.cheap_simulations,
+        cheap_considered=settings.cheap_considered,
+        full_fraction=settings.full_fraction,
+    )
     return AddWork(
         config=config,
         priority=SELFPLAY_PRIORITY,
         max_attempts=settings.max_attempts,
         timeout_s=compute_work_timeout_s("selfplay", config, settings.timeout_factor),
-        payload=SelfplayWork(
-            games=settings.selfplay_games_per_item,
-            parallel_games=settings.parallel_games,
-            games_per_shard=settings.games_per_shard,
-            full_simulations=settings.full_simulations,
-            full_considered=settings.full_considered,
-            cheap_simulations=settings.cheap_simulations,
-            cheap_considered=settings.cheap_considered,
-            full_fraction=settings.full_fraction,
-        ),
+        payload=work if options == SelfplayOptions() else work.with_options(options),
     )

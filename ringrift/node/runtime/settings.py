@@ -29,6 +29,22 @@ Share = Annotated[float, Meta(ge=0, le=1)]
 Count = Annotated[int, Meta(ge=1, le=10_000_000)]
 MAX_SIMULATIONS = 4096
 Budget = Annotated[int, Meta(ge=2, le=MAX_SIMULATIONS)]
+MAX_TEMPERATURE = 10.0
+Opponent = Literal["", "random-1", "heuristic-1", "heuristic-2", "heuristic-3"]
+WeightingName = Literal[
+    "uniform",
+    "late_game",
+    "phase_emphasis",
+    "combined",
+    "source",
+    "combined_source",
+    "chain_emphasis",
+    "combined_chain",
+    "quality",
+    "opponent_elo",
+    "quality_combined",
+]
+"""The strategies of `train.data.sampling` whose inputs a node can supply."""
 REDACTED = "***"
 _DOMAIN_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,253}")
 
@@ -220,6 +236,22 @@ class PipelineSettings(Section, frozen=True):
     full_fraction: Annotated[
         float, Meta(gt=0, le=1, description="fraction of moves that use a full search")
     ] = 0.25
+    temperature: Annotated[
+        float,
+        Meta(
+            ge=0,
+            le=MAX_TEMPERATURE,
+            description="sampling temperature of the first turns of self-play games; 0 always "
+            "plays the best move",
+        ),
+    ] = 1.0
+    opponent: Annotated[
+        Opponent,
+        Meta(description="baseline that plays one seat in some self-play games; empty means none"),
+    ] = ""
+    opponent_share: Annotated[
+        Share, Meta(description="fraction of self-play games that include the opponent")
+    ] = 0.0
     warm_start: Annotated[
         Teacher | Literal[""],
         Meta(
@@ -288,6 +320,9 @@ class PipelineSettings(Section, frozen=True):
     learning_rate: Annotated[
         float, Meta(ge=0, le=1, description="learning rate; 0 disables updates, for a control run")
     ] = 3e-3
+    weighting: Annotated[
+        WeightingName, Meta(description="strategy that weights the samples of a training job")
+    ] = "uniform"
     evaluation_openings: Annotated[
         int,
         Meta(
@@ -297,8 +332,21 @@ class PipelineSettings(Section, frozen=True):
         ),
     ] = 20
     evaluation_simulations: Annotated[
-        Budget, Meta(description="simulations per move in evaluation matches")
+        Budget,
+        Meta(
+            description="simulations per move in evaluation matches; square19 and hexagonal use a "
+            "quarter of this, but not fewer than 8 (or the setting, if lower)"
+        ),
     ] = 32
+    rating_precision: Annotated[
+        float,
+        Meta(
+            ge=0,
+            le=1000,
+            description="standard error in Elo at which rating matches stop; 0 disables rating "
+            "matches",
+        ),
+    ] = 30.0
     evaluation_share: Annotated[
         Share,
         Meta(
@@ -322,21 +370,32 @@ class PipelineSettings(Section, frozen=True):
     ] = ()
     feedback_velocity: Annotated[
         bool, Meta(description="allocate more self-play to configurations that gain Elo quickly")
-    ] = False
+    ] = True
     feedback_promotion: Annotated[
         bool,
         Meta(
             description="allocate more self-play to configurations whose candidates are "
             "repeatedly rejected"
         ),
-    ] = False
+    ] = True
     feedback_regression: Annotated[
-        bool, Meta(description="resume training from the champion when candidates stay weaker")
+        bool,
+        Meta(
+            description="allocate more self-play after a regression, and resume training from the "
+            "champion when candidates stay weaker"
+        ),
     ] = True
     feedback_quality: Annotated[
         bool,
-        Meta(description="train on fewer samples when recent games are of low quality"),
-    ] = False
+        Meta(description="train less intensively when recent games are of low quality"),
+    ] = True
+    feedback_exploration: Annotated[
+        bool,
+        Meta(
+            description="raise the self-play temperature after a loss anomaly, regression, "
+            "quality drop or stall, and lower the learning rate after a loss anomaly"
+        ),
+    ] = True
     feedback_growth: Annotated[
         bool,
         Meta(description="switch to a larger architecture when strength plateaus"),
@@ -687,6 +746,13 @@ def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
             raise SettingsError(
                 f"{where}: [pipeline] {kind}_root_moves: must not exceed {kind}_simulations"
             )
+
+    if bool(pipeline.opponent) != (pipeline.opponent_share > 0):
+        where = origin("pipeline", "opponent", "opponent_share")
+        raise SettingsError(
+            f"{where}: [pipeline] opponent and opponent_share must be set together, as in "
+            "pipeline.opponent=heuristic-2 pipeline.opponent_share=0.1, or cleared together"
+        )
 
     def parse_config_names(field: str) -> tuple[str, ...]:
         try:

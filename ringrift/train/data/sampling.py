@@ -4,8 +4,8 @@ A weighting strategy raises an error if it needs a feature that is unavailable. 
 uniform weights would go unnoticed.
 """
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from ringrift.engine.state import CHAIN_CAPTURE, PHASE
 from ringrift.train.data.dataset import Dataset, DatasetError
+from ringrift.train.data.game_quality import score_games
 
 # Relative sampling weight of cheap-search samples, which have no policy target.
 CHEAP_ROW_WEIGHT = 0.1
@@ -161,7 +162,7 @@ STRATEGIES: dict[str, tuple[str, ...]] = {
 
 
 def extract_features(data: Dataset) -> SampleFeatures:
-    """Extract weighting features. Datasets lack `quality`, `opponent_elo` and `stored`."""
+    """Extract the features that are cheap to compute, leaving the others unavailable."""
     rows = np.arange(data.rows)
     phase = data.states[:, PHASE].astype(np.int64)
     game = data.game
@@ -175,3 +176,26 @@ def extract_features(data: Dataset) -> SampleFeatures:
         source=np.where(searched, "high", "base")[game],
         chain_start=chained & (phase != CHAIN_CAPTURE),
     )
+
+
+def compute_strategy_weights(strategy: str, data: Dataset, source_elos: Mapping[str, int]) -> Array:
+    """Return the named strategy's per-sample weights for a dataset.
+
+    Args:
+        strategy: A key of `STRATEGIES`.
+        data: The training window.
+        source_elos: The Elo of each self-play model, keyed by a prefix of its hash. A model is its
+            own opponent. Games from other sources get the lowest of these ratings.
+
+    Raises:
+        WeightingError: The strategy is unknown, or needs ratings or precomputed weights that are
+            not available.
+    """
+    features = extract_features(data)
+    if "quality" in STRATEGIES.get(strategy, ()):
+        features = replace(features, quality=score_games(data)[data.game])
+    if source_elos:
+        length, lowest = max(map(len, source_elos)), min(source_elos.values())
+        elos = [source_elos.get(name.decode()[:length], lowest) for name in data.source.tolist()]
+        features = replace(features, opponent_elo=np.array(elos, np.float32)[data.game])
+    return strategy_weights(strategy, features)

@@ -1,7 +1,8 @@
 """Pure formulas that adjust self-play and training in response to measurements.
 
 `quality` scores training data, `curriculum` sets weights and training intensity, `regression`
-decides on rollbacks, and `shares` divides self-play among game configurations.
+grades regressions and decides on rollbacks, `boosts` responds to training problems, and `shares`
+divides self-play among game configurations.
 
 All modules follow four rules:
     - A missing measurement is None and propagates to results instead of becoming a default.

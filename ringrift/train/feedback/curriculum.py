@@ -108,10 +108,7 @@ _MAX_STALL_BOOST = 1.5
 
 
 def required_exploration_boost(anomalies: int, stalled_fits: int) -> float:
-    """Return the exploration boost after consecutive loss anomalies and stalled training jobs.
-
-    Deprecated: unused, and kept only for compatibility.
-    """
+    """Return the exploration boost after consecutive loss anomalies and stalled training jobs."""
     require_in_range("anomalies", anomalies, 0)
     require_in_range("stalled_fits", stalled_fits, 0)
     # The boost is already at its maximum after 25 jobs, and a larger exponent could overflow.
@@ -184,6 +181,8 @@ def training_plan(
     """Return the training plan for `intensity`, where `base_reuse` is the reuse at "normal".
 
     `velocity` (Elo per hour) and `trend` adjust the plan only if they are known.
+
+    Deprecated: unused, and kept only for compatibility.
     """
     require_in_range("base_reuse", base_reuse, 0, MAX_REUSE)
     factor, batch, rate = _PLANS[intensity]

@@ -1,9 +1,4 @@
-"""Score the quality of a game configuration's recent training data.
-
-The score is the product of confidence, label quality, integrity and freshness, each in [0, 1].
-Freshness decays to 0, so old data eventually fails every gate. A low game count affects only the
-confidence.
-"""
+"""Score the quality of training data and compare the score with a configuration's gate."""
 
 import math
 from dataclasses import dataclass, fields
@@ -66,10 +61,33 @@ class Quality:
 Gate = Literal["open", "relaxed", "closed", "unknown"]
 
 
+def score_search_budget(simulations: float, wanted_simulations: float) -> float:
+    """Score a search budget from 0 to 1, logarithmically up to `wanted_simulations`."""
+    return min(1.0, math.log2(1 + simulations) / math.log2(1 + wanted_simulations))
+
+
+def score_labels(budget: float, elo_gap: float, entropy: float) -> float:
+    """Score the policy targets of some games from 0 to 1.
+
+    Args:
+        budget: The result of `score_search_budget`.
+        elo_gap: Relative Elo of the self-play model. Negative values lower the score.
+        entropy: Mean policy entropy divided by log(choices).
+    """
+    # Clamp to avoid overflow. The result saturates long before 10,000 Elo.
+    strength = min(1.0, 2 / (1 + 10 ** (-clamp(elo_gap, -1e4, 1e4) / 400)))
+    # Penalize both one-hot targets (entropy 0) and uniform targets (entropy 1).
+    information = clamp(min(entropy / 0.05, (1 - entropy) / 0.30), 0, 1)
+    return 0.40 * budget + 0.35 * strength + 0.25 * information
+
+
 def data_quality(measures: DataMetrics, wanted_simulations: int) -> Quality:
     """Score data against a target of `wanted_simulations` per full search.
 
+    The score is the product of confidence, label quality, integrity and freshness, each in [0, 1].
     `measures.budgets` is treated as missing if its sample counts sum to 0.
+
+    Deprecated: unused, and kept only for compatibility.
     """
     require_in_range("wanted_simulations", wanted_simulations, 1)
     m = measures
@@ -82,13 +100,8 @@ def data_quality(measures: DataMetrics, wanted_simulations: int) -> Quality:
     assert m.budgets is not None and m.generator_gap is not None and m.target_entropy is not None
     assert m.truncated is not None and m.duplicates is not None and m.parity_checked is not None
     assert m.age_h is not None and m.games is not None
-    log_target = math.log2(1 + wanted_simulations)
-    budget = sum(n * min(1.0, math.log2(1 + sims) / log_target) for sims, n in m.budgets) / rows
-    # Clamp to avoid overflow. The result saturates long before 10,000 Elo.
-    generator = min(1.0, 2 / (1 + 10 ** (-clamp(m.generator_gap, -1e4, 1e4) / 400)))
-    # Penalize both one-hot targets (entropy 0) and uniform targets (entropy 1).
-    entropy = clamp(min(m.target_entropy / 0.05, (1 - m.target_entropy) / 0.30), 0, 1)
-    labels = 0.40 * budget + 0.35 * generator + 0.25 * entropy
+    budget = sum(n * score_search_budget(sims, wanted_simulations) for sims, n in m.budgets) / rows
+    labels = score_labels(budget, m.generator_gap, m.target_entropy)
     intact = (1 - m.truncated) * (1 - m.duplicates) * (0.5 + 0.5 * m.parity_checked)
     confidence = 1 - 2 ** (-m.games / _HALF_CONFIDENCE_GAMES)
     return Quality(confidence * labels * intact * 2 ** (-m.age_h / _HALF_LIFE_H), ())

@@ -151,6 +151,21 @@ def rollback_reason(
     )
 
 
+def grade_regression(matches: Sequence[Histogram]) -> Severity:
+    """Return the severity of the newest of `matches` against the champion, given newest first.
+
+    Only the part of the drop that exceeds its margin of error is graded, because any significant
+    drop in a short match would otherwise be critical. A repeated regression is one level worse.
+    """
+    levels = list(takewhile(bool, map(_grade_certain_drop, matches)))
+    return escalate_severity(levels[0], len(levels)).severity if levels else Severity.NONE
+
+
+def _grade_certain_drop(histogram: Histogram) -> Severity:
+    _, _, high = confidence_interval(histogram)
+    return _classify_drop(Drop(Score(histogram).even - high, 0.0), _WIN_RATE_LEVELS)
+
+
 def _classify_match(histogram: Histogram, games: int) -> Severity | None:
     share, _, high = confidence_interval(histogram)
     drop = Drop(Score(histogram).even - share, (high - share) / NORMAL_95)

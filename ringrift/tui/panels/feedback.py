@@ -14,19 +14,29 @@ _TITLES: Final = {
     "quality": "data quality → training",
     "velocity": "Elo velocity → self-play",
     "promotion": "promotion → curriculum",
-    "regression": "regression → training",
+    "regression": "regression → curriculum",
+    "exploration": "anomaly → exploration",
     "growth": "plateau → network size",
 }
+_ADJUSTMENT_LABELS: Final = {"sample_reuse": "reuse", "learning_rate": "LR", "batch_size": "batch"}
+_SWITCH_EFFECTS: Final = {"regression": "train from the champion", "growth": "use a larger network"}
+"""The effects of the loops whose factor is a switch, where 0 means that the loop acts."""
 
 
 def describe_signal(view: FeedbackView) -> str:
     """Describe what a loop has measured."""
     signal = view.signal
     if signal is None:
-        return "no data yet"
+        return view.cause or "no data yet"
     match view.name:
         case "quality":
-            return f"data quality {signal:.1f} %"
+            return (
+                f"data quality {signal:.1f} %"
+                if view.cause is None
+                else f"dropped to {signal:.1f} %"
+            )
+        case "exploration":
+            return view.cause or "no anomaly"
         case "velocity":
             return f"{signal:+.0f} Elo per slot-hour"
         case "promotion":
@@ -46,20 +56,31 @@ def describe_signal(view: FeedbackView) -> str:
 
 def describe_effect(view: FeedbackView) -> str:
     """Describe what a loop changes, or would change if it were enabled."""
-    if view.factor == 1:
-        return {"regression": "no rollback needed"}.get(view.name, "no change")
-    effect = {
-        "regression": "train from the champion",
-        "growth": "use a larger network",
-    }.get(view.name, f"{view.effect.removeprefix('self-play ')} ×{view.factor:.2f}")
-    return effect if view.on else f"{effect} if on"
+    effects = ", ".join(_list_effects(view))
+    if not effects:
+        return "no change"
+    return effects if view.on else f"{effects} if on"
+
+
+def _list_effects(view: FeedbackView) -> list[str]:
+    is_switch = view.name in _SWITCH_EFFECTS
+    effects = [_SWITCH_EFFECTS[view.name]] if is_switch and view.factor != 1 else []
+    adjustments = view.adjustments
+    if adjustments is None:  # An earlier release reports only one factor.
+        is_neutral = is_switch or view.factor == 1
+        adjustments = {} if is_neutral else {view.effect.removeprefix("self-play "): view.factor}
+    return effects + [
+        f"{_ADJUSTMENT_LABELS.get(name, name)} ×{factor:.2f}"
+        for name, factor in adjustments.items()
+    ]
 
 
 def _select_strongest(views: Sequence[FeedbackView]) -> list[FeedbackView]:
     """Return each loop's view with the largest effect or, without any, the latest signal."""
 
     def rank(view: FeedbackView) -> tuple[float, float]:
-        change = abs(log(view.factor)) if view.factor > 0 else inf
+        factors = view.factor, *(view.adjustments or {}).values()
+        change = max(abs(log(factor)) if factor > 0 else inf for factor in factors)
         return change, -inf if view.age_s is None else -view.age_s
 
     names = dict.fromkeys(view.name for view in views)
@@ -74,10 +95,10 @@ def build_feedback_table(data: ClusterData, *, every_config: bool) -> Table[Feed
         title = _TITLES.get(view.name, view.name)
         if not view.on:
             return join(dim("‖ "), title)
-        return join(dim("○ ") if view.factor == 1 else good("● "), strong(title))
+        return join(good("● ") if _list_effects(view) else dim("○ "), strong(title))
 
     def format_effect(view: FeedbackView) -> Span:
-        return (strong if view.on and view.factor != 1 else dim)(describe_effect(view))
+        return (strong if view.on and _list_effects(view) else dim)(describe_effect(view))
 
     def format_state(view: FeedbackView) -> Span:
         if view.on:

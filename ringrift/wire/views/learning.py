@@ -5,7 +5,10 @@ from typing import Final, Literal
 from ringrift.wire.views.base import View
 from ringrift.wire.views.models import RatingView
 
-FeedbackName = Literal["velocity", "promotion", "regression", "quality", "growth"]
+FeedbackName = Literal["velocity", "promotion", "regression", "quality", "exploration", "growth"]
+
+Adjustment = Literal["share", "temperature", "sample_reuse", "learning_rate", "batch_size"]
+"""A quantity that feedback loops scale. Views use plain strings, so that more can be added."""
 
 FEEDBACK_SETTING: Final = "pipeline.feedback_{}"
 """The format string for the name of the setting that enables a feedback loop."""
@@ -42,6 +45,9 @@ class FeedbackView(View, frozen=True):
         on: Whether the loop is enabled. A disabled loop reports its factor without applying it.
         by: The member that disabled it.
         since_s: Seconds since the factor last changed.
+        adjustments: Every multiplier other than 1, keyed by `share`, `temperature`,
+            `sample_reuse`, `learning_rate` or `batch_size`. None on earlier releases.
+        cause: The problem that the loop responds to, if the signal does not identify it.
     """
 
     name: str
@@ -57,6 +63,8 @@ class FeedbackView(View, frozen=True):
     on: bool
     by: str | None = None
     since_s: float | None = None
+    adjustments: dict[str, float] | None = None
+    cause: str | None = None
 
 
 class ArchitectureView(View, frozen=True):

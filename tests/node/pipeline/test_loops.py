@@ -25,7 +25,9 @@ from ringrift.wire.presets import TRUNKS
 from ringrift.wire.views import FeedbackView, RatingView
 
 OTHER = "hex8_3p"
-PIPELINE = PipelineSettings(configs=(CONFIG, OTHER), fit_first_rows=10)
+PIPELINE = PipelineSettings(
+    configs=(CONFIG, OTHER), fit_first_rows=10, feedback_velocity=False, feedback_promotion=False
+)
 NOW_MS = 100_000
 
 
@@ -80,7 +82,7 @@ def find_loop(found: Shares, loop: str, config: str = CONFIG) -> FeedbackView:
 
 def test_loops_without_a_signal_have_no_effect() -> None:
     found = shares(make_ledger())
-    assert len(found.loops) == 10
+    assert len(found.loops) == 12
     for each in found.loops:
         assert each.signal is None
         assert each.age_s is None
@@ -366,7 +368,7 @@ class QualityScenario:
 
     def __init__(self, quality: ShardQuality | UnsetType = GOOD) -> None:
         self.settings = PipelineSettings(
-            configs=(CONFIG,), fit_first_rows=1_280, fit_most_rows=1_280
+            configs=(CONFIG,), fit_first_rows=1_280, fit_most_rows=1_280, feedback_quality=False
         )
         self.ledger, self.shards = Ledger.bootstrap(state_format=SHARD_QUALITY), 100
         self.play(quality, quality, quality, quality)
