@@ -123,7 +123,9 @@ def summarize_work(item: Item) -> str:
             return f"train {origin} on {len(shards)} shards ({new_rows} new samples)"
         case TransferWork(source=source, source_config=source_config):
             return f"transfer {source[:8]} from {source_config}"
-        case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings, rating=True):
+        case EvaluationWork(
+            candidate=candidate, opponent=opponent, openings=openings, rating=str()
+        ):
             return f"rate {candidate[:8]} against {opponent[:16]} from {openings} openings"
         case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings, error=error):
             qualifier = "" if error is None else "up to "

@@ -203,7 +203,7 @@ class EvaluationWork(
         openings: Number of openings to play. Before format 12, at least `MIN_MATCH_OPENINGS`.
         error: Error rate of a sequential test that can end the match before `openings` is reached.
         first_opening: Offset of this chunk in a longer match, whose results accumulate.
-        rating: Whether this is a rating match (format 12). It has its own openings, is recorded
+        rating: How a rating match was requested (format 12). It has its own openings, is recorded
             separately from the pair's promotion match, and never affects a verdict.
     """
 
@@ -213,7 +213,7 @@ class EvaluationWork(
     simulations: Simulations
     error: Annotated[float, msgspec.Meta(gt=0, lt=0.5)] | None = None
     first_opening: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] | UnsetType = UNSET
-    rating: bool | UnsetType = UNSET
+    rating: Literal["automatic", "manual"] | UnsetType = UNSET
 
     @property
     def match_key(self) -> str:

@@ -177,7 +177,7 @@ def test_parts_of_a_match_share_a_seed() -> None:
 
 def test_rating_match_has_fresh_unfiltered_openings() -> None:
     test = build_job(item_with(EVALUATION, opponent=SHARD, first_opening=0))
-    rating = build_job(item_with(EVALUATION, opponent=SHARD, first_opening=0, rating=True))
+    rating = build_job(item_with(EVALUATION, opponent=SHARD, first_opening=0, rating="automatic"))
     assert isinstance(test, EvaluationJob) and isinstance(rating, EvaluationJob)
     assert test.judge is not None and rating.judge is None
     assert rating.seed != test.seed and len(rating.seed) <= 64
