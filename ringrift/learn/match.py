@@ -119,7 +119,7 @@ class MatchRunner:
         )
         if isinstance(outcome, Failed):
             raise MatchError(outcome.reason)
-        if not isinstance(outcome.result, EvaluationDone):
+        if outcome.partial or not isinstance(outcome.result, EvaluationDone):
             raise MatchError("The match was interrupted. Run it again.")
         return outcome.result
 

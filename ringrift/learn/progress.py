@@ -206,12 +206,14 @@ class Progress:
     def _add_match(self, event: MatchPlayed) -> None:
         pairings = self.candidate(event.candidate).pairings
         pairing = pairings.setdefault(event.opponent, Pairing(event.rotations))
-        if event.first_opening != len(pairing.blocks):
-            return  # duplicate submission
+        # A result that was journaled but not committed is played again, possibly further.
+        known = len(pairing.blocks) - event.first_opening
+        if not 0 <= known < len(event.blocks):
+            return
         pairing.seconds += event.seconds
-        pairing.blocks.extend(event.blocks)
-        pairing.openings.extend(event.openings)
-        pairing.finals.extend(event.finals)
+        pairing.blocks.extend(event.blocks[known:])
+        pairing.openings.extend(event.openings[known:])
+        pairing.finals.extend(event.finals[known:])
 
 
 def replay_events(events: Iterable[Event]) -> Progress | None:

@@ -104,5 +104,6 @@ def build_node_settings(progress: Progress, cores: int, command: tuple[str, ...]
             evaluation_openings=run.gate_openings,
             evaluation_simulations=run.evaluation_simulations,
             evaluation_share=run.evaluation_share,
+            rating_precision=0.0,  # The journal records only promotion matches.
         ),
     )
