@@ -121,6 +121,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
         precision: bfloat16 is faster on supported hardware but not bitwise reproducible. `auto`
             uses it where supported.
         weighting: A strategy from `train.data.sampling.STRATEGIES`.
+        source_elos: The Elo of each self-play model, by hash prefix, if `weighting` needs it.
         preset: The architecture, if there is no parent.
         heads: The auxiliary heads, if there is no parent.
         dataset_bytes: The dataset's memory limit. Fewer samples are loaded if necessary.
@@ -145,6 +146,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     heads: tuple[Head, ...] = ("owner", "eliminations")
     dataset_bytes: Annotated[int, msgspec.Meta(ge=1)] = 4 << 30
     checkpoint: Weights | None = None
+    source_elos: tuple[tuple[str, int], ...] = ()
 
 
 class TransferJob(_Job, frozen=True, tag="transfer"):

@@ -19,7 +19,7 @@ from ringrift.node.pipeline.devices import (
 )
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.growth import architecture_name, architectures_differ, measure_plateau
-from ringrift.node.pipeline.quality import estimate_quality
+from ringrift.node.pipeline.intensity import adjust_training_job
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.formats import (
@@ -241,7 +241,7 @@ def plan_training_job(
         rows_seen=covered.rows,
         learning_rate=settings.learning_rate,
         batch_size=settings.batch_size,
-        max_reuse=_compute_max_reuse(state, row.name, settings),
+        max_reuse=settings.max_reuse,
         window_rows=samples,
         rollback=rollback,
         preset=preset if from_scratch else UNSET,
@@ -259,6 +259,8 @@ def plan_training_job(
         samples = int(job.max_reuse * job.new_rows) // MIN_GPU_STEPS
         largest = max(settings.batch_size, settings.card_batch_size)
         job = replace(job, batch_size=min(largest, max(settings.batch_size, samples)))
+    required = compute_required_new_samples(state, row.name, settings)
+    job = adjust_training_job(state, row.name, settings, job, required)
     work = AddWork(
         config=row.name,
         priority=TRAINING_PRIORITY,
@@ -296,16 +298,6 @@ def _select_window(
     if archive.shards:
         samples = min(sum(shard.facts.full_rows for shard in window), MAX_WINDOW_SAMPLES)
     return window, samples, archive
-
-
-def _compute_max_reuse(state: ClusterState, config: str, settings: PipelineSettings) -> float:
-    """Return the maximum number of samples drawn per new sample, adjusted for data quality."""
-    if not settings.feedback_quality:
-        return settings.max_reuse
-    quality = estimate_quality(
-        state, config, settings, compute_required_new_samples(state, config, settings)
-    )
-    return settings.max_reuse * (1.0 if quality is None else quality.factor)
 
 
 def compute_training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:

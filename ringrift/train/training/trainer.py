@@ -29,7 +29,7 @@ from ringrift.train.data.dataset import (
     prune_exports,
 )
 from ringrift.train.data.exports import export_missing
-from ringrift.train.data.sampling import draw_rows, extract_features, row_weights, strategy_weights
+from ringrift.train.data.sampling import compute_strategy_weights, draw_rows, row_weights
 from ringrift.train.inference.evaluator import has_native_bfloat16, is_out_of_memory
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import (
@@ -181,7 +181,7 @@ class _TrainingLoop:
         self.job, self._learner, self._context = job, learner, context
         self.batches = BatchBuilder(window.dataset)
         self._seed = int(job.run_id, 16)
-        strategy = strategy_weights(job.weighting, extract_features(window.dataset))
+        strategy = compute_strategy_weights(job.weighting, window.dataset, dict(job.source_elos))
         drawn = draw_rows(row_weights(window.dataset, strategy), budget, seed=self._seed)
         # Drop the last batch if it has fewer samples than there are ranks.
         rest = len(drawn) % job.batch_size

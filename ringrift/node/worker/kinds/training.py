@@ -68,6 +68,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             max_reuse=work.max_reuse,
             preset=work.preset or "tiny",
             weighting=work.weighting or "uniform",
+            source_elos=work.source_elos or (),
             window_rows=work.window_rows,
             dataset_bytes=max(1, context.memory_bytes // 2),
             checkpoint=checkpoint,
