@@ -13,6 +13,7 @@ from ringrift.node.state.work import TrainingOutcome, TrainingWork
 from ringrift.train.feedback.boosts import (
     LOSS_BASELINE_JOBS,
     accumulate_anomalies,
+    damp_learning_rate,
     has_excess_spikes,
     is_loss_jump,
 )
@@ -28,6 +29,7 @@ class TrainingResult:
     item: int
     at_ms: int
     anomaly: str
+    failed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,12 +46,13 @@ class LossHistory:
     @property
     def boost(self) -> float:
         """The current exploration boost, from 1 to 2."""
-        return accumulate_anomalies(bool(job.anomaly) for job in self.jobs)
+        # A permanent failure counts twice, because it has recurred in several attempts.
+        return accumulate_anomalies(2 if job.failed else bool(job.anomaly) for job in self.jobs)
 
     @property
     def learning_rate_factor(self) -> float:
-        """The learning rate multiplier for the next job, from 0.25 to 1."""
-        return 1 / self.boost**2
+        """The learning rate multiplier for the next job, at most 1."""
+        return damp_learning_rate(self.boost)
 
 
 def read_loss_history(state: ClusterState, config: str) -> LossHistory:
@@ -94,7 +97,7 @@ def _sum_validation_losses(outcome: TrainingOutcome) -> float | None:
 
 def _list_failed_jobs(state: ClusterState, config: str) -> list[TrainingResult]:
     return [
-        TrainingResult(item.id, item.ended_at_ms or 0, f"training #{item.id} failed")
+        TrainingResult(item.id, item.ended_at_ms or 0, f"training #{item.id} failed", failed=True)
         for item in state.work.matching(config, "training")
         if item.state == "failed" and isinstance(item.payload, TrainingWork)
     ]

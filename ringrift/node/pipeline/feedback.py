@@ -196,7 +196,7 @@ def _measure_quality(state: ClusterState, config: str, inputs: FeedbackInputs) -
 def _measure_exploration(
     state: ClusterState, config: str, inputs: FeedbackInputs, regression: Trigger | None
 ) -> FeedbackView:
-    """Raise the temperature after a problem. A loss anomaly also lowers the learning rate."""
+    """Raise the temperature after a problem. Loss anomalies also lower the learning rate."""
     row = FeedbackView(
         name="exploration",
         config=config,

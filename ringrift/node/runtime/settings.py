@@ -393,7 +393,7 @@ class PipelineSettings(Section, frozen=True):
         bool,
         Meta(
             description="raise the self-play temperature after a loss anomaly, regression, "
-            "quality drop or stall, and lower the learning rate after a loss anomaly"
+            "quality drop or stall, and lower the learning rate after repeated loss anomalies"
         ),
     ] = True
     feedback_growth: Annotated[

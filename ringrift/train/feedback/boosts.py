@@ -38,12 +38,20 @@ def decay_boost(boost: float, observations: int = 1) -> float:
     return remaining if remaining >= MIN_BOOST else 1.0
 
 
-def accumulate_anomalies(anomalous: Iterable[bool]) -> float:
-    """Return the boost after a sequence of training jobs, given oldest first."""
+def accumulate_anomalies(counts: Iterable[int]) -> float:
+    """Return the boost after a sequence of jobs, given each job's anomaly count, oldest first."""
     boost = 1.0
-    for is_anomalous in anomalous:
-        boost = min(MAX_BOOST, boost + ANOMALY_STEP) if is_anomalous else decay_boost(boost)
+    for count in counts:
+        boost = min(MAX_BOOST, boost + count * ANOMALY_STEP) if count else decay_boost(boost)
     return boost
+
+
+def damp_learning_rate(boost: float) -> float:
+    """Return the learning rate multiplier, from 0.39 to 1, for a boost caused by loss anomalies.
+
+    An isolated anomaly has no effect, because it may be a false alarm and a lower rate is costly.
+    """
+    return min(1.0, (1 + ANOMALY_STEP) / boost) ** 2
 
 
 def has_excess_spikes(spikes: int, steps: int) -> bool:

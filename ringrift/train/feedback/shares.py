@@ -25,10 +25,10 @@ _BOARD_TARGET = {"hex8": 1.0, "square8": 1.2, "square19": 2.0, "hexagonal": 2.5}
 _PLAYERS_TARGET = {2: 1.0, 3: 1.5, 4: 2.5}
 PACE_FACTORS: dict[Pace, float] = {
     "unknown": 1.0,
-    "stalled": 0.5,
-    "plateau": 0.75,
+    "stalled": 0.75,
+    "plateau": 0.9,
     "steady": 1.0,
-    "fast": 1.5,
+    "fast": 1.25,
 }
 """Self-play weight for each rate of Elo gain."""
 _INTENSITY_BUDGET: dict[Intensity, float] = {

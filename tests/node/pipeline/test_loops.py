@@ -100,13 +100,13 @@ def test_velocity_loop_reduces_the_share_when_elo_stalls() -> None:
     flat, fast = (1200.0, 1200.0, 1200.0, 1200.0), (1000.0, 1200.0, 1400.0, 1600.0)
     before = shares(ledger, *flat)
     report = find_loop(before, "velocity")
-    assert (report.factor, report.on, report.by, report.signal) == (0.5, False, None, 0.0)
+    assert (report.factor, report.on, report.by, report.signal) == (0.75, False, None, 0.0)
     switch(ledger, "velocity", on=True)
     after = shares(ledger, *flat)
     assert (find_loop(after, "velocity").on, find_loop(after, "velocity").by) == (True, "eve")
-    assert after.views[CONFIG].factors["velocity"] == 0.5
+    assert after.views[CONFIG].factors["velocity"] == 0.75
     assert after.views[CONFIG].wanted < before.views[CONFIG].wanted
-    assert shares(ledger, *fast).views[CONFIG].factors["velocity"] == 1.5
+    assert shares(ledger, *fast).views[CONFIG].factors["velocity"] == 1.25
     assert find_loop(shares(ledger, *fast, error=900.0), "velocity").factor == 1  # Not significant.
     switch(ledger, "velocity", on=False)
     assert shares(ledger, *flat).views[CONFIG].wanted == before.views[CONFIG].wanted
@@ -124,7 +124,7 @@ def test_selfplay_allocation_reflects_elo_velocity_after_one_refresh() -> None:
     assert leader.queued_share(*flat) == pytest.approx(0.5, abs=0.02)
     switch(ledger, "velocity", on=True)
     assert leader.queued_share() == pytest.approx(0.5, abs=0.02)
-    assert leader.queued_share(*flat) == pytest.approx(0.02 + 0.96 / 3, abs=0.02)
+    assert leader.queued_share(*flat) == pytest.approx(0.02 + 0.96 * 0.75 / 1.75, abs=0.02)
     assert leader.queued_share() == pytest.approx(0.5, abs=0.02)
 
 

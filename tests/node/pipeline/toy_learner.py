@@ -7,9 +7,17 @@ Elo grows with the games that a lineage has seen, at a different rate per config
 results are noisy, and an occasional job causes a regression that its descendants recover from
 slowly. Match results are sampled from the true strengths.
 
-With `repetitive`, each configuration has periods in which most games are duplicates, which teach
-nothing. Training time is proportional to sample reuse, and low reuse learns less. Overfitting is
-not modelled.
+Every feedback response has a cost. A higher temperature, a lower sample reuse and a lower learning
+rate all make a training job learn less. Overfitting is not modelled, so less training saves only
+time. A few healthy jobs report loss spikes, as false alarms. These problems can be planted:
+
+- `repetitive`: in alternating periods most games are duplicates, which teach nothing. A higher
+  temperature reduces the duplicates.
+- `unstable`: in alternating periods many training jobs have loss spikes and damage the model. A
+  lower learning rate makes that less likely.
+- `plateau`: the first configuration cannot improve beyond a fixed Elo, and nothing helps.
+
+The sizes of these costs and remedies are assumptions, not measurements.
 
 With growth enabled, a larger network starts from the training window, learns at the same rate and
 plays three times slower. No simulated network plateaus, so this measures the cost of false alarms.
@@ -25,7 +33,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -36,13 +44,14 @@ from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.selfplay import SelfplayScheduler
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LOOKAHEAD_MODELS, SHARD_QUALITY
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import (
     EvaluationWork,
     Item,
     Outcome,
+    SelfplayOptions,
     SelfplayOutcome,
     SelfplayWork,
     TrainingWork,
@@ -67,9 +76,16 @@ REFRESH_INTERVAL_S: Final = 600.0
 BASELINES: Final = {"random-1": 500.0, "heuristic-2": 1_200.0}
 
 
-REPETITION_PERIOD_H: Final = 4.0
-"""Length of each alternating period of repetitive and normal games."""
+Problem = Literal["none", "repetitive", "unstable", "plateau"]
+PROBLEM_PERIOD_H: Final = 4.0
+"""Length of each alternating period with and without the planted problem."""
 REPEATED: Final = 0.7
+UNSTABLE_CHANCE, UNSTABLE_DAMAGE = 0.6, 60.0
+PLATEAU_ELO: Final = 1_000.0
+REGRESSION_CHANCE, REGRESSION_DAMAGE = 0.04, 250.0
+FALSE_ALARM_CHANCE: Final = 0.03
+TEMPERATURE_COST: Final = 0.2
+"""Fraction of a game's training value that is lost per unit of temperature above 1."""
 TRAINING_S: Final = 120.0
 
 
@@ -110,6 +126,14 @@ class ToyModel:
     broken: float
     luck: float
     larger: bool = False
+    loss_spikes: int = 0
+
+
+class ShardValue(NamedTuple):
+    """The fraction of a shard's games that are distinct, and the training value of each."""
+
+    distinct: float
+    value: float
 
 
 class ToyLearner:
@@ -122,21 +146,19 @@ class ToyLearner:
         *,
         curves: Mapping[str, LearningCurve] = CURVES,
         equal: bool = False,
-        repetitive: bool = False,
+        problem: Problem = "none",
     ):
-        self.rng, self.settings, self.equal = random.Random(seed), settings, equal
-        self.curves = curves
-        self.repetitive, self.distinct = repetitive, dict[str, float]()
-        state_format = (
-            LOOKAHEAD_MODELS if settings.feedback_growth else SHARD_QUALITY if repetitive else 3
-        )
-        self.ledger, self.now, self.files = Ledger.bootstrap(state_format=state_format), 0.0, 1_000
+        self.seed, self.rng, self.equal = seed, random.Random(seed), equal
+        self.settings, self.curves = replace(settings, transfer=False), curves
+        self.problem = problem
+        self.shard_values = dict[str, ShardValue]()
+        self.ledger, self.now, self.files = Ledger.bootstrap(state_format=NEWEST), 0.0, 1_000
         abilities = replace(make_abilities(), slots=SLOTS, cores=SLOTS)
         self.ledger.do(
             c.JoinMember(
                 node="n",
                 name="n",
-                life=replace(make_boot(2, supports=state_format), abilities=abilities),
+                life=replace(make_boot(2, supports=NEWEST), abilities=abilities),
             )
         )
         for config in curves:
@@ -239,61 +261,83 @@ class ToyLearner:
             return BASELINES[player]
         known = self.models[player]
         gained = 100 * math.log2(1 + known.games / self.curves[config].games)
-        return BASELINES["random-1"] + gained - known.broken + known.luck
+        strength = BASELINES["random-1"] + gained
+        if self.problem == "plateau" and config == next(iter(self.curves)):
+            strength = min(strength, PLATEAU_ELO)
+        return strength - known.broken + known.luck
 
     def complete(self, item: Item, claim: int) -> None:
         if self.ledger.state.work.validate_claim(item.id, claim) is not None:
             return
         self.files += 1
         match item.payload:
-            case SelfplayWork(games=games):
+            case SelfplayWork(games=games) as work:
                 rows = games * self.curves[item.config].rows
                 facts = replace(shard(self.files, games=games), config=item.config, full_rows=rows)
-                if self.repetitive:
-                    facts = self.with_quality(facts)
+                facts = self.with_quality(facts, (work.options or SelfplayOptions()).temperature)
                 self.do(c.RegisterShard(item=item.id, claim=claim, shard=facts))
                 outcome: Outcome = SelfplayOutcome(games, 15 * games, 1.0)
             case TrainingWork() as work:
-                self.models[sha(self.files)] = self.train(item.config, work)
-                outcome = training_outcome(sha(self.files))
-                if self.settings.feedback_growth:
-                    preset = "scout64" if self.models[sha(self.files)].larger else "scout"
-                    outcome = replace(outcome, architecture=TRUNKS[preset])
+                model = self.models[sha(self.files)] = self.train(item.config, work)
+                outcome = replace(
+                    training_outcome(sha(self.files)),
+                    architecture=TRUNKS["scout64" if model.larger else "scout"],
+                    loss_spikes=model.loss_spikes,
+                )
             case EvaluationWork() as work:
                 outcome = match(*self.play_match(item.config, work))
         self.do(c.CompleteWork(item=item.id, claim=claim, outcome=outcome))
 
     def train(self, config: str, work: TrainingWork) -> ToyModel:
-        before = ToyModel(0, 0, 0) if work.parent is None else self.models[work.parent]
-        broken = 0.8 * before.broken + (250.0 if self.rng.random() < 0.04 else 0.0)
-        samples_per_game = self.curves[config].rows
-        games = (
-            work.new_rows
-            / samples_per_game
-            * (self.learned_fraction(work) if self.repetitive else 1.0)
+        # Strategies are compared on equal luck: each generation has its own random numbers.
+        generation = self.ledger.state.configs.rows[config].generation
+        rng = random.Random(f"{self.seed} {config} {generation}")
+        regression, instability, false_alarm = rng.random(), rng.random(), rng.random()
+        unstable = (
+            self.has_problem("unstable", config)
+            and instability < UNSTABLE_CHANCE * self.relative_learning_rate(work) ** 2
         )
-        larger = before.larger or work.preset == "scout64"
-        return ToyModel(before.games + games, broken, self.rng.gauss(0, 15), larger)
+        before = ToyModel(0, 0, 0) if work.parent is None else self.models[work.parent]
+        damage = REGRESSION_DAMAGE * (regression < REGRESSION_CHANCE) + UNSTABLE_DAMAGE * unstable
+        games = work.new_rows / self.curves[config].rows * self.learned_fraction(work)
+        return ToyModel(
+            games=before.games + games,
+            broken=0.8 * before.broken + damage,
+            luck=rng.gauss(0, 15),
+            larger=before.larger or work.preset == "scout64",
+            loss_spikes=5 if unstable or false_alarm < FALSE_ALARM_CHANCE else 0,
+        )
 
-    def with_quality(self, facts: ShardFacts) -> ShardFacts:
+    def has_problem(self, problem: Problem, config: str) -> bool:
+        """Return whether a periodic problem affects a configuration now."""
+        offset = list(self.curves).index(config)  # Stagger the periods.
+        period = int(self.now / 3600 / PROBLEM_PERIOD_H + 2 * offset / 3)
+        return self.problem == problem and period % 2 == 1
+
+    def with_quality(self, facts: ShardFacts, temperature: float) -> ShardFacts:
         """Add quality metrics that report the shard's true duplicate rate."""
-        offset = list(CURVES).index(facts.config)  # Stagger the periods.
-        repeats = int(self.now / 3600 / REPETITION_PERIOD_H + 2 * offset / 3) % 2 == 1
-        repeated = round(REPEATED * facts.decisions) if repeats else 0
-        self.distinct[facts.sha256] = 1 - repeated / facts.decisions
-        return replace(facts, quality=ShardQuality(32.0, 0.6, repeated))
+        repeats = REPEATED / temperature if self.has_problem("repetitive", facts.config) else 0.0
+        value = 1 - TEMPERATURE_COST * max(0.0, temperature - 1)
+        self.shard_values[facts.sha256] = ShardValue(1 - repeats, value)
+        return replace(facts, quality=ShardQuality(32.0, 0.6, round(repeats * facts.decisions)))
+
+    def relative_learning_rate(self, work: TrainingWork) -> float:
+        """Return a job's learning rate as a fraction of the best rate for its batch size."""
+        best = PIPELINE.learning_rate * math.sqrt(work.batch_size / PIPELINE.batch_size)
+        return work.learning_rate / best
 
     def learned_fraction(self, work: TrainingWork) -> float:
-        """Return the fraction of new games learned, given duplicates and sample reuse."""
-        new, rows = list[float](), 0
+        """Return the fraction of new games learned, given their value and the job's intensity."""
+        new, rows = list[ShardValue](), 0
         for sha256 in reversed(work.shards):
             if rows >= work.new_rows:
                 break
-            new.append(self.distinct[sha256])
+            new.append(self.shard_values[sha256])
             rows += self.ledger.state.shards.rows[sha256].facts.full_rows
-        distinct = statistics.fmean(new)
+        distinct = statistics.fmean(each.distinct for each in new)
+        value = statistics.fmean(each.distinct * each.value for each in new)
         passes = work.max_reuse / distinct / PIPELINE.max_reuse
-        return distinct * min(1.0, passes**0.5)
+        return value * math.sqrt(min(1.0, passes) * min(1.0, self.relative_learning_rate(work)))
 
     def play_match(self, config: str, work: EvaluationWork) -> list[int]:
         seats = int(config[-2])
@@ -306,30 +350,21 @@ class ToyLearner:
         return histogram
 
 
-REPETITIVE, QUALITY = "repetitive games", "with `quality` on"
 STRATEGIES: Final[Mapping[str, tuple[PipelineSettings, bool]]] = {
     "equal shares": (PIPELINE, True),
     "demand-based shares": (PIPELINE, False),
-    "with `velocity` on": (replace(PIPELINE, feedback_velocity=True), False),
-    "with `promotion` on": (replace(PIPELINE, feedback_promotion=True), False),
-    "with `regression` off": (replace(PIPELINE, feedback_regression=False), False),
     "with `growth` on": (replace(PIPELINE, feedback_growth=True), False),
-    REPETITIVE: (PIPELINE, False),
-    QUALITY: (replace(PIPELINE, feedback_quality=True), False),
 }
-
-
 CONTROLS: Final = {
     "equal shares": "equal shares",
     "demand-based shares": "equal shares",
-    QUALITY: REPETITIVE,
 }
 
 
 def build_learner(strategy: str, seed: int) -> ToyLearner:
     """Build a learner that uses the named strategy."""
     settings, equal = STRATEGIES[strategy]
-    return ToyLearner(seed, settings, equal=equal, repetitive=strategy in (REPETITIVE, QUALITY))
+    return ToyLearner(seed, settings, equal=equal)
 
 
 def run_trial(strategy: str, seed: int) -> tuple[float, float]:
