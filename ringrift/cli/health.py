@@ -8,7 +8,8 @@ from cyclopts import App, Parameter
 from ringrift.cli.identifiers import resolve_node_id
 from ringrift.cli.submit import NodeName, select_node, submit_all
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, open_client, print_json
-from ringrift.node.health.codes import is_link_circuit
+from ringrift.node.health.codes import BACKUP_CIRCUIT, is_peer_circuit
+from ringrift.node.runtime.circuits import scoped_circuit_name
 from ringrift.tui.summary import build_display_names, find_unsettled_reason, format_problem
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.views import CircuitView, HealthView, StatusView
@@ -67,7 +68,7 @@ circuits = App(name="circuits")
 
 @circuits.default
 def show(node: NodeName = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """List any node's open circuit breakers and their retry times."""
+    """List any node's open circuit breakers, with their retry times and escalation tiers."""
     with open_client(target) as client:
         status = client.status()
         node_id = status.node_id if node is None else resolve_node_id(status, node)
@@ -78,7 +79,9 @@ def show(node: NodeName = None, /, *, target: Target = LOCAL_NODE, as_json: AsJs
     failing = [circuit for circuit in breakers if circuit.state != "closed"]
     for circuit in failing:
         retry = f"in {circuit.retry_in_s:.0f} s" if circuit.retry_in_s else "now"
-        print(f"{circuit.name}: {circuit.state}, failed {circuit.failures} times, retry {retry}")
+        failed = "once" if circuit.failures == 1 else f"{circuit.failures} times"
+        tier = "" if circuit.tier is None else f", tier {circuit.format_tier()}"
+        print(f"{circuit.name}: {circuit.state}, failed {failed}, retry {retry}{tier}")
         print(f"  {circuit.reason}")
     name = build_display_names(status).get(node_id, node_id)
     print(f"{len(failing)} open, {len(breakers) - len(failing)} closed on {name}")
@@ -109,7 +112,11 @@ def reset(
     /,
     *,
     only: Annotated[
-        str | None, Parameter(help="Reset only this circuit breaker, such as training.")
+        str | None,
+        Parameter(
+            help="Reset only this circuit breaker, such as backup or training:hex8_2p. A kind of "
+            "work, such as training, includes all of its configurations."
+        ),
     ] = None,
     everywhere: Annotated[bool, flag("Reset circuit breakers on every node.", "--all")] = False,
     target: Target = LOCAL_NODE,
@@ -121,11 +128,8 @@ def reset(
         fail("Specify either a node or --all, not both.", 2)
     with open_client(target) as client:
         status = client.status()
-        known = {*WORK_KINDS, *(circuit.name for circuit in status.circuits or ())}
-        known.update(circuit.name for each in status.nodes for circuit in each.circuits or ())
-        # Another node may have peer links that this node does not know about.
-        if only is not None and only not in known and not is_link_circuit(only):
-            fail(f"Unknown circuit breaker {only!r}. Available: {', '.join(sorted(known))}", 2)
+        if only is not None:
+            _check_circuit_name(status, only)
         nodes = (
             [each.id for each in status.nodes]
             if everywhere
@@ -133,3 +137,17 @@ def reset(
         )
         requests = (ResetCircuits(node=each, circuit=only) for each in nodes)
         submit_all(client, requests, as_json=as_json)
+
+
+def _check_circuit_name(status: StatusView, name: str) -> None:
+    """Exit with code 2 unless a node of this cluster can have a circuit breaker named `name`."""
+    known = {*WORK_KINDS, BACKUP_CIRCUIT, *(circuit.name for circuit in status.circuits or ())}
+    known.update(circuit.name for each in status.nodes for circuit in each.circuits or ())
+    scoped = {
+        scoped_circuit_name(kind, config.name) for kind in WORK_KINDS for config in status.configs
+    }
+    # Another node may have peers that this node does not know about.
+    if name not in known | scoped and not is_peer_circuit(name):
+        example = f", or a kind of work and a configuration, as in {max(scoped)}" if scoped else ""
+        available = ", ".join(sorted(known))
+        fail(f"Unknown circuit breaker {name!r}. Available: {available}{example}", 2)

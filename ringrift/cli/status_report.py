@@ -283,9 +283,15 @@ def _format_loops(status: StatusView) -> Block:
 
 def _format_circuits(status: StatusView) -> Block:
     return format_table(
-        ("CIRCUIT BREAKER", "STATE", "FAILURES", "ERROR"),
+        ("CIRCUIT BREAKER", "STATE", "FAILURES", "TIER", "ERROR"),
         (
-            (circuit.name, circuit.state, text.count(circuit.failures), circuit.reason)
+            (
+                circuit.name,
+                circuit.state,
+                text.count(circuit.failures),
+                circuit.format_tier(),
+                circuit.reason,
+            )
             for circuit in status.circuits or ()
             if circuit.state != "closed"
         ),

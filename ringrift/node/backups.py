@@ -97,7 +97,11 @@ class Backups:
             blocking=self._run_in_thread,
         )
         service = BackupService(
-            writer, identity.boot, lambda: cluster.divergence, lambda: recovery.recovered
+            writer,
+            identity.boot,
+            lambda: cluster.divergence,
+            lambda: recovery.recovered,
+            base.circuits,
         )
         self.fetch = recovery.fetch
         self.loops = [

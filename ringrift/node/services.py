@@ -153,7 +153,7 @@ class ClusterServices:
         self._divergence = StateDivergence(identity.node_id, replica, self.soft_states, clock)
         self._fetcher = Fetcher(
             store=base.blobs,
-            sources=SourceSelector(identity.node_id, peers.addresses),
+            sources=SourceSelector(identity.node_id, base.circuits, peers.addresses),
             state=self._state,
             context=lambda: peers.contexts.https,
             is_member=peers.is_trusted,

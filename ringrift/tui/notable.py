@@ -16,7 +16,14 @@ NOTABLE_EVENTS: Final = {
     "PROBLEM_ENDED": _RECOVERY,
     **dict.fromkeys(("PROBLEM_BEGAN", "WORK_FAILED", "GAMES_LOST", "CHAMPION_LOST"), _FAULT),
     **dict.fromkeys(
-        ("CHAMPION_ROLLED_BACK", "TRAINING_ROLLED_BACK", "MEMBER_EXPIRED", "CIRCUIT_OPENED"),
+        (
+            "CHAMPION_ROLLED_BACK",
+            "TRAINING_ROLLED_BACK",
+            "MEMBER_EXPIRED",
+            "CIRCUIT_OPENED",
+            "CIRCUIT_TIER_CHANGED",
+            "JOB_SHED",
+        ),
         _WARNING,
     ),
     **dict.fromkeys(

@@ -428,6 +428,33 @@ class CircuitOpened(Event, frozen=True, tag="CIRCUIT_OPENED"):
     reason: str
 
 
+class CircuitTierChanged(Event, frozen=True, tag="CIRCUIT_TIER_CHANGED"):
+    """An open circuit breaker on this node moved to another escalation tier."""
+
+    says: ClassVar = (
+        "circuit breaker '{circuit}' moved from tier {before} to tier {tier} of {max_tier} after "
+        "{failures} failures: {reason}"
+    )
+    circuit: str
+    tier: int
+    before: int
+    max_tier: int
+    failures: int
+    reason: str
+
+
+class JobShed(Event, frozen=True, tag="JOB_SHED"):
+    """This node stopped its newest job to free memory."""
+
+    says: ClassVar = (
+        "stopped {kind} #{item} for {config} to free memory: usage is {memory_percent:.0f}%"
+    )
+    item: int
+    kind: str
+    config: str
+    memory_percent: float
+
+
 class CircuitClosed(Event, frozen=True, tag="CIRCUIT_CLOSED"):
     """A circuit breaker on this node closed."""
 
@@ -481,7 +508,9 @@ AnyEvent = (
     | ProblemBegan
     | ProblemEnded
     | CircuitOpened
+    | CircuitTierChanged
     | CircuitClosed
+    | JobShed
 )
 
 _EVENTS_BY_LEVEL: Final[dict[LogLevel, tuple[type[Event], ...]]] = {
@@ -497,6 +526,8 @@ _EVENTS_BY_LEVEL: Final[dict[LogLevel, tuple[type[Event], ...]]] = {
         TierChanged,
         ProblemBegan,
         CircuitOpened,
+        CircuitTierChanged,
+        JobShed,
     ),
     "error": (WorkFailed, GamesLost, LoopFailed),
 }

@@ -99,6 +99,22 @@ def test_display_name_selects_one_of_two_namesakes(
     assert "n-b7d2" in msgspec.structs.astuple(node.actions[0])
 
 
+@pytest.mark.parametrize(
+    ("name", "code"),
+    [
+        ("training", 0),
+        ("training:hex8_2p", 0),
+        ("backup", 0),
+        ("fetch from n-22c4", 0),
+        ("link to n-22c4", 0),
+        ("training:hex9_2p", 2),
+    ],
+)
+def test_circuits_reset_checks_the_name(node: FakeNode, data: Path, name: str, code: int) -> None:
+    assert ringrift("circuits", "reset", "--only", name, "--data", data).returncode == code
+    assert [action.circuit for action in node.actions] == ([] if code else [name])
+
+
 def test_audit_shows_current_setting_names_except_in_json(node: FakeNode, data: Path) -> None:
     result = "changed cluster settings: pipeline.fit_first_rows is now 600"
     line = AuditLineView(index=7, at=1e9, by="n-b7d2", action="", result=result, refused=False)

@@ -20,6 +20,7 @@ from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.access import error_response
 from ringrift.node.net.certificates import Subject
 from ringrift.node.net.tls import PeerPort, TlsContexts
+from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
@@ -139,7 +140,7 @@ class BlobCluster:
     ) -> Fetcher:
         return Fetcher(
             node.store,
-            SourceSelector(node.name),
+            SourceSelector(node.name, CircuitBreakers()),
             lambda: self.ledger.state,
             lambda: node.contexts.https,
             is_member or self.is_member,

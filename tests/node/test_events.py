@@ -27,7 +27,7 @@ from ringrift.wire.raft import Entry
 
 LOCAL_EVENTS = {
     e.LoopFailed, e.EventLoopBlocked, e.LeaderElected, e.ProblemBegan, e.ProblemEnded,
-    e.CircuitOpened, e.CircuitClosed, e.TierChanged,
+    e.CircuitOpened, e.CircuitClosed, e.TierChanged, e.CircuitTierChanged, e.JobShed,
 }  # fmt: skip
 """Events that a node emits itself, without a Raft command."""
 

@@ -29,6 +29,10 @@ LOCAL_METRICS = {
     "ringrift_build_info": _gauge(
         "Always 1; the labels identify this node", "cluster_id", "node", "version"
     ),
+    "ringrift_circuit_tier": _gauge(
+        "Escalation tier, from 1, of each circuit breaker on this node that is not closed",
+        "circuit",
+    ),
     "ringrift_circuits": _gauge("Circuit breakers on this node, by state", "state"),
     "ringrift_commit_index": _gauge("Index of the last Raft entry known to be committed"),
     "ringrift_disk_free_bytes": _gauge("Free disk space on this node, in bytes"),

@@ -172,6 +172,8 @@ def _sample_health(status: StatusView) -> Iterator[Sample]:
     yield from _count_problems(status.problems or ())
     for state, count in Counter(circuit.state for circuit in status.circuits or ()).items():
         yield "ringrift_circuits", (state,), count
+    for circuit in status.circuits or ():
+        yield "ringrift_circuit_tier", (circuit.name,), circuit.tier
     for loop in status.loops:
         yield "ringrift_loop_healthy", (loop.name,), loop.healthy
         yield "ringrift_loop_failures", (loop.name,), loop.failures

@@ -155,11 +155,14 @@ class Fetcher:
                 if retry_until.get(source.id, now) < now:
                     continue
                 try:
-                    return await download.fetch_from(source, self._sources.addresses(source))
+                    path = await download.fetch_from(source, self._sources.addresses(source))
                 except SourceError as error:
                     reason = f"{source.id}: {error}"
                     retry_until[source.id] = started_at + RETRY_WINDOW_S[error.fault]
                     self._record_failure(source.id, sha256, error)
+                else:
+                    self._sources.record_success(source.id)
+                    return path
             if max(retry_until.values(), default=now) <= self._clock.now():
                 break
             await self._clock.sleep(RETRY_INTERVAL_S * self._rng.uniform(0.5, 1.5))
@@ -175,7 +178,7 @@ class Fetcher:
         if error.fault == "lacks":
             self._sources.record_miss(node, sha256, self._clock.now())
         elif error.fault != "busy":
-            self._sources.record_failure(node, self._clock.now())
+            self._sources.record_failure(node, str(error), self._clock.now())
 
     @asynccontextmanager
     async def _open_client(self) -> AsyncGenerator[httpx.AsyncClient, None]:

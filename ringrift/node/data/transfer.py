@@ -1,5 +1,6 @@
 """Choose source nodes for a blob, and download it from one of them."""
 
+import math
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -10,17 +11,22 @@ import httpx
 import trio
 
 from ringrift.node.data.blobs import BlobWriter, ContentMismatchError
+from ringrift.node.health.codes import fetch_circuit_name, link_circuit_name
 from ringrift.node.membership.addresses import Address
 from ringrift.node.net.certificates import Subject, read_server_subject
+from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import BlockingRunner
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import Place
 
-FAILURE_TTL_S = 60.0
-"""How long a node is tried last after it failed or did not have a blob."""
-MAX_FAILURE_RECORDS = 10_000
-"""The number of failures and misses to remember. The oldest are evicted first."""
+FETCH_BACKOFF = BackoffPolicy(first_s=60.0, max_delays_s=(60.0, 300.0), idle_expiry_s=60.0)
+"""How long a node is tried last after it failed. It may have the only replica, so it is never
+skipped. Another download from it may not be needed for hours, so its breaker expires quickly."""
+MISS_TTL_S = 60.0
+"""How long a node is tried last for a blob that it did not have."""
+MAX_MISS_RECORDS = 10_000
+"""The number of misses to remember. The oldest are evicted first."""
 BLOCK_BYTES = 1 << 20
 MAX_RESUMES = 20
 """The limit on interrupted connections per address for one blob."""
@@ -50,23 +56,35 @@ class SourceSelector:
     """The ranking of peers as download sources for node `me`."""
 
     def __init__(
-        self, me: str, known_addresses: Callable[[str], Sequence[Address]] = lambda _: ()
+        self,
+        me: str,
+        circuits: CircuitBreakers,
+        known_addresses: Callable[[str], Sequence[Address]] = lambda _: (),
     ) -> None:
-        self._me, self._known_addresses = me, known_addresses
-        self._failed_at: dict[tuple[str, str | None], float] = {}
+        self._me, self._circuits, self._known_addresses = me, circuits, known_addresses
+        self._missed_at: dict[tuple[str, str], float] = {}
 
     def addresses(self, source: Member) -> list[Place]:
         """Return a node's addresses, starting with the one that peer links prefer."""
         preferred = [Place(*address) for address in self._known_addresses(source.id)[:1]]
         return list(dict.fromkeys([*preferred, *source.reach.addresses]))
 
-    def record_failure(self, node: str, now: float) -> None:
+    def record_success(self, node: str) -> None:
+        """Close a node's circuit breaker."""
+        self._circuits.forget(fetch_circuit_name(node))
+
+    def record_failure(self, node: str, reason: str, now: float) -> None:
         """Record that a node was unreachable or sent an invalid response."""
-        self._record((node, None), now)
+        # The link's breaker already reports a node that is down.
+        if not self._is_link_failing(node, now):
+            self._circuits.record_failure(fetch_circuit_name(node), reason, now, FETCH_BACKOFF)
 
     def record_miss(self, node: str, sha256: str, now: float) -> None:
         """Record that a node did not have a blob."""
-        self._record((node, sha256), now)
+        self._missed_at.pop((node, sha256), None)
+        self._missed_at[node, sha256] = now
+        if len(self._missed_at) > MAX_MISS_RECORDS:
+            del self._missed_at[next(iter(self._missed_at))]
 
     def order(
         self, state: ClusterState, sha256: str, now: float, rng: random.Random
@@ -74,13 +92,16 @@ class SourceSelector:
         """Return the peers that accept connections, best source first.
 
         Known holders come first, followed by training nodes, which are preferred for replicas.
-        Nodes with a recent failure or miss come last. Ties are broken randomly to spread the load.
+        Nodes with an open circuit breaker or a recent miss come last. Ties are broken randomly to
+        spread the load.
         """
         holders = locate_blob(state, sha256).holders
 
         def rank(row: Member) -> tuple[bool, bool, bool]:
-            failed = self._failed_recently((row.id, None), now) or self._failed_recently(
-                (row.id, sha256), now
+            failed = (
+                self._circuits.state(fetch_circuit_name(row.id), now) == "open"
+                or self._is_link_failing(row.id, now)
+                or now - self._missed_at.get((row.id, sha256), -math.inf) < MISS_TTL_S
             )
             trains = row.life is not None and "training" in row.life.abilities.kinds
             return failed, row.id not in holders, not trains
@@ -92,14 +113,8 @@ class SourceSelector:
         ]
         return sorted(rng.sample(others, len(others)), key=rank)
 
-    def _record(self, key: tuple[str, str | None], now: float) -> None:
-        self._failed_at.pop(key, None)
-        self._failed_at[key] = now
-        if len(self._failed_at) > MAX_FAILURE_RECORDS:
-            del self._failed_at[next(iter(self._failed_at))]
-
-    def _failed_recently(self, key: tuple[str, str | None], now: float) -> bool:
-        return now - self._failed_at.get(key, float("-inf")) < FAILURE_TTL_S
+    def _is_link_failing(self, node: str, now: float) -> bool:
+        return self._circuits.state(link_circuit_name(node), now) != "closed"
 
 
 Fault = Literal["busy", "lacks", "unreachable", "wrong"]

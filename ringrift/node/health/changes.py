@@ -1,12 +1,13 @@
 """Turn changes in a node's status into events that can be reviewed later. Performs no I/O."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
-from ringrift.node.health.codes import link_circuit_name
+from ringrift.node.health.codes import fetch_circuit_name, link_circuit_name
 from ringrift.wire.events import (
     AnyEvent,
     CircuitClosed,
     CircuitOpened,
+    CircuitTierChanged,
     LeaderElected,
     ProblemBegan,
     ProblemEnded,
@@ -29,7 +30,7 @@ class StatusChangeDetector:
         self._leader: tuple[str, int] | None = None
         self._leader_seen_at: float | None = None
         self._problems: dict[tuple[str, str], ProblemView] = {}
-        self._open_circuits = set[str]()
+        self._circuit_tiers: dict[str, int | None] = {}
         self._tiers = dict[str, str]()
 
     def detect(self, status: StatusView, active: Iterable[ProblemView]) -> list[AnyEvent]:
@@ -69,17 +70,28 @@ class StatusChangeDetector:
                 self._tiers[node.id] = tier
                 if before not in (None, tier):
                     events.append(TierChanged(node=node.name, tier=tier, before=before))
+        return [*events, *self._detect_circuit_changes(status)]
+
+    def _detect_circuit_changes(self, status: StatusView) -> Iterator[AnyEvent]:
         failing = {each.name: each for each in status.circuits or () if each.state != "closed"}
-        for name in sorted(self._open_circuits - failing.keys()):
-            self._open_circuits.remove(name)
-            events.append(CircuitClosed(circuit=name))
+        for name in sorted(self._circuit_tiers.keys() - failing.keys()):
+            del self._circuit_tiers[name]
+            yield CircuitClosed(circuit=name)
         may_be_down = [node.id for node in status.nodes if node.restarting]
         may_be_down += [member.id for member in status.members if member.ephemeral]
-        suppressed = self._open_circuits | {link_circuit_name(node) for node in may_be_down}
+        suppressed = {*map(link_circuit_name, may_be_down), *map(fetch_circuit_name, may_be_down)}
         for name, each in failing.items():
-            if name not in suppressed and each.failures >= MIN_REPORTED_FAILURES:
-                self._open_circuits.add(name)
-                events.append(
-                    CircuitOpened(circuit=name, failures=each.failures, reason=each.reason)
+            if name not in self._circuit_tiers:
+                if name in suppressed or each.failures < MIN_REPORTED_FAILURES:
+                    continue
+                yield CircuitOpened(circuit=name, failures=each.failures, reason=each.reason)
+            before, self._circuit_tiers[name] = self._circuit_tiers.get(name), each.tier
+            if before and each.tier and each.max_tier and each.tier != before:
+                yield CircuitTierChanged(
+                    circuit=name,
+                    tier=each.tier,
+                    before=before,
+                    max_tier=each.max_tier,
+                    failures=each.failures,
+                    reason=each.reason,
                 )
-        return events

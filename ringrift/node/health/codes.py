@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 _LINK_CIRCUIT_PREFIX = "link to "
+_FETCH_CIRCUIT_PREFIX = "fetch from "
+BACKUP_CIRCUIT = "backup"
 RESTART_LOOP = "restart"
 """The background loop that is unhealthy while a fault postpones a restart."""
 
@@ -54,3 +56,13 @@ def link_circuit_name(peer: str) -> str:
 def is_link_circuit(name: str) -> bool:
     """Return whether a circuit breaker guards connections to a peer."""
     return name.startswith(_LINK_CIRCUIT_PREFIX)
+
+
+def fetch_circuit_name(peer: str) -> str:
+    """Return the name of the circuit breaker for downloads from a peer."""
+    return _FETCH_CIRCUIT_PREFIX + peer
+
+
+def is_peer_circuit(name: str) -> bool:
+    """Return whether a circuit breaker guards connections to, or downloads from, a peer."""
+    return name.startswith((_LINK_CIRCUIT_PREFIX, _FETCH_CIRCUIT_PREFIX))

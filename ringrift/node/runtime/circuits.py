@@ -15,20 +15,36 @@ from ringrift.wire.views import CircuitState, CircuitView
 FAILURES_PER_TIER = 5
 IDLE_EXPIRY_S = 6 * 3600.0
 """The time after which an unused circuit breaker is removed."""
+_SCOPE_SEPARATOR = ":"
+
+
+def scoped_circuit_name(operation: str, scope: str) -> str:
+    """Return the name of a breaker that covers part of an operation, and is reset with it."""
+    return f"{operation}{_SCOPE_SEPARATOR}{scope}"
 
 
 @dataclass(frozen=True, slots=True)
 class BackoffPolicy:
-    """The initial delay and the maximum delay of each tier. The last tier applies indefinitely."""
+    """How a breaker's delay grows.
+
+    Attributes:
+        max_delays_s: The maximum delay of each escalation tier. The last tier applies indefinitely.
+        first_s: The delay after the first failure.
+        idle_expiry_s: The time after which a half-open breaker with no attempts is removed.
+    """
 
     max_delays_s: tuple[float, ...]
     first_s: float = 1.0
+    idle_expiry_s: float = IDLE_EXPIRY_S
+
+    def tier(self, failures: int) -> int:
+        """Return the escalation tier, from 1, after `failures` consecutive failures."""
+        return min((failures - 1) // FAILURES_PER_TIER + 1, len(self.max_delays_s))
 
     def delay_s(self, failures: int) -> float:
         """Return the delay after `failures` consecutive failures (at least 1)."""
-        retries = failures - 1
-        cap_s = self.max_delays_s[min(retries // FAILURES_PER_TIER, len(self.max_delays_s) - 1)]
-        return min(self.first_s * 2.0 ** min(retries, 30), cap_s)
+        cap_s = self.max_delays_s[self.tier(failures) - 1]
+        return min(self.first_s * 2.0 ** min(failures - 1, 30), cap_s)
 
 
 @dataclass(slots=True)
@@ -39,11 +55,16 @@ class _Circuit:
     failures: int = 0
     retry_at: float | None = None
     reason: str = ""
+    policy: BackoffPolicy | None = None
 
     def state(self, now: float) -> CircuitState:
         if self.retry_at is None:
             return "closed"
         return "open" if now < self.retry_at else "half open"
+
+    def is_idle(self, now: float) -> bool:
+        expiry_s = IDLE_EXPIRY_S if self.policy is None else self.policy.idle_expiry_s
+        return now - max(self.since, self.retry_at or 0.0) > expiry_s
 
 
 class CircuitBreakers:
@@ -73,7 +94,7 @@ class CircuitBreakers:
         if circuit.failures == 1:
             circuit.since = now
         backoff_s = policy.delay_s(circuit.failures)
-        circuit.retry_at = now + backoff_s
+        circuit.retry_at, circuit.policy = now + backoff_s, policy
         return backoff_s
 
     def forget(self, name: str) -> None:
@@ -92,11 +113,10 @@ class CircuitBreakers:
         return f"{name} failed {count}, retrying in {wait_s:.0f} s: {circuit.reason}"
 
     def reset(self, name: str | None = None) -> None:
-        """Close the named breaker, or all breakers if `name` is None."""
-        if name is None:
-            self._circuits.clear()
-        else:
-            self.forget(name)
+        """Close the named breaker and its scoped breakers, or all breakers if `name` is None."""
+        for known in list(self._circuits):
+            if name in (None, known, known.partition(_SCOPE_SEPARATOR)[0]):
+                self.forget(known)
 
     def counts(self, now: float) -> tuple[int, int]:
         """Return the number of open or half-open breakers, and the total number."""
@@ -107,7 +127,7 @@ class CircuitBreakers:
     def views(self, now: float) -> tuple[CircuitView, ...]:
         """Remove idle breakers and return the rest, with closed breakers last."""
         for name, circuit in list(self._circuits.items()):
-            if now - max(circuit.since, circuit.retry_at or 0.0) > IDLE_EXPIRY_S:
+            if circuit.is_idle(now):
                 del self._circuits[name]
         rows = [
             CircuitView(
@@ -117,6 +137,8 @@ class CircuitBreakers:
                 since_s=now - circuit.since,
                 retry_in_s=None if circuit.retry_at is None else max(0.0, circuit.retry_at - now),
                 reason=circuit.reason,
+                tier=None if circuit.policy is None else circuit.policy.tier(circuit.failures),
+                max_tier=None if circuit.policy is None else len(circuit.policy.max_delays_s),
             )
             for name, circuit in self._circuits.items()
         ]

@@ -64,6 +64,7 @@ def build_circuit_table(
             "SINCE", lambda r: text.about(r.view.since_s), lambda r: r.view.since_s, True, drop=3
         ),
         Column("FAILURES", lambda r: str(r.view.failures), lambda r: r.view.failures, True, drop=2),
+        Column("TIER", lambda r: r.view.format_tier(), lambda r: r.view.tier, True, drop=1),
         Column("RETRY", format_retry, lambda row: row.view.retry_in_s, right=True, drop=1),
         Column("LAST ERROR", lambda row: row.view.reason, flex=24),
     ]

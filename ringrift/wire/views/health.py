@@ -94,6 +94,9 @@ class CircuitView(View, frozen=True):
         since_s: Seconds since failures began or, if it is closed, since the last success.
         retry_in_s: Seconds until the next attempt.
         reason: The latest error message.
+        tier: The escalation tier, from 1. Each tier allows a longer delay between attempts. None
+            if the breaker is closed, or its node runs an earlier release.
+        max_tier: The last tier of this breaker.
     """
 
     name: str
@@ -102,6 +105,12 @@ class CircuitView(View, frozen=True):
     since_s: float
     retry_in_s: float | None
     reason: str
+    tier: int | None = None
+    max_tier: int | None = None
+
+    def format_tier(self) -> str:
+        """Format the tier as in "2 of 4", or return an empty string if there is none."""
+        return "" if self.tier is None else f"{self.tier} of {self.max_tier}"
 
 
 class ProblemView(View, frozen=True):

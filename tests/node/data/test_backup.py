@@ -19,6 +19,7 @@ from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.placement import RetentionPolicy, select_for_deletion
+from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
@@ -198,7 +199,8 @@ def test_leader_without_backup_waits_for_peer_to_recover_file(site: Site) -> Non
 
 
 async def test_service_reports_a_lost_destination_and_resumes(site: Site, autojump_clock) -> None:
-    service, record = BackupService(site.writer, 1, str, int), LoopRecord()
+    site.clock.now = trio.current_time
+    service, record = BackupService(site.writer, 1, str, int, CircuitBreakers()), LoopRecord()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(service.run, LoopReporter(record, site.clock, lambda: None))
         await trio.sleep(1)
@@ -211,6 +213,25 @@ async def test_service_reports_a_lost_destination_and_resumes(site: Site, autoju
         disk.replace(site.nas)
         await trio.sleep(30)
         assert record.healthy and is_intact(site.stored(sha256))
+        nursery.cancel_scope.cancel()
+
+
+async def test_circuit_reset_retries_a_failed_backup(site: Site, autojump_clock) -> None:
+    site.clock.now = trio.current_time
+    circuits, record = CircuitBreakers(), LoopRecord()
+    service = BackupService(site.writer, 1, str, int, circuits)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(service.run, LoopReporter(record, site.clock, lambda: None))
+        await trio.sleep(1)
+        disk = unmount(site)
+        service.request(BackupRequest())
+        await trio.sleep(35)
+        (view,) = circuits.views(site.clock.now())
+        assert (view.name, view.state, view.failures) == ("backup", "open", 3)
+        disk.replace(site.nas)
+        circuits.reset("backup")
+        await trio.sleep(2)
+        assert record.healthy and circuits.counts(site.clock.now()) == (0, 1)
         nursery.cancel_scope.cancel()
 
 

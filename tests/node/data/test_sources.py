@@ -16,12 +16,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringrift.node.data.transfer import (
-    FAILURE_TTL_S,
-    MAX_FAILURE_RECORDS,
+    FETCH_BACKOFF,
+    MAX_MISS_RECORDS,
+    MISS_TTL_S,
     BlobLocation,
     SourceSelector,
     locate_blob,
 )
+from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
@@ -68,9 +70,9 @@ def test_sources_are_ranked_by_failures_then_holders_then_trainers(
 ) -> None:
     ledger = build_ledger(reaches, trains)
     blob = register_shard(ledger, holder)
-    sources = SourceSelector("node-0")
+    sources = SourceSelector("node-0", CircuitBreakers())
     for node in failed:
-        sources.record_failure(node, 100.0)
+        sources.record_failure(node, "refused", 100.0)
     for node in missed:
         sources.record_miss(node, blob, 100.0)
     order = sources.order(ledger.state, blob, 101.0, random.Random(seed))
@@ -85,7 +87,7 @@ def test_sources_are_ranked_by_failures_then_holders_then_trainers(
 
 def test_ties_are_shuffled_deterministically_by_seed() -> None:
     ledger = build_ledger(dict.fromkeys(NODES, REACHABLE), set())
-    sources = SourceSelector("node-0")
+    sources = SourceSelector("node-0", CircuitBreakers())
 
     def order(seed: int) -> tuple[str, ...]:
         found = sources.order(ledger.state, sha(1), 0.0, random.Random(seed))
@@ -98,7 +100,7 @@ def test_ties_are_shuffled_deterministically_by_seed() -> None:
 def test_recorded_misses_are_per_blob_and_expire() -> None:
     ledger = build_ledger(dict.fromkeys(NODES[:3], REACHABLE), set())
     blob = register_shard(ledger, "node-1")
-    sources = SourceSelector("node-0")
+    sources = SourceSelector("node-0", CircuitBreakers())
 
     def first(sha256: str, now: float) -> str:
         return sources.order(ledger.state, sha256, now, random.Random(1))[0].id
@@ -106,16 +108,41 @@ def test_recorded_misses_are_per_blob_and_expire() -> None:
     sources.record_miss("node-1", blob, 0.0)
     assert first(blob, 1.0) == "node-2"
     assert first(register_shard(ledger, "node-1", 8), 1.0) == "node-1"
-    assert first(blob, FAILURE_TTL_S) == "node-1"
-    for number in range(2 * MAX_FAILURE_RECORDS):
-        sources.record_miss("node-2", sha(number), FAILURE_TTL_S)
-    assert first(blob, FAILURE_TTL_S) == "node-1"
+    assert first(blob, MISS_TTL_S) == "node-1"
+    for number in range(2 * MAX_MISS_RECORDS):
+        sources.record_miss("node-2", sha(number), MISS_TTL_S)
+    assert first(blob, MISS_TTL_S) == "node-1"
+
+
+def test_failed_source_is_last_until_its_breaker_is_reset_or_expires() -> None:
+    ledger = build_ledger(dict.fromkeys(NODES[:3], REACHABLE), set())
+    blob, circuits = register_shard(ledger, "node-1"), CircuitBreakers()
+    sources = SourceSelector("node-0", circuits)
+
+    def order(now: float) -> list[str]:
+        return [source.id for source in sources.order(ledger.state, blob, now, random.Random(1))]
+
+    sources.record_failure("node-1", "hash mismatch", 0.0)
+    assert order(1.0) == ["node-2", "node-1"]
+    (view,) = circuits.views(1.0)
+    assert (view.name, view.state, view.reason) == ("fetch from node-1", "open", "hash mismatch")
+    circuits.reset(view.name)
+    assert order(1.0) == ["node-1", "node-2"]
+    sources.record_failure("node-1", "hash mismatch", 0.0)
+    assert circuits.views(300.0) == ()
+
+    circuits.record_failure("link to node-1", "refused", 300.0, FETCH_BACKOFF)
+    sources.record_failure("node-1", "refused", 300.0)
+    assert [view.name for view in circuits.views(301.0)] == ["link to node-1"]
+    assert order(301.0) == ["node-2", "node-1"]
 
 
 def test_revoked_node_is_not_a_source() -> None:
     ledger = build_ledger(dict.fromkeys(NODES[:3], REACHABLE), set())
     ledger.do(c.RevokeMember(member="node-1", by="n"))
-    order = SourceSelector("node-0").order(ledger.state, sha(1), 0.0, random.Random(1))
+    order = SourceSelector("node-0", CircuitBreakers()).order(
+        ledger.state, sha(1), 0.0, random.Random(1)
+    )
     assert [source.id for source in order] == ["node-2"]
 
 

@@ -8,6 +8,7 @@ from ringrift.wire.events import (
     AnyEvent,
     CircuitClosed,
     CircuitOpened,
+    CircuitTierChanged,
     LeaderElected,
     ProblemBegan,
     ProblemEnded,
@@ -82,10 +83,10 @@ def test_memory_tier_change_becomes_an_event() -> None:
 
 
 def test_circuit_events_follow_repeated_failures_and_recovery() -> None:
-    def make_status(state: str, failures: int) -> StatusView:
+    def make_status(state: str, failures: int, tier: int = 1) -> StatusView:
         circuit = CircuitView(
             name="training", state=state, failures=failures, since_s=1.0, retry_in_s=None,
-            reason="no memory",
+            reason="no memory", tier=tier, max_tier=4,
         )  # fmt: skip
         return SimpleNamespace(  # type: ignore[return-value]
             at=1.0, leader_id=None, members=(), nodes=(), problems=(), circuits=(circuit,)
@@ -100,5 +101,9 @@ def test_circuit_events_follow_repeated_failures_and_recovery() -> None:
         == detector.detect(make_status("open", 4), ())
         == []
     )
+    (escalated,) = detector.detect(make_status("open", 6, tier=2), ())
+    assert isinstance(escalated, CircuitTierChanged)
+    assert (escalated.circuit, escalated.before, escalated.tier) == ("training", 1, 2)
+    assert detector.detect(make_status("open", 7, tier=2), ()) == []
     assert detector.detect(make_status("closed", 0), ()) == [CircuitClosed(circuit="training")]
     assert detector.detect(make_status("closed", 0), ()) == []

@@ -18,6 +18,7 @@ from ringrift.node.data.push import Pusher
 from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.credentials import send_peer_request
 from ringrift.node.net.tls import TlsDialer
+from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
@@ -146,7 +147,7 @@ async def test_dialers_use_the_proxy(tmp_path: Path, nursery: trio.Nursery) -> N
     pusher = Pusher(worker.store, lambda: [("voter", address)], context, clock, threads, proxy)
     fetcher = Fetcher(
         worker.store,
-        SourceSelector("worker"),
+        SourceSelector("worker", CircuitBreakers()),
         lambda: cluster.ledger.state,
         context,
         cluster.is_member,

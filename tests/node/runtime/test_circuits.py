@@ -96,3 +96,23 @@ def test_failure_reason_is_redacted() -> None:
     circuits = CircuitBreakers()
     circuits.record_failure("backup", "cannot reach https://user:hunter2@example.com", 0.0, HOURLY)
     assert "hunter2" not in circuits.describe("backup", 0.0) + circuits.views(0.0)[0].reason
+
+
+def test_tier_rises_every_five_failures_and_is_absent_when_closed() -> None:
+    circuits, now, tiers = CircuitBreakers(), 0.0, []
+    for _ in range(22):
+        now += circuits.record_failure("training", "", now, HOURLY)
+        tiers.append(circuits.views(now)[0].tier)
+    assert tiers == [1] * 5 + [2] * 5 + [3] * 5 + [4] * 7
+    assert circuits.views(now)[0].max_tier == 4
+    circuits.record_success("training", now)
+    assert circuits.views(now)[0].tier is None
+
+
+def test_reset_includes_scoped_breakers() -> None:
+    circuits = CircuitBreakers()
+    for name in ("training", "training:hex8_2p", "selfplay:hex8_2p", "selfplay:hex8_3p"):
+        circuits.record_failure(name, "", 0.0, HOURLY)
+    circuits.reset("training")
+    circuits.reset("selfplay:hex8_2p")
+    assert [view.name for view in circuits.views(0.0)] == ["selfplay:hex8_3p"]

@@ -15,13 +15,16 @@ from ringrift.node.data.backup.policy import DAY_S
 from ringrift.node.data.backup.receipt import DestinationLostError, Receipt, read_receipt
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.backup.writer import BackupWriter, Progress
+from ringrift.node.health.codes import BACKUP_CIRCUIT
 from ringrift.node.net.access import RequestError, decode_body, json_response
+from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.wire.backup import BackupRequest, BackupState, BackupView
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import Advice, FixStep, MetricValue
 
-FIRST_RETRY_S = 5.0
+FIRST_RETRY_S = 10.0
+RESET_POLL_S = 1.0
 STARTUP_POLL_S = 0.2
 DISABLED = BackupView(
     state="disabled",
@@ -59,6 +62,7 @@ class BackupService:
         boot: The node's boot number.
         divergence: Returns why the local state cannot be trusted, or an empty string.
         recovered: Returns the number of files recovered from the backup.
+        circuits: Holds the circuit breaker that delays retries. Requests bypass it.
     """
 
     def __init__(
@@ -67,9 +71,12 @@ class BackupService:
         boot: int,
         divergence: Callable[[], str],
         recovered: Callable[[], int],
+        circuits: CircuitBreakers,
     ) -> None:
         self._writer, self._divergence, self._recovered = writer, divergence, recovered
         self._clock, self._interval_s = writer.clock, writer.settings.interval_s
+        self._circuits = circuits
+        self._backoff = BackoffPolicy(first_s=FIRST_RETRY_S, max_delays_s=(self._interval_s,))
         self._view = BackupView(
             state="starting",
             message="No backup has finished since the node started",
@@ -104,7 +111,7 @@ class BackupService:
     async def run(self, reporter: LoopReporter) -> None:
         """Run periodic backups until cancelled, retrying failures with backoff."""
         reporter.ready(self._view.message)
-        writer, retry_s = self._writer, FIRST_RETRY_S
+        writer = self._writer
         with suppress(BackupError, OSError):  # the first run reports these
             location = normalize(writer.settings.to)
             self._record_success(
@@ -125,8 +132,19 @@ class BackupService:
             if view.state == "destination_lost":
                 advice = DESTINATION_LOST
             reporter.report(self._figures, reason, healthy=view.state == "ok", advice=advice)
-            retry_s = FIRST_RETRY_S if view.state == "ok" else min(2 * retry_s, self._interval_s)
-            await self._wakeup.wait(self._interval_s if view.state == "ok" else retry_s)
+            if view.state == "ok":
+                self._circuits.record_success(BACKUP_CIRCUIT, self._clock.now())
+                await self._wakeup.wait(self._interval_s)
+            else:
+                await self._back_off(view.message)
+
+    async def _back_off(self, reason: str) -> None:
+        """Open the circuit breaker, and wait for its delay, a reset or a request."""
+        self._circuits.record_failure(BACKUP_CIRCUIT, reason, self._clock.now(), self._backoff)
+        while self._circuits.state(BACKUP_CIRCUIT, self._clock.now()) == "open":
+            await self._wakeup.wait(RESET_POLL_S)
+            if self._request is not None:
+                return
 
     async def _report_progress(self, reporter: LoopReporter, progress: Progress) -> None:
         """Keep a slow run from being reported as stalled while it makes progress."""
