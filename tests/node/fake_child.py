@@ -2,9 +2,9 @@
 
 Usage: fake_child.py BEHAVIOUR [SECONDS_PER_STEP]
 
-"good" succeeds, and the other behaviours each simulate a failure. Append a kind of work, as in
-"garbage training", to fail only jobs of that kind. Mixed-version tests run this file from older
-checkouts too, so its path must not change.
+"good" succeeds, and the other behaviours each simulate a failure. Append a kind of work or a game
+configuration, as in "garbage training", to fail only those jobs. Mixed-version tests run this file
+from older checkouts too, so its path must not change.
 """
 
 import hashlib
@@ -145,6 +145,12 @@ def run_evaluation(spec: dict, pace_s: float) -> None:
     emit(line="finished", result=result, partial=False)
 
 
+def emit_decisions(spec: dict, decisions: int) -> None:
+    figures = {"decisions": decisions}
+    total = spec.get("games", 0)
+    emit(line="progress", done=0, total=total, unit="games", rate=None, figures=figures)
+
+
 def main() -> None:
     behaviour, pace_s = sys.argv[1], float(sys.argv[2]) if len(sys.argv) > 2 else 0.05
     signal.signal(signal.SIGTERM, signal.SIG_IGN if behaviour == "ignore-sigterm" else on_term)
@@ -152,8 +158,18 @@ def main() -> None:
     word, _, kind = behaviour.partition(" ")
     if kind in ("selfplay", "training", "evaluation"):
         behaviour = word if kind == spec["kind"] else "good"
+    elif "_" in kind:
+        behaviour = word if kind == spec["config"] else "good"
     emit(line="heartbeat")
-    if behaviour == "garbage":
+    if behaviour == "long-games":
+        for decisions in range(40):
+            emit_decisions(spec, decisions)
+            wait_for_stop(0.05)
+    if behaviour == "stall":
+        emit_decisions(spec, 1)
+        while not wait_for_stop(0.05):
+            emit(line="heartbeat")
+    elif behaviour == "garbage":
         print("Loading model... done!", flush=True)
         wait_for_stop(60)
     elif behaviour == "long-line":

@@ -12,9 +12,9 @@ def test_rates_are_measured_from_first_report():
         now[0] = at
         reporter.report(done, {"evaluations": evaluations})
     assert lines == [
-        Progress(0, 9, "games", None, {}),  # the first report has no rates
-        Progress(2, 9, "games", 2 / 1.5, {"evaluations_per_s": 200.0}),
-        Progress(8, 9, "games", 2.0, {"evaluations_per_s": 200.0}),
+        Progress(0, 9, "games", None, {"evaluations": 100}),  # the first report has no rates
+        Progress(2, 9, "games", 2 / 1.5, {"evaluations": 400, "evaluations_per_s": 200.0}),
+        Progress(8, 9, "games", 2.0, {"evaluations": 900, "evaluations_per_s": 200.0}),
     ]
 
 
@@ -26,4 +26,4 @@ def test_rate_is_none_until_work_completes():
     reporter.report(0, {"decisions": 0})
     now[0] = 4.0
     reporter.report(0, {"decisions": 8})
-    assert lines == [Progress(0, 9, "games", None, {"decisions_per_s": 2.0})]
+    assert lines == [Progress(0, 9, "games", None, {"decisions": 8, "decisions_per_s": 2.0})]

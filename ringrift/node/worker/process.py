@@ -1,13 +1,14 @@
 """Run and supervise one job in its own process group.
 
 A job succeeds if it prints `Finished` and exits with code 0. `stop` sends SIGTERM, followed by
-SIGKILL after a grace period. A job that misses its heartbeat, times out or prints invalid output is
-stopped in the same way and fails.
+SIGKILL after a grace period. A job that misses its heartbeat, stalls, times out or prints invalid
+output is stopped in the same way and fails.
 
 The process has always exited when `JobProcess.run` returns. Its stdin stays open until then, so the
 job can treat EOF as a sign that the node died.
 """
 
+import math
 import os
 import signal
 import subprocess
@@ -23,8 +24,9 @@ import trio
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.reporting import signal_name
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
+from ringrift.node.worker.stall import StallDetector, measure_cpu_usage
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.job import Failed, Finished, JobLine, JobSpec
+from ringrift.wire.job import Failed, Finished, JobLine, JobSpec, Progress
 from ringrift.wire.redaction import REDACTOR
 
 MAX_LINE_BYTES = 2 << 20
@@ -68,6 +70,8 @@ DRAIN_TIMEOUT_S = 2.0
 """Time to wait for EOF after the job exits. Only its subprocesses can hold the pipe open."""
 CLOCK_POLL_INTERVAL_S = 10.0
 """Maximum time between clock readings, because a clock may treat long gaps as suspension."""
+STALL_CHECKS = 10
+"""The minimum number of checks for progress within the stall timeout."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,11 +82,13 @@ class ProcessLimits:
         silence_s: Maximum time between two output lines.
         run_s: Maximum total run time.
         grace_s: Time between SIGTERM and SIGKILL.
+        stall_s: Maximum time without progress, as `StallDetector` counts it.
     """
 
     silence_s: float
     run_s: float
     grace_s: float
+    stall_s: float = math.inf
 
 
 class JobProcess:
@@ -98,6 +104,7 @@ class JobProcess:
     ) -> None:
         self._command, self._spec, self._directory = command, spec, directory
         self._limits, self._clock = limits, clock
+        self._stall = StallDetector(limits.stall_s)
         self._stop = trio.Event()
         self._error: str | None = None
         self._process: trio.Process | None = None
@@ -169,6 +176,7 @@ class JobProcess:
             nursery.start_soon(self._capture_stderr, process, stderr_done)
             nursery.start_soon(self._terminate_on_request, process)
             nursery.start_soon(self._enforce_timeout)
+            nursery.start_soon(self._detect_stall, process)
             nursery.start_soon(self._send_spec, process)
             async with trio.open_nursery() as readers:
                 output_done = trio.Event()
@@ -219,6 +227,8 @@ class JobProcess:
             for line in lines:
                 if isinstance(line, Finished | Failed):
                     self.final_line = line
+                elif isinstance(line, Progress):
+                    self._stall.record_progress(line)
                 self._handling_line = True
                 await on_line(line)
                 self._handling_line = False
@@ -239,6 +249,19 @@ class JobProcess:
         with trio.move_on_after(run_s):
             await trio.sleep_forever()
         self.abort(f"job timed out after {run_s:g} s")
+
+    async def _detect_stall(self, process: trio.Process) -> None:
+        interval_s = min(CLOCK_POLL_INTERVAL_S, self._limits.stall_s / STALL_CHECKS)
+        while not self._stop.is_set():
+            advances = self._stall.advances
+            await self._clock.sleep(interval_s)
+            # While the node handles a line, later reports wait in the pipe.
+            if self._stall.advances != advances or self._handling_line:
+                continue
+            usage = await trio.to_thread.run_sync(measure_cpu_usage, process.pid)
+            # Charging the interval, instead of reading the clock, excludes any suspension.
+            if reason := self._stall.charge(interval_s, usage):
+                self.abort(reason)
 
     async def _capture_stderr(self, process: trio.Process, done: trio.Event) -> None:
         assert process.stderr is not None

@@ -61,9 +61,10 @@ class ProgressReporter:
     def report(
         self, done: int, counters: dict[str, int], gauges: Mapping[str, float] | None = None
     ) -> None:
-        """Emit a progress message if one is due, with each counter's rate as `<name>_per_s`.
+        """Emit a progress message if one is due, with each counter and its rate (`<name>_per_s`).
 
-        Rates are omitted until they can be computed. `gauges` are reported unchanged.
+        Rates are omitted until they can be computed. `gauges` are reported unchanged. The node
+        stops a job if `done` and the counters no longer change.
         """
         now = self._context.clock()
         if self._started_at is None:
@@ -72,7 +73,8 @@ class ProgressReporter:
             return
         self._reported_at = now
         seconds = now - self._started_at
-        rate, metrics = None, dict(gauges or {})
+        rate = None
+        metrics: dict[str, float] = {**counters, **(gauges or {})}
         if seconds > 0:
             rate = (done - self._first_done) / seconds if done > self._first_done else None
             metrics |= {

@@ -1,0 +1,85 @@
+"""Detect a job that still sends heartbeats but makes no progress."""
+
+import os
+from contextlib import suppress
+from typing import NamedTuple
+
+import psutil
+
+from ringrift.wire.events import format_duration
+from ringrift.wire.job import COMPILING, Progress
+
+COMPILE_TIMEOUT_FACTOR = 6
+"""Compilation gets a longer timeout, because a job may be waiting for another job's compiler."""
+RATE_SUFFIX = "_per_s"
+"""The suffix of figures that change with time alone, and so are no evidence of progress."""
+
+
+class CpuUsage(NamedTuple):
+    """The CPU time of a process group, and whether any member is running or waiting for a CPU."""
+
+    seconds: float
+    is_runnable: bool
+
+
+def measure_cpu_usage(group: int) -> CpuUsage:
+    """Measure a process group. Forked jobs are not children of their launcher. Blocks."""
+    seconds, is_runnable = 0.0, False
+    for pid in psutil.pids():
+        with suppress(OSError, psutil.Error):  # The process exited, or belongs to another user.
+            if os.getpgid(pid) == group:
+                process = psutil.Process(pid)
+                times = process.cpu_times()
+                seconds += times.user + times.system
+                is_runnable |= process.status() == psutil.STATUS_RUNNING
+    return CpuUsage(seconds, is_runnable)
+
+
+class StallDetector:
+    """The time that a job has had to make progress. Performs no I/O.
+
+    A blocked job is charged elapsed time. A runnable job is charged only the CPU time that it
+    received, so an overloaded machine does not make it look stalled.
+    """
+
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._progress: Progress | None = None
+        self._stalled_s = 0.0
+        self._cpu_s: float | None = None
+        self.advances = 0
+        """The number of reports that showed progress."""
+
+    def record_progress(self, progress: Progress) -> None:
+        """Restart the timer if any counter differs from the previous report."""
+        if self._progress is None or _read_counters(progress) != _read_counters(self._progress):
+            self._stalled_s, self._cpu_s = 0.0, None
+            self.advances += 1
+        self._progress = progress
+
+    def charge(self, elapsed_s: float, usage: CpuUsage) -> str | None:
+        """Account for `elapsed_s` without progress. Return the reason if the job has stalled."""
+        cpu_s = 0.0 if self._cpu_s is None else max(0.0, usage.seconds - self._cpu_s)
+        self._cpu_s = usage.seconds
+        self._stalled_s += min(elapsed_s, cpu_s) if usage.is_runnable else elapsed_s
+        progress, timeout_s = self._progress, self._timeout_s
+        if progress is not None and progress.unit == COMPILING:
+            timeout_s *= COMPILE_TIMEOUT_FACTOR
+        if self._stalled_s < timeout_s:
+            return None
+        where = (
+            "before its first progress report"
+            if progress is None
+            else f"at {progress.done:,} of {progress.total:,} {progress.unit}"
+        )
+        return (
+            f"job stalled {where}: no progress for {format_duration(timeout_s)} "
+            "(worker.stall_timeout_s)"
+        )
+
+
+def _read_counters(progress: Progress) -> tuple[object, ...]:
+    figures = {
+        name: value for name, value in progress.figures.items() if not name.endswith(RATE_SUFFIX)
+    }
+    return progress.unit, progress.done, progress.total, figures

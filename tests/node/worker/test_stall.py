@@ -1,0 +1,76 @@
+"""A job is stopped if it makes no progress, but not if it is merely slow or starved."""
+
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from ringrift.node.worker.process import ProcessLimits
+from ringrift.node.worker.stall import CpuUsage, StallDetector, measure_cpu_usage
+from ringrift.wire.job import COMPILING, Failed, Finished, Progress
+from tests.node.worker.test_process_supervision import make_process, run
+
+TIMEOUT_S, INTERVAL_S, HORIZON_S = 600, 10, 7200
+
+
+def find_stall_time(report, cpu_share: float | None) -> int | None:
+    """Return when a job stalls. It is blocked if `cpu_share` is None, and otherwise runnable."""
+    detector = StallDetector(TIMEOUT_S)
+    for now in range(INTERVAL_S, HORIZON_S, INTERVAL_S):
+        if (progress := report(now)) is not None:
+            detector.record_progress(progress)
+        if detector.charge(INTERVAL_S, CpuUsage(now * (cpu_share or 0), cpu_share is not None)):
+            return now
+    return None
+
+
+def report_games(decisions: float, now: float) -> Progress:
+    figures = {"decisions": decisions, "decisions_per_s": decisions / now}
+    return Progress(0, 64, "games", None, figures)
+
+
+@pytest.mark.parametrize(
+    ("report", "cpu_share", "stall_s"),
+    [
+        pytest.param(lambda now: None, None, 600, id="blocked at startup"),
+        pytest.param(lambda now: report_games(5, now), None, 600, id="only the rate changes"),
+        pytest.param(lambda now: report_games(5, now), 4.0, 610, id="spinning on four cores"),
+        pytest.param(lambda now: report_games(5, now), 0.25, 2410, id="spinning and starved"),
+        pytest.param(lambda now: report_games(now // 500, now), 1.0, None, id="long games"),
+        pytest.param(lambda now: report_games(now // 3000, now), 0.1, None, id="starved"),
+        pytest.param(lambda now: Progress(1, 5, COMPILING, None), None, 3600, id="compiling"),
+    ],
+)
+def test_stall_time_counts_only_opportunities_to_run(report, cpu_share, stall_s) -> None:
+    assert find_stall_time(report, cpu_share) == stall_s
+
+
+@pytest.mark.parametrize(("code", "runnable"), [("input()", False), ("while 1: pass", True)])
+def test_cpu_usage_distinguishes_blocked_from_runnable(code: str, runnable: bool) -> None:
+    command = [sys.executable, "-S", "-c", f"print(flush=True)\n{code}"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, process_group=0, **pipes) as process:
+        try:
+            process.stdout.readline()
+            deadline = time.monotonic() + 30
+            while measure_cpu_usage(process.pid).is_runnable != runnable:
+                assert time.monotonic() < deadline
+                time.sleep(0.01)
+        finally:
+            process.kill()
+    assert measure_cpu_usage(process.pid) == (0.0, False)
+
+
+async def test_job_with_heartbeats_but_no_progress_fails(tmp_path: Path) -> None:
+    limits = ProcessLimits(silence_s=20, run_s=60, grace_s=10, stall_s=0.5)
+    result, _ = await run(make_process(tmp_path, "stall", limits))
+    assert isinstance(result, Failed)
+    assert "stalled at 0 of 4 games" in result.reason
+
+
+async def test_job_with_advancing_decisions_finishes(tmp_path: Path) -> None:
+    limits = ProcessLimits(silence_s=20, run_s=60, grace_s=10, stall_s=1.0)
+    result, _ = await run(make_process(tmp_path, "long-games", limits))
+    assert isinstance(result, Finished) and not result.partial
