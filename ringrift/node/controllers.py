@@ -5,7 +5,7 @@ no I/O. To add one, write it in `pipeline/` and add it to `build_controllers`.
 """
 
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from ringrift.node.pipeline import departures, expiry, seeding, shared
@@ -40,6 +40,7 @@ class ControlContext:
         now_ms: Unix time in milliseconds.
         unreachable: Returns the nodes that gossip considers dead.
         unable_to_train: Returns the nodes that lack disk or memory, or are backing off.
+        blocked_slots: Returns the slots, by configuration, that are backing off from its self-play.
         shares: Returns each configuration's share of self-play, derived from the ratings.
         is_recovering_files: Returns whether a node may yet recover lost files from a backup.
     """
@@ -51,6 +52,7 @@ class ControlContext:
     now_ms: int
     unreachable: Callable[[], frozenset[str]]
     unable_to_train: Callable[[], frozenset[str]]
+    blocked_slots: Callable[[], Mapping[str, int]]
     shares: Callable[[], Shares]
     is_recovering_files: Callable[[], bool]
 
@@ -93,7 +95,7 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
 
     def queue_selfplay(ctx: ControlContext) -> Sequence[Command]:
         slots = count_active_slots(ctx.state, ctx.unreachable())
-        return populator.decide(ctx.state, ctx.pipeline, slots, ctx.shares())
+        return populator.decide(ctx.state, ctx.pipeline, slots, ctx.shares(), ctx.blocked_slots())
 
     def queue_training(ctx: ControlContext) -> Sequence[Command]:
         return schedule_training(ctx.state, ctx.pipeline, ctx.unreachable(), ctx.unable_to_train())

@@ -25,6 +25,7 @@ from ringrift.node.lifecycle.member import Membership, node_name
 from ringrift.node.lifecycle.restarts import is_planned_restart
 from ringrift.node.node_reports import NodeReports
 from ringrift.node.pipeline.allocation import ShareAllocator, Shares
+from ringrift.node.pipeline.containment import count_blocked_slots
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.rating_tracker import RatingTracker
@@ -35,7 +36,12 @@ from ringrift.node.runtime.loops import (
     Supervisor,
 )
 from ringrift.node.services import ClusterServices, StandaloneServices
-from ringrift.node.state.formats import GOSSIPED_BLOCKERS, GOSSIPED_CIRCUITS, REPLICA_TRACKING
+from ringrift.node.state.formats import (
+    GOSSIPED_BLOCKERS,
+    GOSSIPED_CIRCUITS,
+    LEARNING_CONTROLS,
+    REPLICA_TRACKING,
+)
 from ringrift.node.worker.admission import Admission, decide_admission, find_blocked_kinds
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.kinds import list_input_files
@@ -89,13 +95,20 @@ class LocalNode:
             now_ms=node.clock.wall_ms(),
             unreachable=node.cluster.dead_nodes,
             unable_to_train=self._find_blocked_trainers,
+            blocked_slots=lambda: count_blocked_slots(
+                node.replica.state, self._list_soft_states(), node.cluster.dead_nodes()
+            ),
             shares=self.compute_shares,
             is_recovering_files=node.backups.recovery_is_pending,
         )
 
-    def _find_blocked_trainers(self) -> frozenset[str]:
+    def _list_soft_states(self) -> dict[str, SoftState]:
         reports = {node: entry.state for node, entry in self._node.cluster.soft_states().items()}
         reports[self._node.base.identity.node_id] = self.build_soft_state()
+        return reports
+
+    def _find_blocked_trainers(self) -> frozenset[str]:
+        reports = self._list_soft_states()
         return frozenset(
             node for node, report in reports.items() if "training" in dict(report.hindered or ())
         )
@@ -205,7 +218,12 @@ class LocalNode:
         )  # fmt: skip
         if not supported(GOSSIPED_CIRCUITS):
             return soft
-        return replace(soft, circuits=self._node.base.circuits.counts(self._node.clock.now()))
+        skipped = self._node.worker.list_skipped_work() if supported(LEARNING_CONTROLS) else ()
+        return replace(
+            soft,
+            circuits=self._node.base.circuits.counts(self._node.clock.now()),
+            skipped_configs=tuple(config for kind, config in skipped if kind == "selfplay"),
+        )
 
     def observe(self) -> Observation:
         now, replica, cluster, worker = (

@@ -436,6 +436,8 @@ class Node:
             circuits=self.base.circuits,
             wakeup=self.runner.subscribe(),
             fetch=self.backups.fetch,
+            memory_emergency=lambda: self.host.memory_emergency,
+            publish=self.events.publish,
         )
 
     def _build_replication(self) -> Replication:

@@ -77,7 +77,8 @@ class NodeReport(View, frozen=True, omit_defaults=True):
         at_ms: The node's wall-clock time.
         jobs: The progress of its jobs, with self-play last.
         selfplay_rates: The games per second of one self-play job, by game configuration.
-        gates: The restrictions on each kind of work that has any.
+        gates: The restrictions on each kind of work that has any. Keys such as
+            `training:hex8_2p` hold the circuit breakers of single configurations.
         backup: Its latest backup, or None if backups are not configured.
     """
 

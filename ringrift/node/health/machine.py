@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 import psutil
 
-from ringrift.node.health.resilience import MemoryPressure, Tier
+from ringrift.node.health.resilience import MemoryEmergency, MemoryPressure, Tier
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.limits import detect_usable_memory, get_open_file_limit
 from ringrift.node.runtime.loops import LoopReporter
@@ -274,6 +274,7 @@ class HostMonitor:
         self._cpu_times: Mapping[str, float] | None = None
         self.host = SoftState()
         self.disk_bytes: int | None = None
+        self.memory_emergency: MemoryEmergency | None = None
 
     @property
     def tier(self) -> Tier | None:
@@ -282,9 +283,13 @@ class HostMonitor:
 
     async def run(self, reporter: LoopReporter) -> None:
         while True:
+            sampled_at = self._clock.now()
             cpu, memory, disk_free, readings, problem = await self._blocking(self._measure)
             problem = self._check_gpus(readings) or problem
             self._pressure = self._pressure.with_sample(memory)
+            self.memory_emergency = (
+                MemoryEmergency(memory, sampled_at) if self._pressure.is_emergency(memory) else None
+            )
             gpus = [device.usage for device in readings if device.usage is not None]
             self.host = SoftState(
                 cpu_percent=cpu,

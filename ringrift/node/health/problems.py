@@ -36,7 +36,7 @@ from ringrift.node.health.stalls import (
 )
 from ringrift.node.pipeline.expiry import TimeoutTracker
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.peer import SoftState
+from ringrift.wire.peer import MemoryTier, SoftState
 from ringrift.wire.views import FixStep, ProblemView
 from ringrift.wire.work_kinds import WORK_KINDS
 
@@ -72,6 +72,12 @@ MERGED_INTO = {
 """Map from a secondary problem kind to the root causes on the same node that absorb it."""
 DEFAULT_DISK_FLOOR_BYTES = 2_000_000_000
 """The default of `node.disk_floor_bytes`: with less free space, a node claims no work."""
+MEMORY_EFFECTS: dict[MemoryTier | None, str] = {
+    "WARNING": "it starts no new self-play",
+    "CRITICAL": "it cannot claim work",
+    "EMERGENCY": "it cannot claim work, and stops its jobs, newest first",
+}
+"""The consequence of each memory tier that is reported."""
 MAX_LAG_MS = 200.0
 """99th-percentile event loop lag at which peers may mistake a node for dead."""
 FLAP_COUNT, FLAP_WINDOW_S = 3, 3600.0
@@ -395,14 +401,14 @@ def _find_resource_problems(
                 subject="node",
                 about=row.id,
             )
-        if soft.memory_tier in ("WARNING", "CRITICAL", "EMERGENCY"):
+        if soft.memory_tier in MEMORY_EFFECTS:
             is_severe = soft.memory_tier != "WARNING"
             yield ProblemView(
                 kind="memory_short",
                 severity="problem" if is_severe else "warning",
                 what=f"{name} is low on memory",
                 because=f"memory usage is {soft.memory_percent or 0:.0f}% ({soft.memory_tier})",
-                so="it cannot claim work" if is_severe else "it starts no new self-play",
+                so=MEMORY_EFFECTS[soft.memory_tier],
                 fix=(FixStep(text=f"Stop other programs on {name}, or lower its worker.slots"),),
                 subject="node",
                 about=row.id,

@@ -39,6 +39,14 @@ FORMULA = (
 
 
 @dataclass(frozen=True, slots=True)
+class MemoryEmergency:
+    """A reading at or above the EMERGENCY threshold, taken at monotonic time `sampled_at`."""
+
+    percent: float
+    sampled_at: float
+
+
+@dataclass(frozen=True, slots=True)
 class MemoryPressure:
     """The current memory tier, and the number of consecutive readings outside it."""
 
@@ -62,6 +70,10 @@ class MemoryPressure:
         if abs(streak) < self.samples:
             return replace(self, streak=streak)
         return replace(self, tier=target, streak=0)
+
+    def is_emergency(self, percent: float) -> bool:
+        """Return whether the tier is EMERGENCY and a reading confirms it, without hysteresis."""
+        return self.tier == "EMERGENCY" and percent >= self.thresholds[-1]
 
     def _classify(self, percent: float) -> Tier:
         """Return the tier for one reading, applying hysteresis to the current tier."""

@@ -21,6 +21,7 @@ from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.running import RunningWork
 from ringrift.node.pipeline.training import count_required_slots
+from ringrift.node.runtime.circuits import scoped_circuit_name
 from ringrift.node.state.apply_work import (
     EXCLUSIVE_KINDS,
     Claimant,
@@ -125,9 +126,18 @@ class _Verdict(NamedTuple):
     detail: str = ""
 
 
+_AWAITING_TRIAL = _Verdict(Obstacle.RETRY_DELAY, "a trial job must succeed first")
+
+
 @dataclass(slots=True)
 class _Worker:
-    """A node's capacity. `faults` holds each kind's obstacle, apart from a lack of slots."""
+    """A node's capacity.
+
+    Attributes:
+        faults: Each kind's obstacle, apart from a lack of slots.
+        config_faults: The obstacles of single configurations, by circuit breaker name.
+        trials: The names of the half-open circuit breakers.
+    """
 
     member: Member
     claimant: Claimant
@@ -135,6 +145,7 @@ class _Worker:
     free_slots: int
     can_preempt: bool
     faults: dict[Kind, _Verdict]
+    config_faults: dict[str, _Verdict]
     trials: frozenset[str]
 
     def assess(self, kind: Kind) -> _Verdict:
@@ -151,7 +162,9 @@ class _Worker:
         self.free_slots -= count_required_slots(kind, self.slots)
         self.claimant.record_claim(item)
         if kind in self.trials:
-            self.faults[kind] = _Verdict(Obstacle.RETRY_DELAY, "a trial job must succeed first")
+            self.faults[kind] = _AWAITING_TRIAL
+        if (circuit := scoped_circuit_name(kind, item.config)) in self.trials:
+            self.config_faults[circuit] = _AWAITING_TRIAL
 
 
 _Group = tuple[Kind, str, Needs, str | None, tuple[str, ...]]
@@ -172,6 +185,11 @@ class QueueExplainer:
     def _workers(self) -> dict[str, _Worker]:
         rows = sorted(self._state.members.nodes(), key=lambda row: row.id)
         return {row.id: self._build_worker(row) for row in rows}
+
+    @cached_property
+    def _tripped_circuits(self) -> set[str]:
+        workers = self._workers.values()
+        return {name for worker in workers for name in (*worker.config_faults, *worker.trials)}
 
     def explain_pending(self) -> dict[int, WaitReasonView]:
         """Return the reason for each pending item, by ID, in claim order. Call it only once."""
@@ -222,14 +240,17 @@ class QueueExplainer:
     def _look_up(
         self, item: Item, kind: Kind, excluded: tuple[str, ...]
     ) -> tuple[WaitReasonView, _Worker | None]:
-        is_exclusive = kind in EXCLUSIVE_KINDS
-        group = (kind, item.config if is_exclusive else "", item.needs, item.target, excluded)
+        depends_on_config = (
+            kind in EXCLUSIVE_KINDS
+            or scoped_circuit_name(kind, item.config) in self._tripped_circuits
+        )
+        group = (kind, item.config if depends_on_config else "", item.needs, item.target, excluded)
         result = self._results.get(group)
         if result is not None:
             reason, worker = result
             if worker is None or reason.code not in _CLAIMABLE_CODES:
                 return result  # Claims only add obstacles, so this group stays behind one.
-            if not is_exclusive and worker.free_slots > 0 and kind not in worker.trials:
+            if not depends_on_config and worker.free_slots > 0 and kind not in worker.trials:
                 return result
         result = self._results[group] = self._find_best(replace(item, excluded=excluded), kind)
         return result
@@ -269,6 +290,8 @@ class QueueExplainer:
         if item.target not in (None, worker.member.id):
             return _Verdict(Obstacle.NOT_TARGET, "is not the reserved node")
         verdict = worker.assess(item.kind)
+        if fault := worker.config_faults.get(scoped_circuit_name(item.kind, item.config)):
+            verdict = min(verdict, fault)
         if worker.member.life is None:
             return verdict
         rejection = _REJECTIONS.get(find_rejection(self._tables, worker.claimant, item))
@@ -322,7 +345,12 @@ class QueueExplainer:
                 kind: self._find_fault(row, kind, gates.get(kind), has_report=received is not None)
                 for kind in WORK_KINDS
             },
-            trials=frozenset(kind for kind, gate in gates.items() if gate.trial),
+            config_faults={
+                name: _describe_open_circuit(gate)
+                for name, gate in gates.items()
+                if gate.circuit and name not in WORK_KINDS
+            },
+            trials=frozenset(name for name, gate in gates.items() if gate.trial),
         )
 
     def _read_gossiped_gates(self, row: Member) -> dict[str, ClaimGate]:
@@ -351,8 +379,7 @@ class QueueExplainer:
             if blocker.code != BlockCode.DRAINING:  # The state shows that the drain has ended.
                 return _Verdict(Obstacle.NODE_FAULT, gate.admission)
         if gate is not None and gate.circuit:
-            obstacle = Obstacle.CIRCUIT_BREAKER if gate.failing else Obstacle.RETRY_DELAY
-            return _Verdict(obstacle, gate.circuit)
+            return _describe_open_circuit(gate)
         if not has_report:
             return _Verdict(Obstacle.UNKNOWN, "has a free slot but has not reported its status")
         return _Verdict(Obstacle.STARTING)
@@ -371,6 +398,11 @@ def count_reasons(reasons: Iterable[WaitReasonView]) -> tuple[WaitCountView, ...
         WaitCountView(WaitReasonView(code, text, blocked=blocked), count)
         for (code, text, blocked), count in counts.most_common()
     )
+
+
+def _describe_open_circuit(gate: ClaimGate) -> _Verdict:
+    obstacle = Obstacle.CIRCUIT_BREAKER if gate.failing else Obstacle.RETRY_DELAY
+    return _Verdict(obstacle, gate.circuit)
 
 
 def _closest_first(entry: tuple[Obstacle, _Worker]) -> int:

@@ -262,12 +262,17 @@ class ClusterState:
                 checks.check_row(self._tables, row)
         checks.check_tables(self._tables, self.index)
 
-    def filter_claimable_kinds(self, node: str, kinds: Iterable[Kind]) -> tuple[Kind, ...]:
-        """Return the subset of `kinds` for which the node could claim an item now."""
+    def filter_claimable_kinds(
+        self, node: str, kinds: Iterable[Kind], skip: Iterable[tuple[Kind, str]] = ()
+    ) -> tuple[Kind, ...]:
+        """Return the subset of `kinds` for which the node could claim an item now.
+
+        Items of the (kind, configuration) pairs in `skip` are ignored.
+        """
         kinds, member = tuple(kinds), self.members.rows.get(node)
         if member is None or not member.is_schedulable:
             return ()
-        claimant, found = build_claimant(self._tables, member, kinds), set[Kind]()
+        claimant, found = build_claimant(self._tables, member, kinds, set(skip)), set[Kind]()
         for item in self.work.pending():
             if item.kind not in found and find_rejection(self._tables, claimant, item) is None:
                 found.add(item.kind)

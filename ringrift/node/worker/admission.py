@@ -72,7 +72,7 @@ def decide_admission(
         active: False while the node is draining.
         stop_jobs: Whether the drain deadline has passed.
         tier: Memory pressure. WARNING blocks preemptible work and CRITICAL blocks all work.
-            Running jobs continue in both cases.
+            Running jobs continue until EMERGENCY, when `MemoryShedder` stops them one by one.
         disk_free_bytes: The free disk space.
         disk_floor_bytes: The free disk space required to claim work.
         quarantine: The problem with this node's replica of the state, if any.

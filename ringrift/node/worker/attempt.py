@@ -39,7 +39,7 @@ from ringrift.node.state.formats import (
     SHARD_QUALITY,
 )
 from ringrift.node.state.results import Refused
-from ringrift.node.state.work import Item, Kind, Payload
+from ringrift.node.state.work import Item, Payload
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.job_log import JobLog, format_fields
 from ringrift.node.worker.kinds import get_handler, list_input_files
@@ -83,7 +83,7 @@ class AttemptContext:
 
     Attributes:
         awake_clock: A clock that does not advance while the node is suspended.
-        on_shard: Called with the kind of work and the game count after a shard is registered.
+        on_shard: Called with the item and the game count after a shard is registered.
     """
 
     workspace: Workspace
@@ -96,7 +96,7 @@ class AttemptContext:
     clock: Clock
     awake_clock: Clock
     blocking: BlockingRunner
-    on_shard: Callable[[Kind, int], None]
+    on_shard: Callable[[Item, int], None]
 
 
 class Attempt:
@@ -128,11 +128,17 @@ class Attempt:
         self._registered_games = 0
         self._has_unregistered_shards = False
         self._preempted = False
+        self._timed_out = False
 
     @property
     def is_preemptible(self) -> bool:
         """Whether this is preemptible work that is not already stopping."""
         return self.handler.preemptible and self.stop_reason is None
+
+    @property
+    def is_resumable(self) -> bool:
+        """Whether the job can submit a partial result that the next attempt continues."""
+        return self.handler.resumable and self._state_format >= LEARNING_CONTROLS
 
     @property
     def _state_format(self) -> int:
@@ -154,6 +160,12 @@ class Attempt:
             self._preempted = True
         self.stop(reason)
 
+    def stop_at_time_limit(self) -> None:
+        """Stop the job. Unless it submits a partial result, the attempt fails."""
+        if self.stop_reason is None:
+            self._timed_out = True
+        self.stop("time limit reached")
+
     async def run(self) -> FinalCommand:
         """Run the job and return the command that ends its claim.
 
@@ -166,6 +178,10 @@ class Attempt:
         )
         async with self._log.writing():
             command = await self._run_and_classify()
+            if self._timed_out and isinstance(command, ReturnWork) and not self.environment_changed:
+                command = self._build_failure(
+                    f"job timed out with no result to save; its limit is {item.timeout_s} s"
+                )
             self._log_result(command)
         await self._blocking(self._workspace.prune_job_logs)
         return command
@@ -308,6 +324,7 @@ class Attempt:
             silence_s=context.settings.heartbeat_timeout_s,
             run_s=self.item.timeout_s,
             grace_s=context.settings.stop_grace_s,
+            stall_s=context.settings.stall_timeout_s,
         )
         process = self._process = JobProcess(
             workspace.command, job, self.claim_dir.directory, limits, context.awake_clock
@@ -368,7 +385,7 @@ class Attempt:
         # Once the shard is registered, only the copy in the blob store is needed.
         await self._blocking(partial(path.unlink, missing_ok=True))
         self._registered_games += line.games
-        self._context.on_shard(self.item.kind, line.games)
+        self._context.on_shard(self.item, line.games)
 
     async def _store_file(self, path: Path, sha256: str, size: int) -> None:
         await self._blocking(partial(self._workspace.blobs.add, path, sha256, size))
@@ -377,7 +394,11 @@ class Attempt:
         """Decide whether to complete, release or fail the item."""
         preempted = self._preempted and self._registered_games > 0
         try:
-            if isinstance(final_line, Finished) and (preempted or not final_line.partial):
+            if isinstance(final_line, Finished) and (
+                preempted
+                or not final_line.partial
+                or self.handler.accepts_partial_result(final_line.result, self._state_format)
+            ):
                 return await self._complete(job, final_line.result, preempted=preempted)
             if self.stop_reason is not None:
                 return self._build_release(self.stop_reason, await self._publish_checkpoint(job))

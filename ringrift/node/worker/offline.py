@@ -11,7 +11,7 @@ the state.
 
 from collections.abc import Callable
 from functools import partial
-from itertools import cycle, islice
+from itertools import chain, cycle, islice
 
 import msgspec
 import structlog
@@ -27,6 +27,7 @@ from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
 from ringrift.node.worker.admission import Admission, Slots
+from ringrift.node.worker.breakers import WorkBreakers
 from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds.base import BuildContext, JobError
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
@@ -104,7 +105,9 @@ class OfflineSelfplay:
         self._workspace, self._replica, self._admit, self._slots = workspace, replica, admit, slots
         self._recovery, self._worker, self._pipeline = recovery, worker, pipeline
         self._clock, self._blocking, self._circuits = clock, blocking, circuits
+        self._breakers = WorkBreakers(circuits, lambda: replica.state)
         self._processes: dict[int, JobProcess | None] = {}
+        self._configs: dict[int, str] = {}
         self._started = 0
         self._cached_plan: tuple[int, OfflineWork | str] = (-1, "")
         self._submitting = False
@@ -175,12 +178,22 @@ class OfflineSelfplay:
         return runnable or "no leader; cannot run self-play because no model is stored locally"
 
     def _start_jobs(self, nursery: trio.Nursery, plan: OfflineWork, limit: int) -> None:
-        for config, work in islice(cycle(plan), limit):
+        now = self._clock.now()
+        tripped, blocked = self._breakers.list_tripped(now), self._breakers.list_blocked(now)
+        closed = [(config, work) for config, work in plan if ("selfplay", config) not in tripped]
+        # A half-open breaker allows one trial job.
+        trials = [
+            (config, work)
+            for config, work in plan
+            if ("selfplay", config) in tripped.keys() - blocked
+            and config not in self._configs.values()
+        ]
+        for config, work in islice(chain(trials, cycle(closed)), limit):
             if self._slots.free == 0:
                 break
             self._started += 1
             self._slots.busy += 1
-            self._processes[self._started] = None
+            self._processes[self._started], self._configs[self._started] = None, config
             nursery.start_soon(self._run_job, self._started, config, work)
 
     async def _run_job(self, number: int, config: str, work: SelfplayWork) -> None:
@@ -189,6 +202,7 @@ class OfflineSelfplay:
             silence_s=self._worker.heartbeat_timeout_s,
             run_s=JOB_TIMEOUT_S,
             grace_s=self._worker.stop_grace_s,
+            stall_s=self._worker.stall_timeout_s,
         )
 
         job_log = JobLog(self._workspace.job_logs, OFFLINE_ITEM, self._clock, self._blocking)
@@ -230,14 +244,14 @@ class OfflineSelfplay:
                     job_log.write(f"offline self-play of {config} finished")
             if isinstance(result, Failed):
                 raise JobError(result.reason)
-            self._circuits.record_success("selfplay", self._clock.now())
+            self._breakers.record_success("selfplay", config, self._clock.now())
         except (BlobError, JobError) as error:
-            self._circuits.record_failure(
-                "selfplay", str(error), self._clock.now(), OFFLINE_BACKOFF
+            self._breakers.record_failure(
+                "selfplay", config, str(error), self._clock.now(), OFFLINE_BACKOFF
             )
             log.warning("offline self-play failed", config=config, reason=str(error))
         finally:
-            del self._processes[number]
+            del self._processes[number], self._configs[number]
             self._slots.busy -= 1
 
     async def _submit_shards(self, last: int) -> None:

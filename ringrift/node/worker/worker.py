@@ -5,16 +5,18 @@ its claim is stopped, and a claim that has no attempt is released.
 """
 
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 import structlog
 import trio
+from msgspec import UNSET
 
+from ringrift.node.health.resilience import MemoryEmergency
 from ringrift.node.health.throughput import SelfplayRates
 from ringrift.node.pipeline.expiry import ClaimKey
 from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
-from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
+from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers, scoped_circuit_name
 from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock
 from ringrift.node.runtime.loops import Body, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import WorkerSettings
@@ -29,13 +31,16 @@ from ringrift.node.state.work import Item, Kind
 from ringrift.node.worker.admission import Admission, Slots, choose_kinds
 from ringrift.node.worker.attempt import Attempt, AttemptContext, FinalCommand
 from ringrift.node.worker.attempt import Propose as Propose
+from ringrift.node.worker.breakers import WorkBreakers, WorkKey
 from ringrift.node.worker.kinds import HANDLERS
+from ringrift.node.worker.shedding import MemoryShedder
 from ringrift.node.worker.workspace import (
     Fetch,
     JobRecovery,
     Workspace,
     fetch_without_peers,
 )
+from ringrift.wire.events import AnyEvent, JobShed
 from ringrift.wire.job import GAMES_UNIT
 from ringrift.wire.reports import ClaimGate, shorten
 from ringrift.wire.views import CircuitState, MetricValue, ProgressView
@@ -51,11 +56,11 @@ RETRY_INTERVAL_S = 1.0
 MAX_CLAIMED_ITEMS = 256
 """The limit on items per `ClaimWork`. A node with more slots sends several claims."""
 SOFT_TIMEOUT_FRACTION = 0.9
-"""The fraction of its timeout after which a preemptible job is asked to finish."""
+"""The fraction of its timeout after which a preemptible or resumable job is asked to finish."""
 PREEMPTION_DELAY_S = 10.0
 """Time that pending work waits before preempting a job, multiplied by the number of peers."""
 JOB_BACKOFF = BackoffPolicy(max_delays_s=(60.0, 300.0, 900.0, 3600.0))
-"""Backoff between a failed job and the next claim of the same kind."""
+"""Backoff between a failed job and the next claim of the same kind and configuration."""
 TRIAL_TIMEOUT_S = 300.0
 """Time after which a half-open circuit breaker allows another trial job. Jobs can take hours."""
 UNHEALTHY_THRESHOLD = 3
@@ -83,11 +88,16 @@ class Worker:
         wakeup: Wakeup,
         *,
         fetch: Fetch = fetch_without_peers,
+        memory_emergency: Callable[[], MemoryEmergency | None] = lambda: None,
+        publish: Callable[[AnyEvent], object] = lambda event: None,
     ) -> None:
         self._workspace, self._replica, self._propose = workspace, replica, propose
         self._admit, self.slots, self._settings = admit, slots, settings
         self._clock, self._blocking, self._wakeup = clock, blocking, wakeup
         self._circuits, self._awake_clock = circuits, AwakeClock()
+        self._breakers = WorkBreakers(circuits, lambda: replica.state)
+        self._memory_emergency, self._publish = memory_emergency, publish
+        self._shedder = MemoryShedder()
         self.recovery = JobRecovery(
             workspace,
             settings,
@@ -150,9 +160,9 @@ class Worker:
         return self._selfplay_rates.update(running, self._clock.now())
 
     def describe_gates(self) -> dict[str, ClaimGate]:
-        """Return the local restrictions on claims, for each kind of work that has any."""
+        """Return the local restrictions on claims, by kind of work or by circuit breaker name."""
         admission, now = self._admit(), self._clock.now()
-        recently_started = self._list_recently_started_kinds()
+        recently_started = set[Kind](kind for kind, _ in self._list_recently_started())
         gates: dict[str, ClaimGate] = {}
         for kind in self._settings.kinds:
             state = self._circuits.state(kind, now)
@@ -165,13 +175,29 @@ class Worker:
                     failing=self._circuits.failures(kind) >= UNHEALTHY_THRESHOLD,
                     trial=bool(allowed) and state != "closed",
                 )
+        skipped = self.list_skipped_work()
+        for key in self._breakers.list_tripped(now):
+            name = scoped_circuit_name(*key)
+            gates[name] = ClaimGate(
+                circuit=shorten(self._circuits.describe(name, now)) if key in skipped else "",
+                failing=self._circuits.failures(name) >= UNHEALTHY_THRESHOLD,
+                trial=key not in skipped,
+            )
         return gates
+
+    def list_skipped_work(self) -> tuple[WorkKey, ...]:
+        """Return the work whose configuration's circuit breaker is open or awaits a trial job."""
+        now = self._clock.now()
+        in_trial = self._breakers.list_tripped(now).keys() & self._list_recently_started()
+        return tuple(sorted({*self._breakers.list_blocked(now), *in_trial}))
 
     def describe_failing_kind(self, *kinds: Kind) -> str:
         """Describe the first of `kinds` whose jobs keep failing, or return an empty string."""
-        now = self._clock.now()
-        failing = (kind for kind in kinds if self._circuits.failures(kind) >= UNHEALTHY_THRESHOLD)
-        return next((self._circuits.describe(kind, now) for kind in failing), "")
+        return self._describe_first_failing(kinds)
+
+    def _describe_first_failing(self, circuits: Iterable[str]) -> str:
+        failing = (it for it in circuits if self._circuits.failures(it) >= UNHEALTHY_THRESHOLD)
+        return next((self._circuits.describe(name, self._clock.now()) for name in failing), "")
 
     def claims(self) -> tuple[ClaimKey, ...]:
         """Return the (item, claim) pairs in progress, whose leases must be renewed."""
@@ -182,12 +208,13 @@ class Worker:
         for attempt in self._attempts.values():
             attempt.stop(reason)
 
-    def record_result(self, kind: Kind, command: FinalCommand) -> None:
-        """Record a job's result in the circuit breaker for `kind`, to prevent crash loops."""
+    def record_result(self, item: Item, command: FinalCommand) -> None:
+        """Record a job's result in the circuit breakers, to prevent crash loops."""
+        now = self._clock.now()
         if isinstance(command, CompleteWork):
-            self._circuits.record_success(kind, self._clock.now())
+            self._breakers.record_success(item.kind, item.config, now)
         elif isinstance(command, FailWork):
-            self._circuits.record_failure(kind, command.reason, self._clock.now(), JOB_BACKOFF)
+            self._breakers.record_failure(item.kind, item.config, command.reason, now, JOB_BACKOFF)
 
     async def close(self, reason: str) -> None:
         """Stop claiming, stop all jobs and wait for their results to be submitted.
@@ -222,8 +249,13 @@ class Worker:
             while True:
                 await self._release_orphaned_claims()
                 self._stop_unwanted_attempts()
+                self._shed_newest_job()
+                self._breakers.prune(self._clock.now())
                 status = await self._claim_work(nursery)
-                failure = self.describe_failing_kind(*HANDLERS)
+                tripped = self._breakers.list_tripped(self._clock.now())
+                failure = self._describe_first_failing(
+                    [*HANDLERS, *(scoped_circuit_name(*key) for key in tripped)]
+                )
                 reporter.report(self._collect_metrics(), failure or status, healthy=not failure)
                 await self._wakeup.wait(self._settings.claim_interval_s)
 
@@ -231,8 +263,8 @@ class Worker:
         rejected = {f"rejected: {reason}": count for reason, count in self._rejections.items()}
         return {"slots": self.slots.total, "busy": self.slots.busy, **self._counts, **rejected}
 
-    def _record_shard(self, kind: Kind, games: int) -> None:
-        self._circuits.record_success(kind, self._clock.now())
+    def _record_shard(self, item: Item, games: int) -> None:
+        self._breakers.record_success(item.kind, item.config, self._clock.now())
         self._counts["shards"] += 1
         self._counts["games"] += games
 
@@ -259,6 +291,8 @@ class Worker:
                 attempt.stop(drain_reason)
             elif attempt.is_preemptible and (reason := self._find_preemption_reason(attempt)):
                 attempt.preempt(reason)
+            elif attempt.is_resumable and self._is_near_timeout(attempt):
+                attempt.stop_at_time_limit()
 
     def _find_preemption_reason(self, attempt: Attempt) -> str | None:
         item = attempt.item
@@ -266,8 +300,30 @@ class Worker:
             item.payload, item.config, self._replica.state
         ):
             return reason
+        return "time limit reached" if self._is_near_timeout(attempt) else None
+
+    def _is_near_timeout(self, attempt: Attempt) -> bool:
         elapsed_s = self._awake_clock.now() - attempt.started_at
-        return "time limit reached" if elapsed_s > SOFT_TIMEOUT_FRACTION * item.timeout_s else None
+        return elapsed_s > SOFT_TIMEOUT_FRACTION * attempt.item.timeout_s
+
+    def _shed_newest_job(self) -> None:
+        """Stop the newest job during a memory emergency. The attempt does not count."""
+        running = [attempt for attempt in self._attempts.values() if attempt.slots]
+        emergency, now = self._memory_emergency(), self._clock.now()
+        stopping = any(attempt.stop_reason is not None for attempt in running)
+        if not self._shedder.is_due(emergency, now, stopping=stopping) or not running:
+            return
+        assert emergency is not None
+        item, percent = running[-1].item, emergency.percent
+        reason = f"stopped to free memory: usage is {percent:.0f}% (EMERGENCY)"
+        running[-1].stop(reason)
+        self._counts["shed"] += 1
+        self._publish(
+            JobShed(item=item.id, kind=item.kind, config=item.config, memory_percent=percent)
+        )
+        # A job that causes the emergency itself would otherwise be restarted forever.
+        if self._shedder.record_shed(item.id, now):
+            self._breakers.record_failure(item.kind, item.config, reason, now, JOB_BACKOFF)
 
     async def _claim_work(self, nursery: trio.Nursery) -> str:
         """Claim work for the free slots and return a short status message."""
@@ -275,14 +331,16 @@ class Worker:
         if self._close_reason is not None or not admission.kinds:
             return self._close_reason or admission.reason
         # Check locally first, because even an empty claim adds an entry to the Raft log.
+        skipped = self.list_skipped_work()
         claimable = self._replica.state.filter_claimable_kinds(
-            self._workspace.node_id, admission.kinds
+            self._workspace.node_id, admission.kinds, skipped
         )
         now = self._clock.now()
         circuits: dict[Kind, CircuitState] = {
             kind: self._circuits.state(kind, now) for kind in claimable
         }
-        kinds, single_item = choose_kinds(circuits, self._list_recently_started_kinds())
+        recently_started = set[Kind](kind for kind, _ in self._list_recently_started())
+        kinds, single_item = choose_kinds(circuits, recently_started)
         if claimable and not kinds:
             return self._circuits.describe(claimable[0], now)
         # Do not reuse an exited job's slot until its result, which may be a failure, is recorded.
@@ -292,11 +350,13 @@ class Worker:
         else:
             self._waiting_since = None
         if capacity > 0 and kinds and now >= self._next_claim_at:
+            single_item |= self._is_trial_pending(kinds, skipped)
             command = ClaimWork(
                 node=self._workspace.node_id,
                 boot=self._workspace.boot,
                 kinds=kinds,
                 slots=1 if single_item else min(capacity, MAX_CLAIMED_ITEMS),
+                skip=skipped or UNSET,
             )
             result = (await self._propose(command)).result
             if not isinstance(result, Claimed):
@@ -309,11 +369,19 @@ class Worker:
                 self._start_attempt(nursery, self._replica.state.work.rows[item_id], result.claim)
         return admission.reason or f"{self.slots.busy} of {self.slots.total} slots busy"
 
-    def _list_recently_started_kinds(self) -> set[Kind]:
-        """Return the kinds with a running job that counts as a half-open breaker's trial."""
+    def _is_trial_pending(self, kinds: tuple[Kind, ...], skipped: tuple[WorkKey, ...]) -> bool:
+        """Return whether a claim could be granted work whose breaker allows only one job."""
+        trials = self._breakers.list_tripped(self._clock.now()).keys() - skipped
+        return bool(trials) and any(
+            item.kind in kinds and (item.kind, item.config) in trials
+            for item in self._replica.state.work.pending()
+        )
+
+    def _list_recently_started(self) -> set[WorkKey]:
+        """Return the work with a running job that counts as a half-open breaker's trial."""
         now = self._awake_clock.now()
         return {
-            attempt.item.kind
+            (attempt.item.kind, attempt.item.config)
             for attempt in self._attempts.values()
             if now - attempt.started_at < TRIAL_TIMEOUT_S
         }
@@ -366,7 +434,7 @@ class Worker:
             if isinstance(result, Refused):
                 log.warning("job result was rejected", item=attempt.item.id, reason=result.reason)
             self._counts[_RESULT_METRICS[type(command)]] += 1
-            self.record_result(attempt.item.kind, command)
+            self.record_result(attempt.item, command)
             # A killed job may have finished a shard without reporting it.
             recovered = await self.recovery.recover(attempt.claim_dir)
             self._counts["recovered"] += recovered  # `+= await` would lose concurrent updates.

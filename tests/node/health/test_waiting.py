@@ -73,7 +73,7 @@ class Machine:
             disk_floor_bytes=5,
         )
 
-    def fail_jobs(self, kind: Kind, times: int, *, half_open: bool = False) -> None:
+    def fail_jobs(self, kind: str, times: int, *, half_open: bool = False) -> None:
         policy = BackoffPolicy(max_delays_s=(100.0,), first_s=100.0)
         for number in range(times):
             ago_s = 200 * (times - number - 1 + half_open)
@@ -169,6 +169,9 @@ def disturb(fleet: Fleet, rng: random.Random) -> None:
         if rng.random() < 0.4:
             kind, half_open = rng.choice(WORK_KINDS), rng.random() < 0.5
             machine.fail_jobs(kind, rng.choice((1, 3)), half_open=half_open)
+        if rng.random() < 0.3:
+            circuit = f"{rng.choice(WORK_KINDS)}:{rng.choice((CONFIG, OTHER_CONFIG))}"
+            machine.fail_jobs(circuit, rng.choice((1, 3)), half_open=rng.random() < 0.5)
 
 
 async def test_reasons_agree_with_what_workers_claim(autojump_clock: MockClock) -> None:

@@ -85,7 +85,7 @@ class FakeReplica:
     """A replica with a settable leader, whose state is available only from its uncommitted log."""
 
     def __init__(self, state: ClusterState) -> None:
-        self.log = state
+        self.state = self.log = state
         self.applied_index = 0
         self.leader_id: str | None = None
 

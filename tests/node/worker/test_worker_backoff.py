@@ -47,7 +47,7 @@ async def test_training_runs_before_selfplay_trial(tmp_path: Path, bounds: Const
         async with node.run_worker(worker):
             await node.wait_until(lambda: node.item(item).state == "completed")
             worker.record_result(
-                "selfplay", FailWork(item=item, claim=1, reason="injected failure")
+                node.item(item), FailWork(item=item, claim=1, reason="injected failure")
             )
             await trio.sleep(0.06)
             (shard,) = node.state.shards.rows
@@ -65,14 +65,15 @@ async def test_successful_job_resets_failure_count(tmp_path: Path, bounds: Const
         worker = node.worker("good", 0.0)
         for _ in range(UNHEALTHY_THRESHOLD):
             worker.record_result(
-                "selfplay", FailWork(item=item, claim=1, reason="injected failure")
+                node.item(item), FailWork(item=item, claim=1, reason="injected failure")
             )
             await trio.sleep(0.06)
-        worker.record_result("selfplay", ReturnWork(item=item, claim=1, reason="draining"))
+        worker.record_result(node.item(item), ReturnWork(item=item, claim=1, reason="draining"))
         async with node.run_worker(worker):
             await node.wait_until(lambda: not node.record.healthy)
             worker.record_result(
-                "selfplay", CompleteWork(item=item, claim=1, outcome=SelfplayOutcome(8, 8, 1.0))
+                node.item(item),
+                CompleteWork(item=item, claim=1, outcome=SelfplayOutcome(8, 8, 1.0)),
             )
             await node.wait_until(lambda: node.item(item).state == "completed")
             assert node.record.healthy
