@@ -13,6 +13,7 @@ the reasons for every verdict remain available.
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
 from itertools import takewhile
+from typing import NamedTuple
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -228,15 +229,39 @@ def _filter_matches(items: Iterable[Item], model: Model) -> list[tuple[Item, Eva
 def _is_within_budget(state: ClusterState, config: str, share: float) -> bool:
     """Return whether evaluation has used less than its share of a configuration's core time.
 
-    Only finished items still in the state count. Without any, evaluation is within budget.
+    Automatic rating matches do not count, so that they never make a candidate wait.
     """
-    spent: dict[Kind, float] = dict.fromkeys(WORK_KINDS, 0.0)
-    for kind in spent:
+    spent = measure_core_time(state, config)
+    return rules.evaluation_is_due(spent.evaluation_s, spent.total_s, share)
+
+
+class CoreTime(NamedTuple):
+    """Core-seconds spent on automatic rating matches, on other matches, and on all work."""
+
+    rating_s: float
+    evaluation_s: float
+    total_s: float
+
+
+def measure_core_time(state: ClusterState, config: str) -> CoreTime:
+    """Sum the core time of a configuration's completed items that are still in the state."""
+    rating_s = evaluation_s = total_s = 0.0
+    for kind in WORK_KINDS:
         for item in state.work.matching(config, kind):
             if item.claim is not None and item.ended_at_ms is not None:
                 seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
-                spent[kind] += seconds * _cores_per_item(state, item.claim.node, kind)
-    return rules.evaluation_is_due(spent["evaluation"], sum(spent.values()), share)
+                core_s = seconds * _cores_per_item(state, item.claim.node, kind)
+                total_s += core_s
+                if is_automatic_rating_match(item):
+                    rating_s += core_s
+                elif kind == "evaluation":
+                    evaluation_s += core_s
+    return CoreTime(rating_s, evaluation_s, total_s)
+
+
+def is_automatic_rating_match(item: Item) -> bool:
+    """Return whether an item is a match that only uses spare evaluation time."""
+    return isinstance(item.payload, EvaluationWork) and item.payload.rating == "automatic"
 
 
 def _is_near_deadline(state: ClusterState, config: str) -> bool:
@@ -244,8 +269,11 @@ def _is_near_deadline(state: ClusterState, config: str) -> bool:
 
     The wait runs from the last completed match, or else the first model, to the newest shard.
     """
-    items = state.work.matching(config, "evaluation")
-    ended = [item.ended_at_ms or 0 for item in items if item.state == "completed"]
+    ended = [
+        item.ended_at_ms or 0
+        for item in state.work.matching(config, "evaluation")
+        if item.state == "completed" and not is_automatic_rating_match(item)
+    ]
     last_ms = max(ended, default=state.models.for_config(config)[0].at_ms)
     newest = next(state.shards.newest_first(config), None)
     waited_ms = 0 if newest is None else newest.at_ms - last_ms
@@ -338,10 +366,7 @@ def _plan_chunks(state: ClusterState, model: Model, opponent: str, openings: int
     test, seats = build_champion_test(state, model), Config.parse(model.config).players
     played = model.matches.get(opponent)
     start = 0 if played is None else sum(played.histogram)
-    nodes = sum(
-        row.is_schedulable and row.life is not None and "evaluation" in row.life.abilities.kinds
-        for row in state.members.nodes()
-    )
+    nodes = count_evaluation_nodes(state)
     chunks = [range(start, test.chunk_end(start, openings, seats))]
     while len(chunks) < min(nodes, start // openings):
         end = chunks[-1].stop
@@ -349,6 +374,14 @@ def _plan_chunks(state: ClusterState, model: Model, opponent: str, openings: int
             break
         chunks.append(range(end, test.chunk_end(end, openings, seats)))
     return chunks
+
+
+def count_evaluation_nodes(state: ClusterState) -> int:
+    """Count the schedulable nodes that accept evaluation work."""
+    return sum(
+        row.is_schedulable and row.life is not None and "evaluation" in row.life.abilities.kinds
+        for row in state.members.nodes()
+    )
 
 
 def decide_promotions(state: ClusterState, settings: PromotionSettings) -> list[Command]:

@@ -5,7 +5,7 @@ Fitting takes half a second per thousand models, so it runs in a thread on an im
 registry, and is cached while the matches are unchanged.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
 
@@ -15,20 +15,21 @@ from msgspec import UNSET
 from ringrift.engine.config import CONFIGS
 from ringrift.node.state.models import Model, Status
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationOutcome, TrainingOutcome
+from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, TrainingOutcome
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.rating import (
     Match,
     Score,
     check_diversity,
     confidence_interval,
-    fit_ratings,
 )
+from ringrift.train.stats.selection import estimate_ratings
 from ringrift.wire.views import (
     MatchView,
     ModelsView,
     ModelView,
     RatingView,
+    SeedView,
     TrainingView,
     VerdictView,
 )
@@ -77,8 +78,9 @@ def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = 
     """Return all models, oldest first within each configuration, and the baseline ratings."""
     views: list[ModelView] = []
     baselines: dict[str, dict[str, RatingView]] = {}
+    generations = {m.sha256: m.generation for models in registry.models.values() for m in models}
     for config, models in registry.models.items():
-        ratings = _compute_ratings(_collect_matches(models)) if rated else {}
+        ratings = _compute_ratings(collect_matches(models)) if rated else {}
         known = {model.sha256 for model in models}
         if config in registry.teachers:
             marked = partial(msgspec.structs.replace, warm_start=registry.teachers[config])
@@ -88,7 +90,11 @@ def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = 
         baselines[config] = {
             name: r for name, r in ratings.items() if name not in known and len(name) < 64
         }
-        views += [_build_model_view(registry, model, ratings, now_ms) for model in models]
+        seeds = _find_seeds(models, generations)
+        views += [
+            _build_model_view(registry, model, ratings, seeds[model.sha256], now_ms)
+            for model in models
+        ]
     return ModelsView(
         at=now_ms / 1000,
         anchor=ANCHOR,
@@ -98,12 +104,37 @@ def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = 
     )
 
 
-def _collect_matches(models: tuple[Model, ...]) -> tuple[Match, ...]:
+def _find_seeds(
+    models: Sequence[Model], generations: Mapping[str, int]
+) -> dict[str, SeedView | None]:
+    """Return the source of the transfer that each of a configuration's models descends from.
+
+    A model whose parent has been retired continues the lineage of the previous trained model, or of
+    the transferred model if no earlier trained model remains.
+    """
+    seeds: dict[str, SeedView | None] = {}
+    previous: SeedView | None = None
+    has_trained_model = False
+    for model in models:
+        if model.transferred_from is not None and model.parent is not None:
+            seed = SeedView(model.transferred_from, model.parent, generations.get(model.parent))
+        elif model.parent is None or model.imported is not UNSET:
+            seed = seeds.get(model.parent or "")
+        else:
+            seed = seeds.get(model.parent, previous)
+        seeds[model.sha256] = seed
+        if model.training is not None or not has_trained_model:
+            previous, has_trained_model = seed, model.training is not None
+    return seeds
+
+
+def collect_matches(models: Sequence[Model]) -> tuple[Match, ...]:
+    """Return the valid matches of a configuration's models, in the order of the models."""
     return tuple(
         match
         for model in models
-        for opponent, outcome in model.matches.items()
-        if (match := _to_rated_match(model.sha256, opponent, outcome)) is not None
+        for key, outcome in sorted(model.matches.items())
+        if (match := _to_rated_match(model.sha256, key.removeprefix(RATING_PREFIX), outcome))
     )
 
 
@@ -112,7 +143,7 @@ def _to_rated_match(player: str, opponent: str, outcome: EvaluationOutcome) -> M
     """Return a match for rating, or None if it was a self-match or lacked diversity."""
     if opponent == player or check_diversity(_to_score(outcome)) is not None:
         return None
-    return Match.from_histogram(player, opponent, outcome.histogram)
+    return Match.from_histogram(player, opponent, outcome.histogram, early=outcome.early)
 
 
 def _to_score(outcome: EvaluationOutcome) -> Score:
@@ -121,14 +152,23 @@ def _to_score(outcome: EvaluationOutcome) -> Score:
 
 @lru_cache(maxsize=len(CONFIGS))
 def _compute_ratings(matches: tuple[Match, ...]) -> dict[str, RatingView]:
-    fitted = fit_ratings(matches, ANCHOR, ANCHOR_ELO)
+    fitted = estimate_ratings(matches, ANCHOR, ANCHOR_ELO)
     return {name: _to_view(rating, RatingView) for name, rating in fitted.items()}
 
 
 def _build_model_view(
-    registry: RegistrySnapshot, model: Model, ratings: dict[str, RatingView], now_ms: int
+    registry: RegistrySnapshot,
+    model: Model,
+    ratings: dict[str, RatingView],
+    seed: SeedView | None,
+    now_ms: int,
 ) -> ModelView:
     promoted = registry.promoted.get(model.sha256, ())
+    matches: list[MatchView] = []
+    rating_matches: list[MatchView] = []
+    for key, outcome in sorted(model.matches.items()):
+        group = rating_matches if key.startswith(RATING_PREFIX) else matches
+        group.append(_build_match_view(key.removeprefix(RATING_PREFIX), outcome))
     return ModelView(
         sha256=model.sha256,
         config=model.config,
@@ -138,17 +178,19 @@ def _build_model_view(
         games_seen=model.games_seen,
         age_s=max(0.0, (now_ms - model.at_ms) / 1000),
         rating=ratings.get(model.sha256, UNRATED),
-        matches=tuple(
-            _build_match_view(name, outcome) for name, outcome in sorted(model.matches.items())
-        ),
+        matches=tuple(matches),
         verdict=_to_view(
             model.verdict
             and msgspec.structs.replace(model.verdict, reason=str(model.verdict.reason)),
             VerdictView | None,
         ),
         training=None if model.training is None else _build_training_view(model.training),
-        origin=_describe_origin(model),
+        origin=_describe_origin(model, seed),
         promoted_s=tuple(max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted),
+        rating_matches=tuple(rating_matches),
+        transferred_from=model.transferred_from,
+        seed=seed,
+        architecture=model.provenance.architecture or None,
     )
 
 
@@ -159,9 +201,13 @@ def _build_training_view(training: TrainingOutcome) -> TrainingView:
     )
 
 
-def _describe_origin(model: Model) -> str | None:
+def _describe_origin(model: Model, seed: SeedView | None) -> str | None:
     imported = model.imported
-    return None if imported is UNSET else f"imported from {imported.source} by {imported.by}"
+    if imported is UNSET:
+        return None
+    if model.transferred_from is not None and seed is not None:
+        return f"transferred from {seed.describe()} by {imported.by}"
+    return f"imported from {imported.source} by {imported.by}"
 
 
 @lru_cache(maxsize=MATCH_CACHE_SIZE)

@@ -107,12 +107,17 @@ def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
     """Select every other model in the older half for removal, which preserves the Elo curve.
 
     Former champions are included only if they alone exceed half of the configuration's quota.
+    Transferred models are kept, because they record where their descendants came from.
     """
     models, share = state.models.for_config(config), MAX_KEPT_MODELS // len(state.configs.rows)
     # Adding a configuration lowers every model quota, but that alone must not delete models.
     if len(models) <= share or len(state.models.rows) <= MAX_KEPT_MODELS:
         return []
-    older = [model for model in models[: -(share // 2)] if model.verdict is not None]
+    older = [
+        model
+        for model in models[: -(share // 2)]
+        if model.verdict is not None and model.transferred_from is None
+    ]
     champions = [model for model in older if model.promoted]
     surplus = [model for model in older if not model.promoted][1::2]
     if len(champions) >= share // 2:

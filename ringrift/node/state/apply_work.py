@@ -355,8 +355,8 @@ def _record_match(
     else:
         ended = tables.work.complete(item, position.at_ms, None)
     # Before format 12, only sequential tests were played in chunks.
-    is_fixed_length = is_resumable and (work.rating or len(work.opponent) != SHA256_LENGTH)
-    if is_chunk and not is_fixed_length:
+    starts_test = work.first_opening == 0 and not work.rating
+    if starts_test if is_resumable else is_chunk:
         outcome = replace(outcome, early=True)
     recorded = tables.models.record_match(work.candidate, work.match_key, outcome, partial=is_chunk)
     return Effect(ended.result, ended.events + recorded)

@@ -1,6 +1,6 @@
 """List the files that the cluster still needs and the nodes that hold them.
 
-These are the indexed shards, the models used for self-play, evaluation or rollback, and the
+These are the indexed shards, the models used for self-play, matches or rollback, and the
 optimizer states that training may resume from. All other files can be deleted.
 """
 
@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Literal, NamedTuple
 
+from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import Model, is_trusted
 from ringrift.node.state.tables import Tables
 from ringrift.node.state.work import EvaluationWork, TrainingWork, TransferWork
@@ -15,6 +16,8 @@ from ringrift.node.state.work import EvaluationWork, TrainingWork, TransferWork
 FileKind = Literal["shard", "network", "optimiser"]
 FORMER_CHAMPIONS, SPARE_PARENTS = 2, 2
 """Models kept per configuration: former champions for rollback, and recent training parents."""
+RATING_OPPONENTS = 8
+"""Former champions kept per configuration for rating matches, unless their files are gone."""
 
 
 class NeededFile(NamedTuple):
@@ -53,6 +56,9 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         resumable |= {} if row.champion is None else {row.champion: None}
         weights |= {} if row.generator is None else {row.generator: None}
         weights |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
+        if tables.charter.current.format >= LEARNING_CONTROLS:
+            opponents = champions[-1 - RATING_OPPONENTS :]
+            weights |= dict.fromkeys(model.sha256 for model in opponents if model.holders)
         # Keep the models needed to undo the latest promotions and rollbacks.
         for undoable in (row.former_champions or (), row.rolled_back or ()):
             weights |= dict.fromkeys(undoable[-FORMER_CHAMPIONS:])

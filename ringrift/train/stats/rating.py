@@ -215,7 +215,7 @@ class Match:
         a: The lone player.
         b: The player in all other seats.
         opponents: Number of seats played by `b`.
-        wins_a: Games won by `a`.
+        wins_a: Games won by `a`. A corrected result can be fractional.
         games: Games played.
         effective: Effective sample size (see `effective_games`), or None for independent games.
         early: Whether early stopping was enabled, which biases the score away from even.
@@ -227,7 +227,7 @@ class Match:
     a: str
     b: str
     opponents: int
-    wins_a: int
+    wins_a: float
     games: int
     effective: float | None = None
     early: bool = False
@@ -238,6 +238,11 @@ class Match:
                 f"Invalid match of {self.a} against {self.opponents} x {self.b} with "
                 f"{self.wins_a} wins: expected two different players and 0 to {self.games} wins."
             )
+
+    @property
+    def sample_size(self) -> float:
+        """The number of independent games that carry the same information."""
+        return self.games if self.effective is None else self.effective
 
     @staticmethod
     def from_histogram(a: str, b: str, histogram: Histogram, *, early: bool = False) -> "Match":
@@ -321,7 +326,7 @@ class _Likelihood:
 
 
 def fit_ratings(
-    matches: Sequence[Match], anchor: str, anchor_elo: float = 1200.0
+    matches: Sequence[Match], anchor: str, anchor_elo: float = 1200.0, *, virtual_games: bool = True
 ) -> dict[str, Rating]:
     """Fit maximum-likelihood Elo ratings to a set of matches.
 
@@ -329,6 +334,8 @@ def fit_ratings(
         matches: Results for one game configuration, in any order.
         anchor: The player whose rating is fixed.
         anchor_elo: The anchor's rating.
+        virtual_games: Add one virtual game per pair. If False, the players must be connected by
+            matches that have both wins and losses.
 
     Returns:
         A rating for the anchor and every player in `matches`. Standard errors are relative to the
@@ -345,7 +352,7 @@ def fit_ratings(
     rated: dict[str, Rating] = {anchor: Rating(anchor_elo, 0.0, games[anchor])}
     if names:
         order = {name: place for place, name in enumerate([anchor, *names])}
-        strength, error = _maximize_likelihood(_build_likelihood(played, order))
+        strength, error = _maximize_likelihood(_build_likelihood(played, order, virtual_games))
         for name in names:
             place = order[name]
             elo = anchor_elo + ELO_PER_NAT * float(strength[place])
@@ -388,19 +395,20 @@ def _find_connected_players(matches: Sequence[Match], anchor: str) -> set[str]:
     return found
 
 
-def _build_likelihood(matches: Sequence[Match], order: dict[str, int]) -> _Likelihood:
+def _build_likelihood(
+    matches: Sequence[Match], order: dict[str, int], virtual_games: bool
+) -> _Likelihood:
     wins: dict[tuple[int, int, int], float] = defaultdict(float)
     games: dict[tuple[int, int, int], float] = defaultdict(float)
     for match in matches:
         if match.a in order:
             key = (order[match.a], order[match.b], match.opponents)
-            effective = match.games if match.effective is None else match.effective
-            wins[key] += match.wins_a * effective / match.games
-            games[key] += effective
+            wins[key] += match.wins_a * match.sample_size / match.games
+            games[key] += match.sample_size
     met: dict[frozenset[int], list[tuple[int, int, int]]] = defaultdict(list)
     for key in games:
         met[frozenset(key[:2])].append(key)
-    for keys in met.values():
+    for keys in met.values() if virtual_games else ():
         for key in keys:
             # Split the pair's one virtual game among its seating arrangements.
             games[key] += 1 / len(keys)

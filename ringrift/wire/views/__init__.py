@@ -34,6 +34,7 @@ from ringrift.wire.views.models import (
     ModelsView,
     ModelView,
     RatingView,
+    SeedView,
     TrainingView,
     VerdictView,
 )
@@ -105,6 +106,7 @@ __all__ = [
     "Readiness",
     "ReplicasView",
     "ScoreComponentView",
+    "SeedView",
     "SentinelView",
     "SettingChangeView",
     "SettingView",

@@ -6,13 +6,17 @@ from ringrift.wire.views.base import View
 
 ModelStatus = Literal["candidate", "generator", "champion", "rejected", "retired"]
 
+STANDARD_ERRORS_95 = 1.96
+"""The half-width of a 95% confidence interval, in standard errors."""
+
 
 class RatingView(View, frozen=True):
-    """A maximum-likelihood rating relative to the game configuration's anchor baseline.
+    """A rating relative to the game configuration's anchor baseline.
 
     Attributes:
         elo: The Elo rating, or None if unrated.
-        standard_error: The rating's standard error.
+        standard_error: One standard error, in Elo. The 95% confidence interval, which the CLI and
+            dashboard show after `±`, extends 1.96 standard errors to each side.
         games: The number of rated games.
         warm_start: The baseline whose games trained the first model, or None without a warm start.
     """
@@ -21,6 +25,11 @@ class RatingView(View, frozen=True):
     standard_error: float | None
     games: int
     warm_start: str | None = None
+
+    @property
+    def margin(self) -> float | None:
+        """The half-width of the 95% confidence interval, or None if unrated."""
+        return None if self.standard_error is None else STANDARD_ERRORS_95 * self.standard_error
 
 
 class MatchView(View, frozen=True):
@@ -107,6 +116,26 @@ class TrainingView(View, frozen=True):
     architecture: str | None = None
 
 
+class SeedView(View, frozen=True):
+    """The model from another game configuration that a lineage started from.
+
+    Attributes:
+        config: The source model's game configuration.
+        sha256: The source model's hash.
+        generation: The source model's generation, or None if it has been retired.
+    """
+
+    config: str
+    sha256: str
+    generation: int | None
+
+    def describe(self) -> str:
+        """Return a description such as `hex8_2p generation 12`."""
+        if self.generation is None:
+            return f"{self.config} model {self.sha256[:8]}"
+        return f"{self.config} generation {self.generation}"
+
+
 class ModelView(View, frozen=True):
     """A model's origin, strength and promotion status.
 
@@ -114,16 +143,21 @@ class ModelView(View, frozen=True):
         sha256: The hash of its weights file.
         config: The game configuration.
         generation: The model's sequence number within the configuration.
-        parent: The model that it was trained from.
+        parent: The model that it was trained or transferred from, which may have been retired.
         status: The model's current role. `generator` is the self-play model.
-        games_seen: The configuration's game count when it was trained; 0 if it was imported.
+        games_seen: The configuration's game count when it was trained, or 0 if it was imported or
+            transferred.
         age_s: Seconds since it was published.
         rating: The model's rating.
-        matches: The model's results against each opponent.
+        matches: The model's results against each opponent, excluding `rating_matches`.
         verdict: The model's promotion decision, if any.
-        training: The model's training statistics, or None if it was imported.
-        origin: For an imported model, its source and the member that imported it.
+        training: The model's training statistics, or None if it was imported or transferred.
+        origin: For an imported or transferred model, its source and who requested it.
         promoted_s: Seconds since each of its promotions in this node's history.
+        rating_matches: Fixed-length matches that were played only to improve ratings.
+        transferred_from: For a transferred model, the game configuration of `parent`.
+        seed: For a transferred model and its descendants, the source of the transfer.
+        architecture: The network architecture, if known.
     """
 
     sha256: str
@@ -139,6 +173,10 @@ class ModelView(View, frozen=True):
     training: TrainingView | None
     origin: str | None = None
     promoted_s: tuple[float, ...] = ()
+    rating_matches: tuple[MatchView, ...] = ()
+    transferred_from: str | None = None
+    seed: SeedView | None = None
+    architecture: str | None = None
 
 
 class ModelsView(View, frozen=True):

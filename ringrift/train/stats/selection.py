@@ -1,0 +1,133 @@
+"""Estimate ratings from matches that include promotion tests, correcting their selection bias.
+
+A champion is a candidate whose test went well, partly by luck, and a maximum-likelihood fit adds
+that luck to every later rating. Each test's score is therefore replaced by its posterior mean under
+a prior that is learned from the neighbouring tests, including the failed ones (empirical Bayes;
+Efron, "Tweedie's formula and selection bias", 2011). Neither early stopping nor selection biases a
+posterior mean, but an inaccurate prior does, so a test counts less than a fixed-length match.
+
+`rating.fit_ratings` adds a virtual game to every pair. Once champions win all their games against
+the baselines, those virtual losses accumulate and compress the scale. Here a virtual game is added
+only where a rating would otherwise be infinite.
+
+`benchmarks/ratings.py` measures the bias and the coverage of the resulting intervals.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import cache
+
+import numpy as np
+
+from ringrift.train.stats.rating import ELO_PER_NAT, Match, Rating, Vector, fit_ratings
+
+NEIGHBOURS = 12
+"""Number of tests on each side of a test that determine its prior."""
+TEST_WEIGHT = 2 / 3
+"""Weight of a game in a promotion test, relative to a game in a fixed-length match."""
+
+# A candidate's advantage over the champion, in Elo, follows a Student's t distribution. Its heavy
+# tails keep a single regression or breakthrough from widening the prior of its neighbours.
+_ADVANTAGES = np.arange(-1000.0, 1001.0, 10.0)
+_PRIOR_FREEDOM = 6
+_PRIOR_CENTRES = np.arange(-300.0, 501.0, 10.0)
+_PRIOR_SCALES = np.geomspace(10.0, 240.0, 9)
+_CENTRE_SPREAD = 200.0
+
+
+def estimate_ratings(
+    matches: Sequence[Match], anchor: str, anchor_elo: float = 1200.0
+) -> dict[str, Rating]:
+    """Estimate the ratings of one training run.
+
+    Args:
+        matches: Results for one game configuration, ordered by the lone player's generation.
+            Promotion tests have `early` set, and must include those that failed.
+        anchor: The player whose rating is fixed.
+        anchor_elo: The anchor's rating.
+
+    Returns:
+        A rating for the anchor and every player in `matches`, as for `fit_ratings`.
+    """
+    played = [match for match in matches if match.games]
+    tests = _shrink_tests([match for match in played if match.early])
+    fixed = [match for match in played if not match.early]
+    usable = list(_bound_one_sided_matches([*tests, *fixed]))
+    return fit_ratings(usable, anchor, anchor_elo, virtual_games=False)
+
+
+def _shrink_tests(tests: Sequence[Match]) -> list[Match]:
+    """Replace each test's score with the score expected from its posterior mean advantage."""
+    if not tests:
+        return []
+    priors, log_weights = _build_priors()
+    likelihoods = _compute_likelihoods(tests)
+    evidence = likelihoods @ priors.T
+    means = (likelihoods * _ADVANTAGES) @ priors.T / evidence
+    log_posterior = _sum_neighbours(np.log(evidence)) + log_weights
+    posterior = np.exp(log_posterior - log_posterior.max(axis=1, keepdims=True))
+    advantages = (posterior * means).sum(axis=1) / posterior.sum(axis=1)
+    strengths: list[float] = np.exp(advantages / ELO_PER_NAT).tolist()
+    return [
+        replace(
+            test,
+            wins_a=test.games * strength / (strength + test.opponents),
+            effective=TEST_WEIGHT * test.sample_size,
+        )
+        for test, strength in zip(tests, strengths, strict=True)
+    ]
+
+
+@cache
+def _build_priors() -> tuple[Vector, Vector]:
+    """Return the possible priors as a [priors, advantages] matrix, and their log weights."""
+    centres = np.repeat(_PRIOR_CENTRES, len(_PRIOR_SCALES))
+    scales = np.tile(_PRIOR_SCALES, len(_PRIOR_CENTRES))
+    distances = (_ADVANTAGES - centres[:, None]) / scales[:, None]
+    densities = (1 + distances**2 / _PRIOR_FREEDOM) ** (-(_PRIOR_FREEDOM + 1) / 2)
+    log_weights = -((centres / _CENTRE_SPREAD) ** 2) / 2
+    return densities / densities.sum(axis=1, keepdims=True), log_weights
+
+
+def _compute_likelihoods(tests: Sequence[Match]) -> Vector:
+    """Return a [tests, advantages] matrix of binomial likelihoods, scaled to a maximum of 1."""
+    games = np.array([[test.sample_size] for test in tests])
+    scores = np.array([[test.wins_a / test.games] for test in tests])
+    edges = _ADVANTAGES / ELO_PER_NAT - np.log([[test.opponents] for test in tests])
+    logs = games * (scores * edges - np.logaddexp(0.0, edges))
+    return np.exp(logs - logs.max(axis=1, keepdims=True))
+
+
+def _sum_neighbours(rows: Vector) -> Vector:
+    """Sum each row with its neighbours. Near either end, the window shifts to keep its length."""
+    length = min(len(rows), 2 * NEIGHBOURS + 1)
+    starts = np.clip(np.arange(len(rows)) - NEIGHBOURS, 0, len(rows) - length)
+    totals = np.vstack([np.zeros_like(rows[:1]), np.cumsum(rows, axis=0)])
+    return totals[starts + length] - totals[starts]
+
+
+def _bound_one_sided_matches(matches: Sequence[Match]) -> Iterator[Match]:
+    """Add a virtual game to each one-sided match whose players are not otherwise connected."""
+    groups: dict[str, str] = {}
+
+    def find_group(player: str) -> str:
+        while (parent := groups.get(player, player)) != player:
+            groups[player] = groups.get(parent, parent)
+            player = parent
+        return player
+
+    for match in sorted(matches, key=_is_one_sided):
+        one, other = find_group(match.a), find_group(match.b)
+        groups[one] = other
+        yield _add_virtual_game(match) if one != other and _is_one_sided(match) else match
+
+
+def _is_one_sided(match: Match) -> bool:
+    return match.wins_a in (0, match.games)
+
+
+def _add_virtual_game(match: Match) -> Match:
+    """Add one game with an even score to the effective sample, keeping the game count."""
+    wins = match.sample_size * match.wins_a / match.games + 1 / (match.opponents + 1)
+    effective = match.sample_size + 1
+    return replace(match, wins_a=match.games * wins / effective, effective=effective)
