@@ -377,7 +377,14 @@ class SyntheticCluster:
             feedback=tuple(
                 _build_feedback(name, config)
                 for config in self._configs
-                for name in ("velocity", "promotion", "regression", "quality", "growth")
+                for name in (
+                    "velocity",
+                    "promotion",
+                    "regression",
+                    "quality",
+                    "exploration",
+                    "growth",
+                )
             ),
             readiness="ready",
             wait_reasons=tuple(

@@ -58,6 +58,16 @@ def test_feedback_shows_duration_and_who_changed_it(node: FakeNode, data: Path) 
     assert second.endswith("hour of a slot); former-member turned it off")
 
 
+def test_feedback_shows_the_cause_and_every_adjustment(node: FakeNode, data: Path) -> None:
+    effects = {"temperature": 1.5, "share": 1.25}
+    row = replace(VELOCITY, name="exploration", on=True, adjustments=effects, cause="loss jump")
+    node.status = replace(node.status, feedback=(row,))
+    output = ringrift("feedback", "--data", data).stdout
+    assert "(loss jump)" in output and "temperature ×1.5, share ×1.25" in output
+    assert ringrift("feedback", "off", "exploration", "--data", data).returncode == 0
+    assert node.actions == [ShareSettings(values=(("pipeline.feedback_exploration", "false"),))]
+
+
 def test_config_set_parses_priorities(node: FakeNode, data: Path) -> None:
     assignment = "pipeline.priorities=hexagonal_4p=2, hex8_2p=0.5"
     assert ringrift("config", "set", assignment, "--data", data).returncode == 0

@@ -187,6 +187,19 @@ def test_feedback_loops_read_as_signal_effect_and_state(cluster):
     assert "no data yet" in screen.find_line("plateau")
 
 
+def test_feedback_loops_show_their_cause_and_every_adjustment(cluster):
+    status = cluster.status()
+    effects = {"temperature": 1.5, "learning_rate": 0.69}
+    rows = tuple(
+        replace(row, factor=1.5, adjustments=effects, cause="training #7 failed")
+        for row in status.feedback
+        if row.name == "exploration"
+    )
+    cluster.status = lambda: replace(status, feedback=rows)
+    line = PureDashboard(cluster, "learning").find_line("→ exploration")
+    assert "training #7 failed" in line and "temperature ×1.5, LR ×0.69" in line
+
+
 def test_learning_estimates_the_games_before_the_next_training_job(cluster):
     cluster.items = cluster.items[3:9]
     assert "200 more games" in PureDashboard(cluster, "learning").text

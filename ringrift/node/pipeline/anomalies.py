@@ -54,6 +54,11 @@ class LossHistory:
         """The learning rate multiplier for the next job, at most 1."""
         return damp_learning_rate(self.boost)
 
+    @property
+    def share_factor(self) -> float:
+        """The self-play share multiplier. More games are useless while training fails."""
+        return 1.0 if self.jobs and self.jobs[-1].failed else self.boost
+
 
 def read_loss_history(state: ClusterState, config: str) -> LossHistory:
     """Return a configuration's recent training jobs and their anomalies."""
@@ -83,10 +88,10 @@ def _check_completed_jobs(state: ClusterState, config: str) -> list[TrainingResu
 
 def _describe_anomaly(outcome: TrainingOutcome, generation: int, earlier: list[float]) -> str:
     if has_excess_spikes(outcome.loss_spikes or 0, outcome.steps):
-        return f"{outcome.loss_spikes} loss spikes in generation {generation}"
+        return f"loss spikes in gen {generation}"
     loss = _sum_validation_losses(outcome)
     if loss is not None and is_loss_jump(loss, earlier):
-        return f"loss jump in generation {generation}"
+        return f"loss jump in gen {generation}"
     return ""
 
 

@@ -72,8 +72,7 @@ def find_regression(challengers: Sequence[Model], champion: str) -> Trigger | No
     for age, model in enumerate(challengers[:RECENT_CHALLENGERS]):
         severity = grade_regression(matches[age:])
         if (boost := decay_boost(SEVERITY_BOOSTS[severity], age)) > 1:
-            description = f"{severity.name.lower()} regression in generation {model.generation}"
-            triggers.append(Trigger(description, boost, model.at_ms))
+            triggers.append(Trigger(f"{severity.name.lower()} regression", boost, model.at_ms))
     return max(triggers, key=lambda trigger: trigger.boost, default=None)
 
 
@@ -92,7 +91,7 @@ def _find_stall(state: ClusterState, config: str) -> Trigger | None:
     if unsuccessful[0].games_seen < STALL_GAMES_RATIO * champion.games_seen:
         return None
     return Trigger(
-        f"{len(unsuccessful)} candidates without a promotion",
+        f"stall of {len(unsuccessful)} candidates",
         required_exploration_boost(0, len(unsuccessful)),
         unsuccessful[0].at_ms,
     )

@@ -222,7 +222,7 @@ def _measure_exploration(
     factors: dict[Adjustment, float] = {
         "temperature": boost,
         "learning_rate": losses.learning_rate_factor,
-        "share": losses.boost,
+        "share": losses.share_factor,
     }
     return replace(
         row,

@@ -167,13 +167,12 @@ def extract_features(data: Dataset) -> SampleFeatures:
     phase = data.states[:, PHASE].astype(np.int64)
     game = data.game
     chained = np.append(phase[1:] == CHAIN_CAPTURE, False) & (np.append(game[1:], -1) == game)
-    # Models (a hash or "untrained") play with search. Any other source is a baseline.
-    searched = [len(name) == 64 or name == b"untrained" for name in data.source.tolist()]
     return SampleFeatures(
         rows=data.rows,
         progress=(data.turn_numbers(rows) / data.turns[game]).astype(np.float32),
         phase=phase,
-        source=np.where(searched, "high", "base")[game],
+        # Moves from warm-start games and imported records were not searched.
+        source=np.where(data.simulations > 0, "high", "base"),
         chain_start=chained & (phase != CHAIN_CAPTURE),
     )
 

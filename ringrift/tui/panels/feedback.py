@@ -70,7 +70,7 @@ def _list_effects(view: FeedbackView) -> list[str]:
         is_neutral = is_switch or view.factor == 1
         adjustments = {} if is_neutral else {view.effect.removeprefix("self-play "): view.factor}
     return effects + [
-        f"{_ADJUSTMENT_LABELS.get(name, name)} ×{factor:.2f}"
+        f"{_ADJUSTMENT_LABELS.get(name, name)} ×{round(factor, 2):g}"
         for name, factor in adjustments.items()
     ]
 
