@@ -83,7 +83,7 @@ class SelfplayScheduler:
         allowances = compute_queue_allowances(state, shares.views, slots, blocked_slots)
         for _ in range(missing):
             exhausted = {config for config, allowance in allowances.items() if allowance == 0}
-            if exhausted == shares.views.keys():
+            if exhausted == set(shares.views):
                 break
             config, games = turns.next(exhausted)
             if config in allowances:

@@ -29,7 +29,7 @@ def score_games(data: Dataset) -> NDArray[np.float32]:
 
 def _measure_searches(data: Dataset, game: int) -> tuple[float, float]:
     """Return the mean simulations and normalized policy entropy of a game's full searches."""
-    rows = np.arange(data.starts[game], data.starts[game + 1])
+    rows = np.arange(int(data.starts[game]), int(data.starts[game + 1]), dtype=np.int64)
     choices = data.offsets[rows + 1] - data.offsets[rows]
     rows, choices = rows[choices > 1], choices[choices > 1]
     if not len(rows):
@@ -44,8 +44,9 @@ def _measure_searches(data: Dataset, game: int) -> tuple[float, float]:
 
 def _find_repeated_positions(data: Dataset) -> NDArray[np.bool_]:
     """Return a mask of the samples whose position occurs in an earlier game."""
-    keys = np.random.default_rng(0).integers(2**64, size=data.states.shape[1], dtype=np.uint64)
-    hashes = np.concatenate(
+    rng, width = np.random.default_rng(0), int(data.states.shape[1])
+    keys: NDArray[np.uint64] = rng.integers(2**64, size=width, dtype=np.uint64)
+    hashes: NDArray[np.uint64] = np.concatenate(
         [
             data.states[start : start + _HASH_CHUNK_ROWS].astype(np.uint64) @ keys
             for start in range(0, data.rows, _HASH_CHUNK_ROWS)

@@ -121,6 +121,7 @@ class FeedbackCluster:
             now_ms=self.now_ms,
             unreachable=frozenset,
             unable_to_train=frozenset,
+            blocked_slots=dict,
             shares=self.shares,
             is_recovering_files=lambda: False,
         )
