@@ -5,7 +5,8 @@ from collections.abc import Sequence
 from ringrift.cli.table import format_fields, format_table
 from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile
 from ringrift.tui import text
-from ringrift.wire.views import ModelsView, ModelView, RatingView
+from ringrift.tui.model_index import label_matches
+from ringrift.wire.views import ModelsView, ModelView, RatingView, SeedView
 
 MAX_SHOWN_ANCESTORS = 8
 
@@ -17,7 +18,16 @@ def format_status(status: str) -> str:
 
 def format_model_table(models: Sequence[ModelView]) -> list[str]:
     """Format one row for each model."""
-    header = ("CONFIG", "GEN", "HASH", "STATUS", "ELO", "RATED GAMES", "TRAINING GAMES", "AGE")
+    header = (
+        "CONFIG",
+        "GEN",
+        "HASH",
+        "STATUS",
+        "ELO ± 95%",
+        "RATED GAMES",
+        "TRAINING GAMES",
+        "AGE",
+    )
     rows = [
         (
             model.config,
@@ -26,12 +36,27 @@ def format_model_table(models: Sequence[ModelView]) -> list[str]:
             format_status(model.status),
             _format_elo(model.rating),
             f"{model.rating.games:,}",
-            "imported" if model.origin else f"{model.games_seen:,}",
+            _format_training_games(model),
             text.age(model.age_s),
         )
         for model in models
     ]
-    return format_table(header, rows, right=("GEN", *header[4:]))
+    right = ("GEN", *header[4:])
+    if not any(model.seed for model in models):
+        return format_table(header, rows, right=right)
+    seeds = ("" if model.seed is None else _format_seed(model.seed) for model in models)
+    seeded_rows = [(*row, seed) for row, seed in zip(rows, seeds, strict=True)]
+    return format_table((*header, "SEEDED FROM"), seeded_rows, right=right)
+
+
+def _format_training_games(model: ModelView) -> str:
+    if model.transferred_from is not None:
+        return "transferred"
+    return "imported" if model.origin else f"{model.games_seen:,}"
+
+
+def _format_seed(seed: SeedView) -> str:
+    return _format_ancestor(Ancestor(seed.sha256, seed.generation, seed.config))
 
 
 def format_model(model: ModelView, metadata: ExportMetadata, view: ModelsView) -> list[str]:
@@ -41,23 +66,28 @@ def format_model(model: ModelView, metadata: ExportMetadata, view: ModelsView) -
     if model.origin is not None:
         fields.append(("Origin", model.origin))
     else:
+        if model.seed is not None:
+            fields.append(("Origin", f"seeded from {model.seed.describe()}"))
         fields.append(("Training games", f"{model.games_seen:,}"))
+    if model.architecture is not None:
+        fields.append(("Architecture", text.architecture(model.architecture)))
     if model.verdict is not None:
         parts = (model.verdict.decision, model.verdict.reason)
         fields.append(("Verdict", ": ".join(filter(None, parts))))
     lines = format_fields(fields)
-    if model.matches:
+    if matches := label_matches(model):
         names = {other.sha256: f"generation {other.generation}" for other in view.models}
         rows = [
             (
                 names.get(match.opponent, match.opponent[:12]),
+                kind,
                 f"{match.games:,}",
                 f"{match.score:.1%}",
                 f"{match.low:.1%} to {match.high:.1%}",
             )
-            for match in model.matches
+            for kind, match in matches
         ]
-        header = ("OPPONENT", "GAMES", "SCORE", "95% INTERVAL")
+        header = ("OPPONENT", "KIND", "GAMES", "SCORE", "95% INTERVAL")
         lines += ["", *format_table(header, rows, right=("GAMES", "SCORE"))]
     if model.verdict is not None and model.verdict.checks:
         results = {True: "passed", False: "failed", None: "inconclusive"}
@@ -87,7 +117,7 @@ def _list_export_fields(metadata: ExportMetadata) -> list[tuple[str, str]]:
     if metadata.rating is not None:
         rating = (
             f"{_format_elo(metadata.rating)} Elo from {metadata.rating.games:,} games "
-            f"({metadata.anchor} = {metadata.anchor_elo:.0f})"
+            f"(95% interval; {metadata.anchor} = {metadata.anchor_elo:.0f})"
         )
     return [
         ("Hash", metadata.sha256),
@@ -100,15 +130,17 @@ def _list_export_fields(metadata: ExportMetadata) -> list[tuple[str, str]]:
 
 
 def _format_lineage(lineage: Sequence[Ancestor]) -> str:
-    names = [
-        ancestor.sha256[:12] if ancestor.generation is None else f"gen{ancestor.generation}"
-        for ancestor in lineage[:MAX_SHOWN_ANCESTORS]
-    ]
+    names = [_format_ancestor(ancestor) for ancestor in lineage[:MAX_SHOWN_ANCESTORS]]
     return ", ".join([*names, *(["…"] if len(lineage) > len(names) else [])]) or "none"
+
+
+def _format_ancestor(ancestor: Ancestor) -> str:
+    name = ancestor.sha256[:12] if ancestor.generation is None else f"gen{ancestor.generation}"
+    return name if ancestor.config is None else f"{ancestor.config} {name}"
 
 
 def _format_elo(rating: RatingView) -> str:
     if rating.elo is None:
         return text.UNKNOWN
-    error = "" if rating.standard_error is None else f" ± {rating.standard_error:.0f}"
-    return f"{rating.elo:.0f}{error}"
+    margin = "" if rating.margin is None else f" ± {rating.margin:.0f}"
+    return f"{rating.elo:.0f}{margin}"

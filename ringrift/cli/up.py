@@ -158,8 +158,10 @@ class LiveView:
             known = self._known_models.get(model.sha256)
             if known is None:
                 yield format_new_model(model)
-            old = {} if known is None else {match.opponent: match for match in known.matches}
-            changed = [match for match in model.matches if old.get(match.opponent) != match]
+            old = () if known is None else (*known.matches, *known.rating_matches)
+            changed = [
+                match for match in (*model.matches, *model.rating_matches) if match not in old
+            ]
             for match in changed:
                 yield (
                     f"evaluated {_format_model_name(model)} against {text.player(match.opponent)}: "
@@ -186,6 +188,7 @@ def format_status_line(status: StatusView) -> str:
         summary += f", {text.count(config.games_since_training)} games since it was trained"
         if config.champion is not None:
             rating = text.elo(config.champion_rating)
+            rating += "" if rating == text.UNKNOWN else " (95%)"
             summary += f", champion {text.player(config.champion)} Elo {rating}"
         parts.append(summary + (" (paused)" if config.mode == "paused" else ""))
     for work in status.work:
@@ -244,7 +247,7 @@ def format_ratings(models: ModelsView, config: str) -> Iterator[str]:
     known.sort(key=lambda pair: -(pair[1].elo or 0.0))
     if known:
         ladder = ", ".join(f"{name} {text.elo(rating)}" for name, rating in known[:8])
-        yield f"    Elo ± standard error ({models.anchor} = {models.anchor_elo:.0f}): {ladder}"
+        yield f"    Elo ± 95% interval ({models.anchor} = {models.anchor_elo:.0f}): {ladder}"
 
 
 def _format_intro(status: StatusView, models: ModelsView) -> Iterator[str]:

@@ -2,7 +2,9 @@
 
 import shlex
 import sys
+from collections.abc import Sequence
 from http import HTTPStatus
+from itertools import combinations
 from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import App, Parameter
@@ -30,11 +32,14 @@ from ringrift.cli.work_report import fetch_work, format_work_detail, format_work
 from ringrift.tui.summary import build_display_names
 from ringrift.wire import actions
 from ringrift.wire.details import WorkDetailView
-from ringrift.wire.views import StatusView
+from ringrift.wire.views import ModelView, StatusView
 from ringrift.wire.work_kinds import Kind
 
 if TYPE_CHECKING:
     from ringrift.client import Client
+
+MAX_ROUND_ROBIN_MODELS = 9
+"""The champion and the former champions whose files the cluster keeps."""
 
 work = App(name="work")
 
@@ -121,6 +126,14 @@ def add(
     model: Annotated[
         str | None, Parameter(help=f"Model to evaluate: {MODEL_HELP}. Default: champion.")
     ] = None,
+    round_robin: Annotated[
+        int | None,
+        number(
+            "Queue a match for every pair among this many of the latest champions.",
+            2,
+            MAX_ROUND_ROBIN_MODELS,
+        ),
+    ] = None,
     openings: Annotated[
         int | None,
         number(
@@ -146,10 +159,28 @@ def add(
         ("--games", games, "selfplay"),
         ("--against", against, "evaluation"),
         ("--model", model, "evaluation"),
+        ("--round-robin", round_robin, "evaluation"),
         ("--openings", openings, "evaluation"),
     ):
         if value is not None and kind != required_kind:
             fail(f"{option} requires --kind {required_kind}, but the kind is {kind}.", 2)
+    if round_robin is not None:
+        if against is not None or model is not None:
+            fail("--round-robin chooses its own players. Omit --model and --against.", 2)
+        with open_client(target) as client:
+            requests = [
+                actions.AddEvaluation(
+                    config=name,
+                    opponent=older,
+                    model=newer,
+                    openings=openings,
+                    priority=priority,
+                    node=node,
+                )
+                for newer, older in _pair_champions(client.models().models, name, round_robin)
+            ]
+            submit_all(client, requests, as_json=as_json)
+        return
     match kind:
         case "selfplay":
             request = actions.AddSelfplay(
@@ -167,6 +198,18 @@ def add(
                 node=node,
             )
     submit_action(target, request, as_json=as_json)
+
+
+def _pair_champions(models: Sequence[ModelView], config: str, count: int) -> list[tuple[str, str]]:
+    """Return all (newer, older) pairs among the latest champions, or exit if there are too few."""
+    from ringrift.tui.model_index import was_champion
+
+    champions = [model.sha256 for model in models if model.config == config and was_champion(model)]
+    if len(champions) < count:
+        fail(
+            f"--round-robin {count} needs {count} champions, but {config} has {len(champions)}.", 2
+        )
+    return list(combinations(reversed(champions[-count:]), 2))
 
 
 def _resolve_opponent(target: Target, value: str, config: str) -> str:

@@ -20,18 +20,19 @@ from ringrift.learn.events import (
     TrainingFinished,
     TrainingStarted,
 )
-from ringrift.learn.progress import Candidate, Pairing, Progress
+from ringrift.learn.progress import Candidate, Pairing, Progress, is_model
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.rating import (
+    NORMAL_95,
     Match,
     Rating,
     Snapshot,
     check_diversity,
     confidence_interval,
-    fit_ratings,
     pace,
     velocity,
 )
+from ringrift.train.stats.selection import estimate_ratings
 from ringrift.wire.job import Progress as Advance
 
 _COLUMNS = 100
@@ -54,12 +55,14 @@ class JobActivity:
 def compute_ratings(progress: Progress) -> dict[str, Rating]:
     """Return ratings by model hash or baseline name, with the heuristic anchored at 1200."""
     matches = [
-        Match.from_histogram(candidate.sha256, opponent, pairing.histogram)
+        Match.from_histogram(
+            candidate.sha256, opponent, pairing.histogram, early=is_model(opponent)
+        )
         for candidate in progress.candidates
         for opponent, pairing in candidate.pairings.items()
         if check_diversity(pairing.score()) is None
     ]
-    return fit_ratings(matches, HEURISTIC, ANCHOR_ELO)
+    return estimate_ratings(matches, HEURISTIC, ANCHOR_ELO)
 
 
 def render_page(
@@ -242,7 +245,8 @@ def _format_velocity(champions: Sequence[Candidate], rated: Mapping[str, Rating]
     found = velocity(snapshots)
     if found is None:
         return "unknown (needs two rated champions)"
-    return f"{found.elo_per_hour:+,.0f} ± {found.standard_error:,.0f} Elo/h ({pace(found)})"
+    margin = NORMAL_95 * found.standard_error
+    return f"{found.elo_per_hour:+,.0f} ± {margin:,.0f} Elo/h (95%, {pace(found)})"
 
 
 def _is_promoted(candidate: Candidate) -> bool:
@@ -250,7 +254,7 @@ def _is_promoted(candidate: Candidate) -> bool:
 
 
 def _format_candidate_table(progress: Progress, rated: Mapping[str, Rating]) -> list[str]:
-    head = f"  {'model':<9}{'at':>8}  {'Elo':<14}{'decision':<11}scores"
+    head = f"  {'model':<9}{'at':>8}  {'Elo ± 95%':<14}{'decision':<11}scores"
     lines = [head] if progress.candidates else []
     for candidate in progress.candidates[-_SHOWN_CANDIDATES:][::-1]:
         decision = "waiting" if candidate.verdict is None else candidate.verdict.decision
@@ -266,7 +270,7 @@ def _format_candidate_table(progress: Progress, rated: Mapping[str, Rating]) -> 
 
 
 def format_elo(rating: Rating | None) -> str:
-    """Format a rating with its standard error, or return "unknown"."""
+    """Format a rating with the margin of its 95% interval, or return "unknown"."""
     if rating is None or rating.elo is None or rating.standard_error is None:
         return "unknown"
-    return f"{rating.elo:.0f} ± {rating.standard_error:.0f}"
+    return f"{rating.elo:.0f} ± {NORMAL_95 * rating.standard_error:.0f}"

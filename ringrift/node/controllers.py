@@ -8,7 +8,7 @@ import itertools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from ringrift.node.pipeline import departures, expiry, seeding, shared
+from ringrift.node.pipeline import departures, expiry, seeding, shared, tournament
 from ringrift.node.pipeline.allocation import Shares
 from ringrift.node.pipeline.evaluation import (
     choose_selfplay_models,
@@ -24,6 +24,7 @@ from ringrift.node.raft import autopilot
 from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state.commands import Command
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.views import ModelsView
 
 SESSION_TTL_S = 600.0
 REAP_GRACE_S = 60.0
@@ -42,6 +43,7 @@ class ControlContext:
         unable_to_train: Returns the nodes that lack disk or memory, or are backing off.
         blocked_slots: Returns the slots, by configuration, that are backing off from its self-play.
         shares: Returns each configuration's share of self-play, derived from the ratings.
+        models: The latest ratings, or None until they have been computed.
         is_recovering_files: Returns whether a node may yet recover lost files from a backup.
     """
 
@@ -54,6 +56,7 @@ class ControlContext:
     unable_to_train: Callable[[], frozenset[str]]
     blocked_slots: Callable[[], Mapping[str, int]]
     shares: Callable[[], Shares]
+    models: ModelsView | None
     is_recovering_files: Callable[[], bool]
 
     @property
@@ -103,6 +106,11 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
     def queue_transfers(ctx: ControlContext) -> Sequence[Command]:
         return seeding.schedule_transfers(ctx.state, ctx.pipeline, ctx.unreachable())
 
+    def queue_rating_matches(ctx: ControlContext) -> Sequence[Command]:
+        return tournament.schedule_rating_matches(
+            ctx.state, ctx.pipeline, ctx.models, ctx.now_ms, ctx.unreachable()
+        )
+
     def retire_data(ctx: ControlContext) -> Sequence[Command]:
         return retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms)
 
@@ -134,6 +142,7 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
         Controller("retirement", fast, retire_data, reactive=False),
         Controller("evaluation", fast, lambda ctx: schedule_evaluations(ctx.state, ctx.pipeline)),
         Controller("promotion", fast, record_verdicts),
+        Controller(tournament.NAME, fast, queue_rating_matches, reactive=False),
         Controller(
             "generator", fast, lambda ctx: choose_selfplay_models(ctx.state, ctx.unreachable())
         ),

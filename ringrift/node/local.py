@@ -99,6 +99,7 @@ class LocalNode:
                 node.replica.state, self._list_soft_states(), node.cluster.dead_nodes()
             ),
             shares=self.compute_shares,
+            models=node.ratings.models,
             is_recovering_files=node.backups.recovery_is_pending,
         )
 

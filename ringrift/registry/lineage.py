@@ -11,11 +11,13 @@ def build_export_metadata(model: ModelView, view: ModelsView) -> ExportMetadata:
     """Describe a model with its rating and its nearest `MAX_ANCESTORS` ancestors."""
     known = {other.sha256: other for other in view.models}
     lineage: list[Ancestor] = []
-    parent = model.parent
+    parent, config = model.parent, model.transferred_from
     while parent is not None and len(lineage) < MAX_ANCESTORS:
         ancestor = known.pop(parent, None)
-        lineage.append(Ancestor(parent, None if ancestor is None else ancestor.generation))
-        parent = None if ancestor is None else ancestor.parent
+        lineage.append(Ancestor(parent, None if ancestor is None else ancestor.generation, config))
+        if ancestor is None:
+            break
+        parent, config = ancestor.parent, ancestor.transferred_from or config
     return ExportMetadata(
         sha256=model.sha256,
         config=model.config,

@@ -7,10 +7,10 @@ from math import hypot
 from typing import Final
 
 from ringrift.tui.text import player
-from ringrift.wire.views import ModelsView, ModelView
+from ringrift.wire.views import MatchView, ModelsView, ModelView
+from ringrift.wire.views.models import STANDARD_ERRORS_95
 
 DAY_S: Final = 86_400
-STANDARD_ERRORS_95: Final = 1.96
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,9 +21,14 @@ class Gain:
     error: float
 
     @property
+    def margin(self) -> float:
+        """The half-width of the 95% confidence interval."""
+        return STANDARD_ERRORS_95 * self.error
+
+    @property
     def is_significant(self) -> bool:
         """Whether the 95% confidence interval excludes zero."""
-        return abs(self.elo) > STANDARD_ERRORS_95 * self.error
+        return abs(self.elo) > self.margin
 
 
 def average_gains(gains: Sequence[Gain]) -> Gain:
@@ -36,6 +41,14 @@ def was_champion(model: ModelView) -> bool:
     """Return whether a model is or has been champion."""
     promoted = model.verdict is not None and model.verdict.decision == "promoted"
     return promoted or model.status == "champion"
+
+
+def label_matches(model: ModelView) -> list[tuple[str, MatchView]]:
+    """Return all of a model's matches, each with the name of its kind."""
+    return [
+        *(("sequential" if match.early else "fixed length", match) for match in model.matches),
+        *(("rating", match) for match in model.rating_matches),
+    ]
 
 
 class ModelIndex:

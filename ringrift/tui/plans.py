@@ -269,18 +269,21 @@ def plan_evaluation(data: ClusterData, hashes: Sequence[str]) -> Plan:
 
 
 def _choose_opponent(data: ClusterData, model: ModelView) -> ModelView:
-    """Choose the champion or else the newest evaluated model. Two models can meet only once."""
-    met = {match.opponent for match in model.matches} | {model.sha256}
-    opponents = [
+    """Choose the champion or else the newest evaluated model, preferring a new opponent."""
+    met = {match.opponent for match in model.matches}
+    others = [
         other
         for other in data.models.by_config[model.config]
-        if other.verdict is not None
-        and other.sha256 not in met
-        and all(match.opponent != model.sha256 for match in other.matches)
+        if other.verdict is not None and other.sha256 != model.sha256
     ]
+    opponents = [
+        other
+        for other in others
+        if other.sha256 not in met and all(it.opponent != model.sha256 for it in other.matches)
+    ] or others
     if not opponents:
         raise NotApplicableError(
-            f"{data.models.describe(model.sha256).capitalize()} has played every other model. "
+            f"{data.models.describe(model.sha256).capitalize()} has no other model to play. "
             "Use `ringrift work add` to choose an opponent."
         )
     return max(opponents, key=lambda other: (other.status == "champion", other.generation))

@@ -85,11 +85,11 @@ def size(byte_count: int | None) -> str:
 
 
 def elo(rating: RatingView | None) -> str:
-    """Format a rating with its standard error, and mark warm-started models."""
+    """Format a rating with the margin of its 95% interval, and mark warm-started models."""
     if rating is None or rating.elo is None:
         return UNKNOWN
-    error = UNKNOWN if rating.standard_error is None else f"{rating.standard_error:.0f}"
-    return f"{rating.elo:.0f} ±{error}" + (" warm" if rating.warm_start else "")
+    margin = UNKNOWN if rating.margin is None else f"{rating.margin:.0f}"
+    return f"{rating.elo:.0f} ±{margin}" + (" warm" if rating.warm_start else "")
 
 
 def losses(policy: float | None, value: float | None) -> str:

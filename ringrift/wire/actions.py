@@ -135,7 +135,7 @@ class AddTraining(_Action, frozen=True, tag="add_training"):
 
 
 class AddEvaluation(_Action, frozen=True, tag="add_evaluation"):
-    """Queue an evaluation match.
+    """Queue an evaluation match. A pair that has met before plays a rating match on new openings.
 
     Attributes:
         config: The game configuration.

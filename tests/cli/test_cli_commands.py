@@ -402,7 +402,7 @@ def test_ambiguous_node_name_error_lists_ids(node: FakeNode, data: Path) -> None
 
 def test_dashboard_renders_text_and_screenshots(node: FakeNode, data: Path) -> None:
     frame = ringrift("tui", "--once", "--screen", "models", "--data", data).stdout
-    assert "★ champion" in frame and "1674 ±38" in frame
+    assert "★ champion" in frame and "1674 ±74" in frame
     node.status = dashboard.CLUSTER
     frame = ringrift("tui", "--once", "--screen", "members", "--data", data).stdout
     assert "tolerates" in frame and "anvil-b7d2" in frame

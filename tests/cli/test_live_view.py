@@ -35,7 +35,9 @@ def test_first_update_summarizes_the_node() -> None:
     )
     assert first == "16:00:00  node anvil (laptop), process 41207, training hex8_2p"
     assert "resuming: 1,284 games and 6 models" in second
-    assert ladder.index("1702 ±61") < ladder.index("heuristic-1 1466 ±33") < ladder.index("1200 ±0")
+    assert (
+        ladder.index("1702 ±120") < ladder.index("heuristic-1 1466 ±65") < ladder.index("1200 ±0")
+    )
     assert "hex8_2p: 1,284 games at 1.94/s" in status_line
 
 
@@ -47,7 +49,7 @@ def test_training_evaluation_and_promotion_are_reported_once() -> None:
     assert "against random-1: won 37 of 40 = 92.5% (95% CI 81.0 to 98.0%, 20 openings)" in output
     assert "PROMOTED hex8_2p generation 5 (17156075) against daa66d13" in output
     assert "passed  against champion: 28 of 40 (70.0%), needed lower bound > 50.0 %" in output
-    assert "Elo ± standard error (random-1 = 1200): b54cda26 1702 ±61" in output
+    assert "Elo ± 95% interval (random-1 = 1200): b54cda26 1702 ±120" in output
     assert view.update(dashboard.STATUS, dashboard.MODELS, (), 2.0) == []
 
 

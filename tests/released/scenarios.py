@@ -453,6 +453,28 @@ def transfers(log: Transcript) -> None:
     log.do(replace(promote(B, against=None), config=OTHER_CONFIG))
 
 
+@since(12)
+def partial_and_rating_matches(log: Transcript) -> None:
+    def play(*histogram: int) -> None:
+        claimed = log.claim()
+        outcome = match(*histogram)
+        log.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
+
+    publish(log, A)
+    publish(log, B, parent=A)
+    for work in (
+        EvaluationWork(B, "heuristic-2", 20, 32),
+        EvaluationWork(B, A, 20, 32, first_opening=0),
+        EvaluationWork(B, A, 20, 32, first_opening=0, rating="automatic"),
+    ):
+        log.twice(add_work(work))
+        play(1, 2, 3)
+        play(4, 5, 5)
+    log.do(add_work(EvaluationWork(B, A, 4, 32, first_opening=0, rating="manual")))
+    log.do(add_work(EvaluationWork(B, A, 4, 32, first_opening=20, rating="manual")))
+    play(1, 1, 2)
+
+
 @since(1)
 def repeated_format_and_revoked_id(log: Transcript) -> None:
     log.do(c.RaiseFormat(format=log.format, by="n"))

@@ -41,6 +41,7 @@ UNSTORED_STRINGS = {
     "another voter",
     "{} was revoked",
     "it is the champion",
+    "stopped after {} of {} openings",
 }
 
 each_scenario = pytest.mark.parametrize("scenario", FIRST_FORMAT)

@@ -6,11 +6,13 @@ import msgspec
 
 from ringrift.node.api.references import resolve_config, resolve_member, resolve_model
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.evaluation import build_evaluation_item
+from ringrift.node.pipeline.evaluation import build_evaluation_item, choose_match_simulations
 from ringrift.node.pipeline.selfplay import build_selfplay_item
+from ringrift.node.pipeline.tournament import build_rating_match
 from ringrift.node.pipeline.training import needs_warm_start, plan_training_job
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork
+from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Needs, payload_kind
 from ringrift.wire.actions import (
@@ -77,13 +79,16 @@ def _build_evaluation(
     opponent = request.opponent if is_baseline else resolve_model(state, config, request.opponent)
     if candidate == opponent:
         raise RequestError(409, "A model cannot be evaluated against itself")
-    if state.models.rows[candidate].verdict is None:
+    row, openings = state.models.rows[candidate], request.openings or settings.evaluation_openings
+    if row.verdict is None:
         raise RequestError(409, f"{candidate[:12]} is being evaluated; retry once it has a verdict")
+    if opponent in row.matches and state.charter.current.format >= LEARNING_CONTROLS:
+        return build_rating_match(state, row, opponent, openings, settings, "manual")
     work = EvaluationWork(
         candidate=candidate,
         opponent=opponent,
-        openings=request.openings or settings.evaluation_openings,
-        simulations=settings.evaluation_simulations,
+        openings=openings,
+        simulations=choose_match_simulations(state, config, settings),
     )
     relative_length = work.openings / settings.evaluation_openings
     return build_evaluation_item(

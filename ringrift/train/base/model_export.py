@@ -31,11 +31,18 @@ from ringrift.wire.views import RatingView
 _HEAD_BYTES = 8 + MAX_HEADER_BYTES
 
 
-class Ancestor(msgspec.Struct, frozen=True):
-    """A model in a lineage. `generation` is None if the model is not in the cluster's registry."""
+class Ancestor(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A model in a lineage.
+
+    Attributes:
+        sha256: The ancestor's hash.
+        generation: Its generation, or None if it is not in the cluster's registry.
+        config: Its game configuration, if the lineage was transferred from there.
+    """
 
     sha256: str
     generation: int | None
+    config: str | None = None
 
 
 class ExportMetadata(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ from ringrift.tui.draw.charts import (
     smooth,
 )
 from ringrift.tui.draw.lines import Line, Span, accent, dim, join, panel, rule, separate
-from ringrift.tui.model_index import STANDARD_ERRORS_95, ModelIndex, was_champion
+from ringrift.tui.model_index import ModelIndex, was_champion
 from ringrift.wire.views import ModelView
 
 MIN_CHART_SIZE: Final = (20, 5)
@@ -50,7 +50,7 @@ def draw_elo_panel(
 
 
 def _get_interval(model: ModelView) -> tuple[float, float, float]:
-    elo, margin = model.rating.elo or 0.0, STANDARD_ERRORS_95 * (model.rating.standard_error or 0.0)
+    elo, margin = model.rating.elo or 0.0, model.rating.margin or 0.0
     return elo - margin, elo, elo + margin
 
 

@@ -58,8 +58,8 @@ def _draw_gain(data: ClusterData) -> list[Line]:
     down = sum(gain.is_significant and gain.elo < 0 for gain in gains)
     several = len(gains) > 1
     body: list[Content] = [
-        top,
-        join(middle, strong(" Elo"), dim(f" ±{mean.error:.0f}")),
+        join(top, strong(" Elo")),
+        join(middle, dim(f" ±{mean.margin:.0f} (95%)")),
         join(bottom, dim(f" mean of {len(gains)}" if several else "")),
         dim(f"{up} up · {len(gains) - up - down} flat · {down} down" if several else ""),
     ]
@@ -72,8 +72,12 @@ def _draw_first_champion(data: ClusterData) -> list[Line]:
     for config in configs:
         if (rating := config.champion_rating) is not None and rating.elo is not None:
             top, middle, bottom = draw_digits(f"{rating.elo:.0f}", theme.GOLD)
-            error = text.elo(rating).partition(" ")[2]
-            body = [top, join(middle, strong(" Elo")), join(bottom, dim(f" {error}"))]
+            margin, _, label = text.elo(rating).partition(" ")[2].partition(" ")
+            body = [
+                join(top, strong(" Elo")),
+                join(middle, dim(f" {margin} (95%)")),
+                join(bottom, dim(f" {label}")),
+            ]
             return panel("CHAMPION", [*body, dim(config.name)], GAIN_WIDTH)
     lines: list[Content] = [dim("No active configuration")]
     if any(config.generation for config in configs):

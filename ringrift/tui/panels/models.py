@@ -105,8 +105,10 @@ def describe_training(models: ModelIndex, model: ModelView) -> list[Line]:
     if stats is None:
         return align([[dim("origin"), model.origin or "unknown"]])
     validation = text.losses(stats.holdout_policy_loss, stats.holdout_value_loss)
+    seed = model.seed
     return align(
         [
+            *([] if seed is None else [[dim("origin"), f"seeded from {seed.describe()}"]]),
             [
                 dim("parent"),
                 join(

@@ -1,6 +1,6 @@
 """The detail page of one model: its verdict, matches, training job and place on the Elo curve."""
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from ringrift.tui import text
 from ringrift.tui.draw.charts import draw_bar
@@ -16,7 +16,7 @@ from ringrift.tui.draw.lines import (
     strong,
 )
 from ringrift.tui.draw.table import Column, Table
-from ringrift.tui.model_index import ModelIndex
+from ringrift.tui.model_index import ModelIndex, label_matches
 from ringrift.tui.page import Frame, Page
 from ringrift.tui.panels.configs import format_rating
 from ringrift.tui.panels.curves import draw_elo_panel
@@ -37,7 +37,7 @@ def draw(frame: Frame) -> list[Line]:
     frame.subjects |= {"model": model.sha256, "config": model.config}
     title = join(dim(" Models › "), strong(f"{model.config} generation {model.generation}"))
     title += join(
-        "  ", MODEL_STATUSES[model.status], "  ", format_rating(model.rating), dim(" Elo")
+        "  ", MODEL_STATUSES[model.status], "  ", format_rating(model.rating), dim(" Elo (95%)")
     )
     heading = [spread(title, dim(f"{model.sha256[:16]} · {text.about(model.age_s)} old "), width)]
     matches = frame.draw(frame.arrange(_build_match_table(models, model)), width, frame.height // 3)
@@ -54,24 +54,44 @@ def draw(frame: Frame) -> list[Line]:
     return stack(lines, beside((chart, left), (training, right)), gap=gap)
 
 
-def _build_match_table(models: ModelIndex, model: ModelView) -> Table[MatchView]:
+class _MatchRow(NamedTuple):
+    kind: str
+    match: MatchView
+
+
+def _build_match_table(models: ModelIndex, model: ModelView) -> Table[_MatchRow]:
+    def list_subjects(row: _MatchRow) -> dict[str, str]:
+        opponent = row.match.opponent
+        return {"opponent": opponent} if opponent in models.by_hash else {}
+
     return Table(
         name="matches",
         title="MATCHES",
         columns=[
-            Column("OPPONENT", lambda match: strong(models.describe(match.opponent))),
-            Column("WON", lambda m: f"{m.wins:,} of {m.games:,}", lambda m: m.wins, right=True),
-            Column("SCORE (95 %)", format_score, lambda match: match.score),
-            Column("", lambda match: draw_bar(match.score, 20), drop=3),
+            Column("OPPONENT", lambda row: strong(models.describe(row.match.opponent))),
             Column(
-                "OPENINGS", lambda m: dim(f"{m.openings:,}"), lambda m: m.openings, True, drop=2
+                "WON",
+                lambda row: f"{row.match.wins:,} of {row.match.games:,}",
+                lambda row: row.match.wins,
+                right=True,
             ),
-            Column("TEST", lambda m: dim("sequential" if m.early else "fixed length"), drop=1),
+            Column(
+                "SCORE (95 %)", lambda row: format_score(row.match), lambda row: row.match.score
+            ),
+            Column("", lambda row: draw_bar(row.match.score, 20), drop=3),
+            Column(
+                "OPENINGS",
+                lambda row: dim(f"{row.match.openings:,}"),
+                lambda row: row.match.openings,
+                right=True,
+                drop=2,
+            ),
+            Column("KIND", lambda row: dim(row.kind), drop=1),
         ],
-        rows=model.matches,
-        key=lambda match: match.opponent,
+        rows=[_MatchRow(kind, match) for kind, match in label_matches(model)],
+        key=lambda row: f"{row.kind} {row.match.opponent}",
         empty="No matches yet",
-        subjects=lambda m: {"opponent": m.opponent} if m.opponent in models.by_hash else {},
+        subjects=list_subjects,
     )
 
 

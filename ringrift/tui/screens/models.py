@@ -83,6 +83,8 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
 
     def format_losses(model: ModelView) -> Span:
         stats = model.training
+        if model.transferred_from is not None:
+            return dim("transferred")
         return (
             dim(text.UNKNOWN)
             if stats is None
@@ -90,7 +92,9 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
         )
 
     def get_architecture(model: ModelView) -> str:
-        return text.architecture(None if model.training is None else model.training.architecture)
+        # Older nodes report the architecture only in the training statistics.
+        trained = None if model.training is None else model.training.architecture
+        return text.architecture(model.architecture or trained)
 
     models = data.models.by_config.get(config, [])
     is_loaded = data.get(queries.MODELS) is not None
@@ -120,7 +124,7 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
         ],
         rows=models[::-1],
         key=lambda model: model.sha256,
-        note=f"{text.plural(len(models), 'model')} · Elo ± standard error",
+        note=f"{text.plural(len(models), 'model')} · Elo ± 95% interval",
         empty="No models yet" if is_loaded else data.explain_missing(queries.MODELS),
         subjects=lambda model: {"model": model.sha256, "config": model.config},
         search=lambda m: (
@@ -132,6 +136,8 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
 def _draw_details(frame: Frame, model: ModelView, width: int, height: int) -> list[Line]:
     models, gap = frame.data.models, frame.gap
     verdict = describe_verdict(models, model, width - 2, full=False)
+    if model.seed is not None:
+        verdict = [join(dim(f"Seeded from {model.seed.describe()}")), *verdict]
     lines = panel(f"GENERATION {model.generation}", verdict, width, height=height)
     rows: list[list[Content]] = [
         [

@@ -1,0 +1,60 @@
+"""Ratings that correct for the selection of champions by promotion tests."""
+
+import random
+
+import pytest
+
+from ringrift.train.stats.promotion import expected_win_rate
+from ringrift.train.stats.rating import Match, fit_ratings
+from ringrift.train.stats.selection import estimate_ratings
+
+ANCHOR = "heuristic-2"
+
+
+def play_tests(advantage: float, seats: int, count: int = 25, games: int = 60) -> list[Match]:
+    """Sample tests against the anchor from candidates that all have the same advantage."""
+    rng, score = random.Random(1), expected_win_rate(advantage, seats)
+    wins = [sum(rng.random() < score for _ in range(games)) for _ in range(count)]
+    return [Match(f"m{n}", ANCHOR, seats - 1, won, games, early=True) for n, won in enumerate(wins)]
+
+
+@pytest.mark.parametrize("seats", [2, 4])
+@pytest.mark.parametrize("advantage", [0.0, 150.0])
+def test_luckiest_candidate_is_rated_near_its_true_strength(seats: int, advantage: float):
+    tests = play_tests(advantage, seats)
+    luckiest = max(tests, key=lambda test: test.wins_a).a
+    assert fit_ratings(tests, ANCHOR, 0.0)[luckiest].elo > advantage + 50
+    assert estimate_ratings(tests, ANCHOR, 0.0)[luckiest].elo == pytest.approx(advantage, abs=30)
+
+
+def test_real_breakthrough_keeps_most_of_its_lead():
+    tests = [*play_tests(0.0, 2), Match("new", ANCHOR, 1, 182, 200, early=True)]
+    assert estimate_ratings(tests, ANCHOR, 0.0)["new"].elo == pytest.approx(400, abs=60)
+
+
+def test_fixed_length_match_is_not_shrunk():
+    rating = estimate_ratings([*play_tests(0.0, 2), Match("new", ANCHOR, 1, 30, 40)], ANCHOR)["new"]
+    assert (rating.elo, rating.games) == (pytest.approx(1390.8, abs=0.1), 40)
+
+
+def test_perfect_scores_against_the_anchor_do_not_compress_the_scale():
+    players = [ANCHOR, *(f"m{n}" for n in range(30))]
+    links = [Match(players[n + 1], players[n], 1, 30, 40) for n in range(30)]
+    sweeps = [Match(player, ANCHOR, 1, 40, 40) for player in players[6:]]
+    rated = estimate_ratings([*links, *sweeps], ANCHOR, 0.0)
+    assert rated["m29"].elo == pytest.approx(30 * 190.8, rel=0.01)
+
+
+@pytest.mark.parametrize("early", [False, True])
+@pytest.mark.parametrize("wins", [0, 2_000])
+def test_one_sided_results_give_finite_ratings(wins: int, early: bool):
+    matches = [
+        Match("a", ANCHOR, 3, wins, 2_000, early=early),
+        Match("a", "random-1", 3, 40, 40),
+        Match("b", "random-1", 3, 40, 40),
+        Match("b", ANCHOR, 3, 0, 40),
+        Match("c", "d", 3, 5, 40),
+    ]
+    rated = estimate_ratings(matches, ANCHOR)
+    assert all(abs(rated[name].elo) < 5_000 for name in ("a", "b", "random-1"))
+    assert (rated["a"].elo > 1200) == (wins > 0) and rated["c"].elo is None
