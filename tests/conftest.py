@@ -48,10 +48,12 @@ def _needs_kernels(item: pytest.Item) -> bool:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if _needs_kernels(item):
         from ringrift.train.base.context import JobContext
-        from ringrift.train.runner.precompile import ALL, compile_kernels
+        from ringrift.train.runner.precompile import ALL, ON_DEMAND, compile_kernels
 
         compile_kernels(
-            JobContext(time.monotonic, lambda line: None, lambda: False), time.sleep, ALL
+            JobContext(time.monotonic, lambda line: None, lambda: False),
+            time.sleep,
+            (*ALL, *ON_DEMAND),
         )
 
 

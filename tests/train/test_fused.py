@@ -46,8 +46,9 @@ def test_outputs_are_independent_of_other_batch_entries():
 
 @pytest.mark.parametrize("board", BOARDS)
 def test_patches_cover_every_cell_once(board):
-    xy = build_board(tables_for(Config(board, 2))).xy.numpy()
-    covered = build_patches(xy)[:, 1:-1, 1:-1]
+    layout = build_board(tables_for(Config(board, 2)))
+    xy = layout.xy.numpy()
+    covered = build_patches(xy, layout.hexagonal)[:, 1:-1, 1:-1]
     assert sorted(covered[covered < len(xy)]) == list(range(len(xy)))
 
 

@@ -54,7 +54,7 @@ def list_squares(t: Tables) -> Integers:
     if not is_wide(t):
         return np.arange(t.cells)
     rows, columns = np.divmod(t.grid.astype(np.int64), t.width)
-    return _ROW_BITS * rows + columns
+    return _ROW_BITS * (rows + 1) + columns + 1  # the margin keeps windows in bounds
 
 
 def new_bitboards(t: Tables, *shape: int) -> Bitboards:
@@ -63,7 +63,7 @@ def new_bitboards(t: Tables, *shape: int) -> Bitboards:
         return np.zeros(shape, np.int64)
     size, alignment = int(np.prod(shape)) * _WIDE_DTYPE.itemsize, _WIDE_DTYPE.itemsize
     buffer = np.zeros(size + alignment, np.uint8)
-    begin = -buffer.ctypes.data % alignment  # LLVM assumes that a vector is aligned to its size
+    begin = -buffer.ctypes.data % alignment  # no load straddles two cache lines
     return buffer[begin : begin + size].view(_WIDE_DTYPE).reshape(shape).view(_WideArray)
 
 
@@ -92,6 +92,20 @@ def build_dilation_table(t: Tables) -> Integers:
     return np.bitwise_or.reduce(near.reshape(2, 8, 1, 8) * in_byte, axis=3)
 
 
+def build_window_table(t: Tables) -> Integers:
+    """Return the table that `read_window` needs for narrow bitboards, as int64[cells, 4].
+
+    Each entry holds the rotation that aligns each of the window's rows, then its on-board mask.
+    """
+    if is_wide(t):
+        return np.zeros((0, 4), np.int64)
+    grid = np.pad(t.cell_at.reshape(t.height, t.width).astype(np.int64), 1, constant_values=-1)
+    cells = np.lib.stride_tricks.sliding_window_view(grid, (3, 3)).reshape(-1, 3, 3)[t.grid]
+    rotations = np.where(cells < 0, -MAX_NARROW_CELLS, cells - np.arange(3)).max(axis=2)
+    masks = (cells >= 0).reshape(-1, 9) @ (1 << np.arange(9))
+    return np.column_stack([rotations % MAX_NARROW_CELLS, masks])
+
+
 # The numba type of wide bitboards.
 
 _LANE, _INDEX = ir.IntType(_ROW_BITS), ir.IntType(64)
@@ -113,10 +127,10 @@ class _WideModel(extending.models.PrimitiveModel):
 
 
 def _typeof_wide_array(array: _WideArray, _purpose: object) -> Any:
-    return types.Array(_WIDE, array.ndim, "C")
+    return types.Array(_WIDE, array.ndim, "C", aligned=False)
 
 
-_WIDE = _WideType()
+_WIDE, _TABLE = _WideType(), types.Array(types.int64, 2, "C")
 extending.register_model(_WideType)(_WideModel)
 extending.typeof_impl.register(_WideArray)(_typeof_wide_array)
 
@@ -203,9 +217,24 @@ def _emit_single(build: Any, _like: Any, square: Any) -> Any:
 
 
 def _emit_contains(build: Any, cells: Any, square: Any) -> Any:
+    (bits,) = _read_rows(build, cells, square, 1)
+    return build.trunc(bits, ir.IntType(1))
+
+
+def _emit_window(build: Any, cells: Any, square: Any, _table: Any) -> Any:
+    window, corner = _INDEX(0), build.sub(square, _INDEX(_ROW_BITS + 1))
+    for row, bits in enumerate(_read_rows(build, cells, corner, 3)):
+        window = build.or_(window, build.shl(build.and_(bits, _INDEX(7)), _INDEX(3 * row)))
+    return window
+
+
+def _read_rows(build: Any, cells: Any, square: Any, count: int) -> list[Any]:
+    """Return `count` rows from the row of `square` on, shifted to start at its column."""
     row, column = build.udiv(square, _INDEX(_ROW_BITS)), build.urem(square, _INDEX(_ROW_BITS))
-    lane = build.zext(build.extract_element(cells, row), _INDEX)
-    return build.trunc(build.lshr(lane, column), ir.IntType(1))
+    # LLVM hoists this store out of loops, which it cannot do for the store in `extractelement`.
+    lanes = build.bitcast(cgutils.alloca_once_value(build, cells), _LANE.as_pointer())
+    rows = (build.load(build.gep(lanes, [build.add(row, _INDEX(i))])) for i in range(count))
+    return [build.lshr(build.zext(bits, _INDEX), column) for bits in rows]
 
 
 def _emit_popcount(build: Any, cells: Any) -> Any:
@@ -280,6 +309,17 @@ def contains(cells: Bitboard, square: int) -> bool:
     return cells >> square & 1 != 0
 
 
+@_primitive(types.int64, _emit_window, types.int64, _TABLE)
+def read_window(cells: Bitboard, square: int, table: Integers) -> int:
+    """Return the 3 x 3 cells around a square as nine bits. See `build_window_table`."""
+    window, bits = 0, np.uint64(cells)
+    for row in range(3):
+        rotation = table[square, row]
+        rotated = bits >> np.uint64(rotation & 63) | bits << np.uint64(-rotation & 63)
+        window |= (int64(rotated) & 7) << 3 * row
+    return window & table[square, 3]
+
+
 @_primitive(_WIDE, _emit_remove_lowest)
 def remove_lowest(cells: Bitboard) -> Bitboard:
     """Return a non-empty bitboard without its lowest square."""
@@ -309,7 +349,7 @@ def hash_bitboard(cells: Bitboard) -> int:
     return int64(np.uint64(cells) * _HASH_MULTIPLIER >> np.uint64(32))
 
 
-@_primitive(_WIDE, _emit_dilate, types.Array(types.int64, 2, "C"))
+@_primitive(_WIDE, _emit_dilate, _TABLE)
 def dilate(cells: Bitboard, table: Integers) -> Bitboard:
     """Add all adjacent squares, which may be off the board. See `build_dilation_table`."""
     found = 0

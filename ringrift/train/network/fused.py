@@ -16,10 +16,15 @@ from torch import Tensor, nn
 
 from ringrift.engine.jit import copy, kernel
 from ringrift.train.network.architecture import Architecture
+from ringrift.train.network.features import (
+    compute_features,
+    new_lookahead_scratch,
+    write_lookahead_features,
+)
 from ringrift.train.network.folding import FoldedConvolution, FoldedLinear
 from ringrift.train.network.layers import ResidualBlock
-from ringrift.train.network.lookahead import new_lookahead_scratch, write_lookahead_features
 from ringrift.train.network.network import Network, Outputs
+from ringrift.train.network.sparse_stem import apply_sparse_stem, build_sparse_stem
 from ringrift.train.network.tile import (
     MAX_LANES,
     add_dot,
@@ -35,20 +40,16 @@ from ringrift.train.network.vectors import Floats, Integers, Tile
 from ringrift.train.network.winograd import (
     POINTS,
     build_patches,
-    convolve_patches,
+    choose_chunk_size,
+    finish_convolution,
+    transform_inputs,
     transform_weights,
 )
 
 _RELU, _LINEAR = 0.0, -np.inf
 """Activation functions, expressed as a lower bound on the output."""
-_PATCHES_PER_CHUNK = 24
-"""Number of Winograd patches processed together, so that they share each weight load.
-
-24 fills whole tiles of 4, 6 or 8 rows. The value must be at least the tile's row count. Values from
-12 to 80 perform about the same.
-"""
 _MAX_WEIGHTS = 1 << 24
-"""Limit on Winograd-transformed trunk weights: 64 MB per process, four times what `v2` needs."""
+"""Limit on Winograd-transformed trunk weights: 64 MB per process, three times what `v2` needs."""
 
 
 class _ConvWeights(NamedTuple):
@@ -123,15 +124,20 @@ class FusedNetwork:
         self._grid_indices = (
             np.arange(folded.cells) if folded.places is None else folded.places.numpy()
         )
-        self._layers = layers = _convert_layers(folded, self._tile)
+        patches = build_patches(folded.board.xy.numpy(), folded.board.hexagonal)
+        self._layers = layers = _convert_layers(folded, self._tile, patches.shape[1])
         self._policy = _convert_policy_head(folded, self._grid_indices, layers.stem.bias.size)
         self._lookahead = (
             None if folded.outlook is None else new_lookahead_scratch(folded.outlook.config)
         )
+        self._sparse_stem = None
+        if self._lookahead is not None and a.stem == 1:
+            weight = _extract_weights(folded.trunk.stem)[0][0, 0]
+            self._sparse_stem = build_sparse_stem(
+                self._lookahead.tables, weight, layers.stem.bias, self._tile
+            )
         self._lock = Lock()
-        self._workspace = _allocate_workspace(
-            layers, np.stack(np.divmod(self._grid_indices, a.width), axis=1)
-        )
+        self._workspace = _allocate_workspace(layers, self._tile, patches, folded.cells)
 
     def __call__(self, planes: Tensor, wanted: Integers | None = None) -> Outputs:
         """Run inference. The outputs match the PyTorch network up to rounding.
@@ -140,24 +146,32 @@ class FusedNetwork:
         """
         a, layers, batch = self._architecture, self._layers, len(planes)
         assert planes.shape[1:] == (a.planes, a.height, a.width), planes.shape
-        inputs = np.ascontiguousarray(planes.numpy().reshape(batch, a.planes, -1))
-        rows, x = (
-            aligned_empty(batch, len(self._grid_indices) + 1, width)
-            for width in (layers.stem.weight.shape[2], layers.stem.bias.size)
-        )
-        rows[:, -1] = x[:, -1] = 0
+        x = aligned_empty(batch, len(self._grid_indices) + 1, layers.stem.bias.size)
+        x[:, -1] = 0
         seats = np.empty((batch, len(layers.seats.bias)), np.float32)
-        _gather_cell_features(inputs, self._grid_indices, rows)
         with self._lock:
-            if self._lookahead is not None:
-                write_lookahead_features(self._lookahead, rows)
-            _forward(layers, self._tile, rows, self._workspace, x, seats)
+            self._apply_stem(np.ascontiguousarray(planes.numpy()), x)
+            _forward(layers, self._tile, self._workspace, x, seats)
         logits = np.empty((batch, len(self._policy.terms)), np.float32)
         wanted = np.arange(logits.size) if wanted is None else wanted
         _compute_logits(self._policy, self._tile, x, wanted, logits)
         n = a.players
         ranks = torch.as_tensor(seats[:, n:].reshape(-1, n, n)) if n > 2 else None
         return Outputs(torch.as_tensor(logits), torch.as_tensor(seats[:, :n]), ranks)
+
+    def _apply_stem(self, planes: Floats, x: Floats) -> None:
+        """Compute the input features and write the stem's activations to `x`."""
+        stem, flat = self._layers.stem, planes.reshape(*planes.shape[:2], -1)
+        if self._lookahead is not None and self._sparse_stem is not None:
+            by_cell, overall = compute_features(self._lookahead, planes)
+            apply_sparse_stem(self._sparse_stem, self._tile, flat, by_cell, overall, x, _RELU)
+            return
+        rows = aligned_empty(*x.shape[:2], stem.weight.shape[2])
+        rows[:, -1] = 0
+        _gather_cell_features(flat, self._grid_indices, rows)
+        if self._lookahead is not None:
+            write_lookahead_features(self._lookahead, rows)
+        _apply_dense_stem(self._layers, self._tile, self._workspace, rows, x)
 
 
 @kernel
@@ -191,20 +205,24 @@ def _compute_logits(
 
 
 @kernel
-def _forward(
-    layers: _Layers,
-    tile: Tile,
-    rows: Floats,
-    workspace: _Workspace,
-    features: Floats,
-    seats: Floats,
+def _apply_dense_stem(
+    layers: _Layers, tile: Tile, workspace: _Workspace, rows: Floats, x: Floats
 ) -> None:
-    """Compute trunk `features` [B, cells + 1, channels] and value logits `seats` [B, n + n * n]."""
-    stem, blocks, value = layers.stem, layers.blocks, layers.value
+    stem = layers.stem
     for first in range(0, len(rows), len(workspace.inner)):
-        inputs = rows[first : first + len(workspace.inner)]
-        x, inner = features[first : first + len(inputs)], workspace.inner[: len(inputs)]
-        _convolve(tile, workspace, inputs, stem.weight, x, stem.bias, _RELU)
+        chunk = slice(first, first + len(workspace.inner))
+        _convolve(tile, workspace, rows[chunk], stem.weight, x[chunk], stem.bias, _RELU)
+
+
+@kernel
+def _forward(
+    layers: _Layers, tile: Tile, workspace: _Workspace, features: Floats, seats: Floats
+) -> None:
+    """Apply the blocks to `features` [B, cells + 1, channels] and write `seats` [B, n + n * n]."""
+    blocks, value = layers.blocks, layers.value
+    for first in range(0, len(features), len(workspace.inner)):
+        x = features[first : first + len(workspace.inner)]
+        inner = workspace.inner[: len(x)]
         for block in range(len(layers.up.bias)):
             conv1, conv2 = 2 * block, 2 * block + 1
             _convolve(tile, workspace, x, blocks.weight[conv1], inner, blocks.bias[conv1], _RELU)
@@ -229,8 +247,9 @@ def _convolve(
     floor: float,
 ) -> None:
     """Apply a convolution to each position in `x` and write the result to `out`."""
-    if len(weight) == POINTS:
-        convolve_patches(tile, workspace.patches, workspace.at_points, x, weight, out, bias, floor)
+    if len(weight) > 1:
+        transform_inputs(tile, workspace.patches, x, workspace.at_points)
+        finish_convolution(tile, workspace.patches, workspace.at_points, weight, out, bias, floor)
     else:
         for position in range(len(x)):
             multiply(tile, x[position, :-1], weight[0], out[position], bias, floor)
@@ -282,25 +301,24 @@ def _linear(x: Floats, weight: Floats, bias: Floats, floor: float) -> Floats:
 # One-time conversion of a folded network's weights.
 
 
-def _allocate_workspace(layers: _Layers, xy: Integers) -> _Workspace:
-    patches, channels = build_patches(xy), layers.stem.bias.size
-    positions = -(-_PATCHES_PER_CHUNK // len(patches))
+def _allocate_workspace(layers: _Layers, tile: Tile, patches: Integers, cells: int) -> _Workspace:
+    positions, channels = choose_chunk_size(patches, tile), layers.stem.bias.size
     inner, value = (
-        aligned_copy(np.zeros((positions, len(xy) + 1, width)))
+        aligned_copy(np.zeros((positions, cells + 1, width)))
         for width in (channels, layers.value.bias.size)
     )
     points, _, planes, _ = layers.stem.weight.shape
-    widest = max(channels, planes + -planes % MAX_LANES) if points == POINTS else channels
-    at_points = aligned_copy(np.zeros((positions * len(patches), POINTS + 1, widest)))
+    widest = max(channels, planes + -planes % MAX_LANES) if points > 1 else channels
+    at_points = aligned_copy(np.zeros((positions * len(patches), patches[0].size + 1, widest)))
     return _Workspace(inner, value, patches, at_points)
 
 
-def _convert_layers(network: Network, tile: Tile) -> _Layers:
+def _convert_layers(network: Network, tile: Tile, side: int) -> _Layers:
     channels, trunk, value = network.architecture.channels, network.trunk, network.value
     blocks = [cast(ResidualBlock, block) for block in trunk.blocks]
     units = [unit for block in blocks for unit in (block.first, block.second)]
     stem, value_conv, *filters = (
-        _convert_convolution(unit, tile) for unit in (trunk.stem, value.convolution, *units)
+        _convert_convolution(unit, tile, side) for unit in (trunk.stem, value.convolution, *units)
     )
     weights, biases = zip(*filters, strict=True)
     squeezes = [block.squeeze for block in blocks if block.squeeze is not None]
@@ -346,9 +364,9 @@ def _extract_weights(unit: nn.Module) -> tuple[Floats, Floats]:
     return taps.reshape(3, 3, -1, len(bias)), bias
 
 
-def _convert_convolution(unit: nn.Module, tile: Tile) -> _ConvWeights:
+def _convert_convolution(unit: nn.Module, tile: Tile, side: int) -> _ConvWeights:
     weight, bias = _extract_weights(unit)
-    by_point = weight[0] if len(weight) == 1 else transform_weights(weight)
+    by_point = weight[0] if len(weight) == 1 else transform_weights(weight, side)
     return _ConvWeights(
         split_into_strips(by_point, tile), split_into_strips(bias[None], tile).ravel()
     )

@@ -1,5 +1,6 @@
 """The complete network and its weight initialization."""
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 import torch
@@ -23,6 +24,7 @@ from ringrift.train.network.layers import (
     ValueHead,
     build_board,
     from_grid,
+    is_plain_float32,
 )
 from ringrift.train.network.lookahead import Lookahead
 
@@ -60,11 +62,12 @@ class Network(nn.Module):
     """
 
     places: Tensor | None
+    stem_filter: Callable[[Tensor, Tensor], Tensor] | None = None  # see `fused_training`
 
     def __init__(self, architecture: Architecture, board: Board) -> None:
         super().__init__()
         a = self.architecture = architecture
-        self.cells = board.cells
+        self.board, self.cells = board, board.cells
         # Grid index of each cell, or None if the board fills the grid.
         places = board.grid_indices if board.cells < board.height * board.width else None
         self.register_buffer("places", places, persistent=False)
@@ -78,7 +81,12 @@ class Network(nn.Module):
         self.auxiliary = AuxiliaryHeads(a)
 
     def forward(
-        self, planes: Tensor, scalars: Tensor | None = None, *, auxiliary: bool = False
+        self,
+        planes: Tensor,
+        scalars: Tensor | None = None,
+        *,
+        auxiliary: bool = False,
+        wanted: tuple[Tensor, Tensor] | None = None,
     ) -> Outputs:
         """Evaluate a batch of positions.
 
@@ -86,6 +94,8 @@ class Network(nn.Module):
             planes: Input planes of shape [B, P, H, W].
             scalars: Conditioning features [B, S]. Pass them only if the architecture uses them.
             auxiliary: Also compute the auxiliary heads.
+            wanted: Positions int64[R] and their actions int64[R, K]. If given, the policy output
+                has shape [R, K] and holds only these logits.
 
         Returns:
             The policy, value and auxiliary outputs.
@@ -100,15 +110,31 @@ class Network(nn.Module):
                 f"This network expects {expected} scalars per position. "
                 "Pass exactly that many, or omit them and use a network with scalars=0."
             )
-        rows = from_grid(planes.contiguous(memory_format=torch.channels_last))
-        if self.places is not None:
-            rows = rows.index_select(1, self.places)
-        x = self.trunk(rows if self.outlook is None else self.outlook(rows), scalars)
+        x = self._apply_trunk(planes, scalars)
         hidden, wins, ranks = self.value(x)
-        policy = self._flatten_policy(self.policy(x))
+        if wanted is None:
+            policy = self._flatten_policy(self.policy(x))
+        else:
+            policy = self._select_logits(self.policy(x.index_select(0, wanted[0])), wanted[1])
         if not auxiliary:
             return Outputs(policy, wins, ranks)
         return Outputs(policy, wins, ranks, *self.auxiliary(x, hidden))
+
+    def _apply_trunk(self, planes: Tensor, scalars: Tensor | None) -> Tensor:
+        if self.stem_filter is not None and is_plain_float32(planes):
+            stem = self.trunk.stem
+            filtered = self.stem_filter(planes, stem.get_parameter("filter.weight"))
+            return self.trunk.finish(stem.finish(filtered), scalars)
+        rows = from_grid(planes.contiguous(memory_format=torch.channels_last))
+        if self.places is not None:
+            rows = rows.index_select(1, self.places)
+        return self.trunk(rows if self.outlook is None else self.outlook(rows), scalars)
+
+    def _select_logits(self, x: Tensor, actions: Tensor) -> Tensor:
+        """Convert per-cell policy outputs `[R, cells, planes]` to the logits of `actions`."""
+        if self.outlook is not None:
+            return self.outlook.logits(x, actions)
+        return self._flatten_policy(x).gather(1, actions)
 
     def _flatten_policy(self, x: Tensor) -> Tensor:
         """Convert per-cell policy outputs `[B, cells, planes]` to logits `[B, actions]`."""

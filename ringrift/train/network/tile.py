@@ -5,6 +5,7 @@ accumulators in registers from the bias to the ReLU and reuse each loaded weight
 """
 
 import math
+from itertools import chain
 
 import numpy as np
 import torch
@@ -47,8 +48,9 @@ def tile_width(tile: Tile) -> int:
 def split_into_strips(weight: NDArray[np.floating], tile: Tile) -> Floats:
     """Split [..., inputs, outputs] into [..., strips, inputs, width], zero-padding the outputs."""
     width = tile_width(tile)
-    padded = np.pad(weight, [(0, 0)] * (weight.ndim - 1) + [(0, -weight.shape[-1] % width)])
-    return aligned_copy(padded.reshape(*weight.shape[:-1], -1, width).swapaxes(-2, -3))
+    if padding := -weight.shape[-1] % width:
+        weight = np.pad(weight, [(0, 0)] * (weight.ndim - 1) + [(0, padding)])
+    return aligned_copy(weight.reshape(*weight.shape[:-1], -1, width).swapaxes(-2, -3))
 
 
 def aligned_empty(*shape: int) -> Floats:
@@ -101,6 +103,33 @@ def multiply(
 
 
 # The functions below require rows padded to a multiple of the tile width.
+
+
+@simd_intrinsic
+def add_outer_products(code: Emitter, x: Array, y: Array, out: Array) -> None:
+    """Add x.T @ y to `out`."""
+    rows = 4 if code.rows % 8 else 8  # must divide the padded width, as chunks cannot overlap
+    with code.loop(out.shape[1], code.columns.stop) as left, code.loop(out.shape[0], rows) as top:
+        targets = [
+            [out.shifted(top)[row].shifted(left)[column] for column in code.columns]
+            for row in range(rows)
+        ]
+        sums = [[Accumulator(target.vector()) for target in row] for row in targets]
+        with code.loop(x.shape[0]) as i:
+            vectors = [y[i].shifted(left)[column].vector() for column in code.columns]
+            for row, totals in enumerate(sums):
+                number = code.broadcast(x[i].shifted(top)[row].scalar())
+                for each, total in zip(vectors, totals, strict=True):
+                    total.add(each * number)
+        for target, total in zip(chain(*targets), chain(*sums), strict=True):
+            target.store(total.load())
+
+
+@simd_intrinsic
+def add_multiple(code: Emitter, x: Array, factor: Scalar, out: Array) -> None:
+    """Add factor * x to `out`."""
+    with code.loop(x.shape[0], code.lanes) as left:
+        out[left].store(out[left].vector() + x[left].vector() * code.broadcast(factor))
 
 
 @simd_intrinsic

@@ -5,6 +5,10 @@ scores each end-of-turn position in tens of nanoseconds. The results are network
 never decide a game: they ignore recoveries, second lines and claims, the effect of a line's cost on
 the paying stack, and steps beyond `MAX_STEPS`.
 
+New stacks account for nearly all of the work, so the large boards approximate them further. A new
+stack tries only `LARGE_BOARD_REACH` landings per direction. If it moves quietly and then captures,
+it usually reuses the gains of a stack placed on that landing (`Turn.onward`).
+
 Cells are identified by their squares (see `bitboards`).
 """
 
@@ -17,6 +21,14 @@ from ringrift.engine.config import Config
 from ringrift.engine.jit import int64, kernel
 from ringrift.engine.state import tables_for
 from ringrift.train.network import bitboards
+from ringrift.train.network.areas import (
+    Areas,
+    find_equivalent,
+    find_first_area,
+    flood_fill,
+    may_cut,
+    new_areas,
+)
 from ringrift.train.network.bitboards import (
     CORNERS,
     SIDES,
@@ -25,9 +37,9 @@ from ringrift.train.network.bitboards import (
     contains,
     dilate,
     empty_like,
-    hash_bitboard,
     lowest_square,
     popcount,
+    read_window,
     remove_lowest,
     single_like,
 )
@@ -50,78 +62,93 @@ LEAD_OFFSET = MAX_CELLS
 # A step is the position after a move or capture: one row of `Turn.steps` and one of `Turn.boards`.
 # The moving stack is `PILE` on `CELL` and is excluded from the bitboards. `HELD + seat` is the
 # bitboard of each seat's other stacks, with the mover as seat 0.
-CELL, PILE, HEIGHT, ELIMINATED, PARENT, TARGET, FIRST_LANDING = range(7)
-_STEP_SIZE = 8
-OWN_MARKERS, OTHER_MARKERS, WALLS, LINES, PATH, HELD = range(6)
+# `PATH` counts the cells that the step passes or lands on and that are not quiet, except `TARGET`.
+PARENT, DIRECTION, DISTANCE, CELL, TARGET, PATH, PILE, HEIGHT, ELIMINATED, FIRST_LANDING = range(10)
+_STEP_SIZE = 10
+OWN_MARKERS, OTHER_MARKERS, WALLS, LINES, HELD = range(5)
 _SEATS = 4  # loops of a known length are unrolled
+
+# An area is bordered by walls and by the markers of at most one seat. Its *colour* is 1 + seat.
+_NO_COLOUR, _OWN_COLOUR = range(2)
 
 START = int64(0)
 """Index of the root step. It is an int64 to avoid extra specializations (see `tree.ROOT`)."""
 NO, YES = cast(tuple[bool, bool], (np.False_, np.True_))
 """NumPy booleans, which also keep numba from specializing kernels on literal arguments."""
 
-_CACHE_BYTES = 1 << 16
-
 
 class Turn(NamedTuple):
     """Board geometry, the starting position and scratch buffers for a turn search."""
 
     board: Bitboards  # [1] all cells
-    corner: int  # minimum number of cells that can enclose an area
+    areas: Areas
+    is_large: int
     line: int  # markers needed for a line
     spreads: int  # whether a claim's border extends through connected markers
-    reach: int  # landings per direction for a new stack
+    ring: int  # the bits of a window that are neighbours of its centre
     squares: Integers  # [cells]
+    grid: Integers  # [squares] index in a flattened plane
     neighbours: NDArray[np.int16]  # [squares, directions] the next square, -1 off the board
     axes: Integers  # [axes, 2] forward and backward direction
-    touched: Integers  # dilation tables for `SIDES` and `CORNERS`
+    # The starting position, together with step `START`.
     piles: Integers  # [squares]
     heights: Integers  # [squares]
-    sight: NDArray[np.uint8]  # [squares] one bit for each direction that leads to a stack
     markers: Bitboards  # [players]
     rings: Integers  # [_SEATS] number of rings on the board
     lacking: Integers  # [GAINS] `RINGS` or `TERRITORY` that the mover still needs to win
+    # Derived by `begin_turn`.
+    sight: NDArray[np.uint8]  # [squares] one bit for each direction that leads to a stack
+    weakest: NDArray[np.uint8]  # [squares] lower bound on the cap needed to capture from there
+    insides: Bitboards  # [colours] the cells that are not borders
+    is_whole: NDArray[np.bool_]  # [colours] whether those cells form a single area
+    quiet: Bitboards  # [1] see `_find_quiet_cells`
+    # Search buffers.
     steps: Integers  # [MAX_STEPS, _STEP_SIZE]
     boards: Bitboards  # [MAX_STEPS, HELD + _SEATS]
     held: Bitboards  # [_SEATS] stacks in the end-of-turn position being scored
     end: Integers  # [GAINS] gains of that position
     claims: Integers  # [squares, GAINS] gains of claims at `START`, by the area's lowest square
-    known: Bitboards  # [slots, 2] cache for `_find_first_area`, as many positions share walls
+    onward: Integers  # [squares, GAINS] gains of creating a stack that captures immediately
 
 
 def new_turn(config: Config) -> Turn:
     """Allocate an empty `Turn`."""
     t = tables_for(config)
-    squares, board = bitboards.list_squares(t), bitboards.new_full_board(t)
+    squares = bitboards.list_squares(t)
     size = int(squares[-1]) + 1
-    neighbours = np.full((size, t.directions), -1, np.int16)
-    neighbours[squares] = np.append(squares, -1)[t.nbr[:, : t.directions]]
 
     def zeros(*shape: int) -> Integers:
         return np.zeros(shape, np.int64)
 
+    grid, neighbours = zeros(size), np.full((size, t.directions), -1, np.int16)
+    grid[squares], neighbours[squares] = t.grid, np.append(squares, -1)[t.nbr[:, : t.directions]]
     return Turn(
-        board=board,
-        corner=3 if t.is_hex else 2,
+        board=bitboards.new_full_board(t),
+        areas=new_areas(t),
+        is_large=int(bitboards.is_wide(t)),
         line=t.line,
         spreads=t.spreads,
-        reach=LARGE_BOARD_REACH if bitboards.is_wide(t) else t.distances,
+        ring=0b011_101_110 if t.is_hex else 0b111_101_111,
         squares=squares,
+        grid=grid,
         neighbours=neighbours,
         axes=t.axis[: t.axes].astype(np.int64),
-        touched=bitboards.build_dilation_table(t),
         piles=zeros(size),
         heights=zeros(size),
-        sight=np.zeros(size, np.uint8),
         markers=bitboards.new_bitboards(t, t.players),
         rings=zeros(_SEATS),
         lacking=zeros(GAINS),
+        sight=np.zeros(size, np.uint8),
+        weakest=np.zeros(size, np.uint8),
+        insides=bitboards.new_bitboards(t, 1 + t.players),
+        is_whole=np.zeros(1 + t.players, np.bool_),
+        quiet=bitboards.new_bitboards(t, 1),
         steps=zeros(MAX_STEPS, _STEP_SIZE),
         boards=bitboards.new_bitboards(t, MAX_STEPS, HELD + _SEATS),
         held=bitboards.new_bitboards(t, _SEATS),
         end=zeros(GAINS),
         claims=zeros(size, GAINS),
-        known=bitboards.new_bitboards(t, _CACHE_BYTES // (2 * board.itemsize), 2),
+        onward=zeros(size, GAINS),
     )
 
 
@@ -129,17 +156,36 @@ def new_turn(config: Config) -> Turn:
 def begin_turn(turn: Turn) -> None:
     """Prepare to search from `START`, after its stacks, markers and walls have been set."""
     start = turn.boards[START]
+    turn.steps[START, CELL] = -1
     start[LINES] = _find_lines(turn, start[OWN_MARKERS], start[OWN_MARKERS])
+    walls = start[WALLS] | start[LINES]
+    for colour in range(len(turn.insides)):
+        inside = turn.insides[colour] = _find_inside(turn, START, colour)
+        turn.is_whole[colour] = not inside or find_first_area(turn.areas, inside) == inside
+    turn.quiet[0] = _find_quiet_cells(turn, walls, start[OWN_MARKERS])
     turn.sight.fill(0)
+    turn.weakest.fill(2 * MAX_RINGS)
     stacks = start[HELD] | start[HELD + 1] | start[HELD + 2] | start[HELD + 3]
     while stacks:
-        stack, stacks = lowest_square(stacks), remove_lowest(stacks)
-        for axis in range(len(turn.axes)):
-            for side in range(2):
-                cell = int64(turn.neighbours[stack, turn.axes[axis, side]])
-                while cell >= 0 and not contains(start[WALLS], cell):
-                    turn.sight[cell] |= 1 << turn.axes[axis, 1 - side]
-                    cell = int64(turn.neighbours[cell, turn.axes[axis, side]])
+        _mark_attackers(turn, lowest_square(stacks))
+        stacks = remove_lowest(stacks)
+
+
+@kernel
+def _mark_attackers(turn: Turn, stack: int) -> None:
+    """Update `sight` and `weakest` for the cells from which `stack` could be captured."""
+    walls, cap = turn.boards[START, WALLS], _cap_height(turn.piles[stack], turn.heights[stack])
+    for axis in range(len(turn.axes)):
+        for side in range(2):
+            outward, inward = turn.axes[axis, side], turn.axes[axis, 1 - side]
+            behind = int64(turn.neighbours[stack, inward])
+            if behind < 0 or contains(walls, behind):
+                continue
+            cell = int64(turn.neighbours[stack, outward])
+            while cell >= 0 and not contains(walls, cell):
+                turn.sight[cell] |= 1 << inward
+                turn.weakest[cell] = min(turn.weakest[cell], cap)
+                cell = int64(turn.neighbours[cell, outward])
 
 
 @kernel
@@ -151,21 +197,15 @@ def _cap_height(pile: int, height: int) -> int:
 
 
 @kernel
-def _flood_fill(turn: Turn, adjacency: int, cells: Bitboard, inside: Bitboard) -> Bitboard:
-    before = empty_like(cells)
-    while cells != before and cells != inside:
-        before, cells = cells, dilate(cells, turn.touched[adjacency]) & inside
-    return cells
-
-
-@kernel
-def _find_first_area(turn: Turn, inside: Bitboard) -> Bitboard:
-    """Return the connected component that contains the lowest cell of `inside`."""
-    slot = hash_bitboard(inside) * len(turn.known) >> 32
-    if turn.known[slot, 0] != inside:
-        turn.known[slot, 0] = inside
-        turn.known[slot, 1] = _flood_fill(turn, SIDES, inside ^ remove_lowest(inside), inside)
-    return turn.known[slot, 1]
+def _find_inside(turn: Turn, step: int, colour: int) -> Bitboard:
+    """Return the cells that do not border areas of `colour` if the turn ends at `step`."""
+    boards = turn.boards[step]
+    inside = turn.board[0] & ~boards[WALLS] & ~boards[LINES]
+    if colour == _OWN_COLOUR:
+        return inside & ~boards[OWN_MARKERS]
+    if colour == _NO_COLOUR:
+        return inside
+    return inside & ~(boards[OTHER_MARKERS] & turn.markers[colour - 1])
 
 
 @kernel
@@ -173,11 +213,25 @@ def find_enclosed_cells(turn: Turn, walls: Bitboard) -> Bitboard:
     """Return the cells that `walls` separate from the largest open area."""
     rest, largest = turn.board[0] & ~walls, empty_like(walls)
     while rest:
-        area = _find_first_area(turn, rest)
+        area = find_first_area(turn.areas, rest)
         rest &= ~area
         if popcount(area) > popcount(largest):
             largest = area
     return turn.board[0] & ~walls & ~largest
+
+
+@kernel
+def _find_quiet_cells(turn: Turn, walls: Bitboard, own_markers: Bitboard) -> Bitboard:
+    """Return the empty cells at `START` that are in the largest area of every seat's colour.
+
+    A *quiet* move stays within these cells. A placed stack's quiet moves are assumed to have equal
+    gains.
+    """
+    quiet = ~find_enclosed_cells(turn, walls | own_markers)
+    for seat in range(len(turn.markers)):
+        quiet &= ~turn.markers[seat] & ~turn.boards[START, HELD + seat]
+        quiet &= ~find_enclosed_cells(turn, walls | turn.markers[seat])
+    return quiet
 
 
 @kernel
@@ -231,8 +285,8 @@ def _try_claim(turn: Turn, step: int, area: Bitboard, rings: int, walls: Bitboar
         rings += _get_stack(turn, step, lowest_square(within))[1]
         within = remove_lowest(within)
     markers = (turn.boards[step, OWN_MARKERS] | turn.boards[step, OTHER_MARKERS]) & ~walls & ~area
-    border = dilate(area, turn.touched[SIDES]) & markers
-    walls |= area | (_flood_fill(turn, CORNERS, border, markers) if turn.spreads else border)
+    border = dilate(area, turn.areas.touched[SIDES]) & markers
+    walls |= area | (flood_fill(turn.areas, CORNERS, border, markers) if turn.spreads else border)
     _record_gains(turn, turn.end, rings, walls)
     if step == START:
         _record_gains(turn, turn.claims[lowest_square(area)], rings, walls)
@@ -264,111 +318,135 @@ def score_turn_end(turn: Turn, step: int) -> None:
         turn.held[seat] = boards[HELD + seat]
     if current[HEIGHT] > 0:
         turn.held[current[PILE] & 3] |= single_like(boards[WALLS], current[CELL])
-    for gain in range(GAINS):
-        turn.end[gain] = 0
+    clear_gains(turn.end)
     rings = current[ELIMINATED] + (bool(boards[LINES]) and bool(turn.held[0]))
     walls = boards[WALLS] | boards[LINES]
     _record_gains(turn, turn.end, rings, walls)
     if not turn.held[0]:
         return
-    for seat in range(-1, len(turn.markers)):
-        border = boards[OWN_MARKERS] if seat == 0 else empty_like(walls)
-        if seat > 0:
-            border = boards[OTHER_MARKERS] & turn.markers[seat]
-        rest = inside = turn.board[0] & ~walls & ~border
-        if popcount(walls | border) < turn.corner:
+    start = turn.boards[START]
+    others_unchanged = not (
+        walls ^ (start[WALLS] | start[LINES]) | boards[OTHER_MARKERS] ^ start[OTHER_MARKERS]
+    )
+    for colour in range(len(turn.insides)):
+        if turn.is_whole[colour] and others_unchanged and colour != _OWN_COLOUR:
+            continue
+        inside = _find_inside(turn, step, colour)
+        rest = find_equivalent(turn.areas, inside, turn.insides[colour])
+        if turn.is_whole[colour] and rest == turn.insides[colour]:
             continue
         while rest:
-            area = _find_first_area(turn, rest)
+            area = find_first_area(turn.areas, rest)
             rest &= ~area
-            if area != inside:
-                _try_claim(turn, step, area, rings, walls)
+            if area & inside != inside:
+                _try_claim(turn, step, area & inside, rings, walls)
 
 
 @kernel
-def _apply_step(
-    turn: Turn, step: int, new: int, cell: int, passed: Bitboard, target: int, lines: Bitboard
-) -> None:
-    """Create step `new` by moving the stack to `cell`, capturing `target` unless it is -1.
-
-    `lines` are the complete lines at `step` after adding the departure marker.
-    """
-    current, child = turn.steps[step], turn.steps[new]
-    before, after, landing = turn.boards[step], turn.boards[new], single_like(passed, cell)
-    pile, height = current[PILE], current[HEIGHT]
+def _apply_step(turn: Turn, step: int) -> None:
+    """Compute the position after a step that `_list_steps` has listed."""
+    child, parent = turn.steps[step], turn.steps[step, PARENT]
+    current, before, after = turn.steps[parent], turn.boards[parent], turn.boards[step]
+    pile, height, target = current[PILE], current[HEIGHT], child[TARGET]
+    for index in range(HELD + _SEATS):
+        after[index] = before[index]
     own, other = before[OWN_MARKERS], before[OTHER_MARKERS]
-    for seat in range(_SEATS):
-        after[HELD + seat] = before[HELD + seat]
     if target >= 0:
-        captured, left = _get_stack(turn, step, target)
-        after[HELD + (captured & 3)] &= ~single_like(passed, target)
+        captured, left = _get_stack(turn, parent, target)
+        after[HELD + (captured & 3)] &= ~single_like(own, target)
         if left > 1:
-            after[HELD + (captured >> 2 & 3)] |= single_like(passed, target)
+            after[HELD + (captured >> 2 & 3)] |= single_like(own, target)
         pile |= (captured & 3) << 2 * height
         height = min(height + 1, MAX_RINGS)
-    paid = int64(bool((own | other) & landing))
-    child[CELL], child[PILE], child[HEIGHT] = cell, pile >> 2 * paid, height - paid
+    departure, paid = single_like(own, current[CELL]), 0
+    if child[PATH] == 0:
+        after[OWN_MARKERS] = own | departure
+        if read_window(own, current[CELL], turn.areas.windows) & turn.ring:
+            after[LINES] |= _find_lines(turn, own | departure, departure)
+    else:
+        passed, cell = empty_like(own), current[CELL]
+        for _ in range(child[DISTANCE] - 1):
+            cell = int64(turn.neighbours[cell, child[DIRECTION]])
+            passed |= single_like(own, cell)
+        landing = single_like(own, child[CELL])
+        paid = int64(bool((own | other) & landing))
+        added = other & passed | departure
+        markers = own & ~passed & ~landing | added
+        after[OWN_MARKERS], after[OTHER_MARKERS] = markers, other & ~passed & ~landing
+        after[WALLS] |= own & passed
+        after[LINES] = _find_lines(turn, markers, before[LINES] & markers | added)
+    child[PILE], child[HEIGHT] = pile >> 2 * paid, height - paid
     child[ELIMINATED] = current[ELIMINATED] + paid
-    child[PARENT], child[TARGET] = step, target
-    child[FIRST_LANDING] = cell if step == START else current[FIRST_LANDING]
-    markers = own & ~passed & ~landing | other & passed | single_like(passed, current[CELL])
-    after[OWN_MARKERS], after[OTHER_MARKERS] = markers, other & ~passed & ~landing
-    after[WALLS], after[PATH] = before[WALLS] | own & passed, passed | landing
-    if (own | other) & (passed | landing):
-        lines = _find_lines(turn, markers, lines & markers | other & passed)
-    after[LINES] = lines
+    child[FIRST_LANDING] = child[CELL] if parent == START else current[FIRST_LANDING]
 
 
 @kernel
-def _find_departure_lines(turn: Turn, step: int) -> Bitboard:
-    """Return the complete lines after the stack leaves a marker on its cell."""
-    boards = turn.boards[step]
-    marker = single_like(boards[LINES], turn.steps[step, CELL])
-    return boards[LINES] | _find_lines(turn, boards[OWN_MARKERS] | marker, marker)
-
-
-@kernel
-def _expand_step(
+def _list_steps(
     turn: Turn, step: int, steps: int, moves: bool, deep: bool, quiet: Bitboard, reach: int
 ) -> int:
     """Append the captures from `step`, plus plain moves if enabled; return the new step count.
 
-    Unless `deep`, only one of the moves that stay within `quiet` cells is kept. Steps beyond
-    `MAX_STEPS` are counted but not stored.
+    Unless `deep`, only one quiet move is kept. Steps beyond `MAX_STEPS` are counted but not stored.
     """
     current, boards = turn.steps[step], turn.boards[step]
-    directions = (1 << turn.neighbours.shape[1]) - 1 if moves else int64(turn.sight[current[CELL]])
-    if directions == 0:
-        return steps
+    origin, height = current[CELL], current[HEIGHT]
+    directions = (1 << turn.neighbours.shape[1]) - 1 if moves else int64(turn.sight[origin])
     stacks = boards[HELD] | boards[HELD + 1] | boards[HELD + 2] | boards[HELD + 3]
-    height, cap = current[HEIGHT], _cap_height(current[PILE], current[HEIGHT])
-    lines, wants_quiet = _find_departure_lines(turn, step), True
+    obstacles = stacks | boards[WALLS] | boards[OWN_MARKERS] | ~quiet
+    cap, wants_quiet = _cap_height(current[PILE], height), True
     while directions:
         direction, directions = lowest_square(directions), remove_lowest(directions)
-        cell = int64(turn.neighbours[current[CELL], direction])
-        passed, target, distance = empty_like(stacks), int64(-1), 1
-        is_quiet, landings = True, reach
-        while cell >= 0 and not contains(boards[WALLS], cell):
-            is_quiet &= contains(quiet, cell)
-            if contains(stacks, cell):
-                if target >= 0:
-                    break
-                pile, rings = _get_stack(turn, step, cell)
-                if _cap_height(pile, rings) > cap:
-                    break
-                target, landings = cell, reach
-            elif distance >= height and landings > 0:
-                landings -= 1
-                if target >= 0 or (moves and (wants_quiet or not is_quiet)):
-                    if steps < MAX_STEPS:
-                        _apply_step(turn, step, steps, cell, passed, target, lines)
-                    steps += 1
-                    wants_quiet &= deep or not is_quiet
-            if landings == 0 and (target >= 0 or not turn.sight[cell] >> direction & 1):
-                break
-            passed |= single_like(passed, cell)
+        cell, target, distance, path, landings = origin, int64(-1), 0, 0, reach if moves else 0
+        while landings > 0 or (target < 0 and turn.sight[cell] >> direction & 1):
             cell, distance = int64(turn.neighbours[cell, direction]), distance + 1
+            if cell < 0:
+                break
+            if contains(obstacles, cell):
+                if contains(stacks, cell):
+                    if target >= 0:
+                        break
+                    pile, rings = _get_stack(turn, step, cell)
+                    if _cap_height(pile, rings) > cap:
+                        break
+                    target, landings = cell, reach
+                    continue
+                if contains(boards[WALLS], cell):
+                    break
+                path += 1
+            if distance < height or landings == 0:
+                continue
+            landings -= 1
+            is_quiet = target < 0 and path == 0
+            if wants_quiet or not is_quiet:
+                if steps < MAX_STEPS:
+                    child = turn.steps[steps]
+                    child[PARENT], child[DIRECTION], child[DISTANCE] = step, direction, distance
+                    child[CELL], child[TARGET], child[PATH] = cell, target, path
+                steps += 1
+                wants_quiet &= deep or not is_quiet
     return steps
+
+
+@kernel
+def _assess_departure(turn: Turn, cell: int) -> tuple[Bitboard, int]:
+    """Assess the marker that a stack leaves on its first cell.
+
+    Returns:
+        The quiet cells, and the distance within which a second marker could enclose an area or
+        complete a line with this marker.
+    """
+    start, inside = turn.boards[START], turn.insides[_OWN_COLOUR]
+    window = read_window(inside, cell, turn.areas.windows)
+    if window & turn.ring == turn.ring and turn.is_whole[_OWN_COLOUR]:
+        return turn.quiet[0], 0
+    marker = single_like(inside, cell)
+    markers = start[OWN_MARKERS] | marker
+    lines = _find_lines(turn, markers, marker)
+    is_sharp = bool(lines) or may_cut(turn.areas, inside, cell)
+    distance = MAX_CELLS if is_sharp else int64(window & turn.ring != turn.ring)
+    if turn.is_whole[_OWN_COLOUR] and not is_sharp:
+        return turn.quiet[0], distance
+    return _find_quiet_cells(turn, start[WALLS] | start[LINES] | lines, markers), distance
 
 
 @kernel
@@ -378,7 +456,8 @@ def explore_stack(
     """Explore the rest of the turn for one stack and record the maximum gains.
 
     Args:
-        turn: The starting position and scratch buffers, after `begin_turn`.
+        turn: The starting position and scratch buffers, after `begin_turn`. A deep search for a new
+            stack on a large board also needs `onward` for the same number of rings.
         cell: The stack's square.
         placed: Number of rings to place on the cell first.
         moves: Allow a non-capturing first move.
@@ -389,34 +468,44 @@ def explore_stack(
     start, boards = turn.steps[START], turn.boards[START]
     holder = HELD + (turn.piles[cell] & 3)
     held = boards[holder]
-    bit = single_like(held, cell)
-    boards[holder] &= ~bit
+    boards[holder] &= ~single_like(held, cell)
     start[CELL], start[PILE] = cell, turn.piles[cell] << 2 * placed
     start[HEIGHT] = turn.heights[cell] + placed
-    # Quiet moves touch no marker and stay in the largest area, and are assumed to have equal gains.
-    # A line completed by the departure marker counts as a wall.
-    walls = boards[WALLS] | _find_departure_lines(turn, START)
-    quiet = ~find_enclosed_cells(turn, walls | boards[OWN_MARKERS] | bit)
-    for seat in range(len(turn.markers)):
-        quiet &= ~turn.markers[seat] & ~boards[HELD + seat]
-        quiet &= ~find_enclosed_cells(turn, walls | turn.markers[seat])
-    reach = turn.reach if turn.heights[cell] == 0 else MAX_CELLS
-    step, steps = int64(1), _expand_step(turn, START, int64(1), moves, deep, quiet, reach)
+    cap, reach = _cap_height(start[PILE], start[HEIGHT]), int64(LARGE_BOARD_REACH)
+    quiet, exact_distance = _assess_departure(turn, cell)
+    if not turn.is_large or turn.heights[cell] > 0:
+        reach = exact_distance = int64(MAX_CELLS)
+    step, steps = START, _list_steps(turn, START, int64(1), moves, deep, quiet, reach)
     has_quiet = False
-    while step < min(steps, MAX_STEPS):
+    while step + 1 < min(steps, MAX_STEPS):
+        step += 1
         current, before = turn.steps[step], steps
-        if current[HEIGHT] > 0 and current[PILE] & 3 == 0 and (current[TARGET] >= 0 or deep):
-            steps = _expand_step(turn, step, steps, NO, deep, quiet, reach)
-        ends = current[TARGET] < 0 or steps == before
-        if placed > 0 and current[PARENT] == START and not turn.boards[step, PATH] & ~quiet:
+        is_move = current[TARGET] < 0
+        continues, ends = turn.sight[current[CELL]] != 0 and (deep or not is_move), True
+        if placed > 0 and is_move and current[PATH] == 0:
             ends, has_quiet = not has_quiet, True
-        if ends:
+            continues &= turn.weakest[current[CELL]] <= cap
+            if continues and current[DISTANCE] > exact_distance:
+                merge_max(turn.onward[current[CELL]], best)
+                continues = False
+            if not (ends or continues):
+                continue
+        _apply_step(turn, step)
+        if continues and current[HEIGHT] > 0 and current[PILE] & 3 == 0:
+            steps = _list_steps(turn, step, steps, NO, deep, quiet, reach)
+        if ends and (is_move or steps == before):
             score_turn_end(turn, step)
             merge_max(turn.end, best)
             if placed == 0:
                 merge_max(turn.end, landings[current[FIRST_LANDING]])
-        step += 1
     boards[holder], start[CELL], start[HEIGHT] = held, -1, 0
+
+
+@kernel
+def clear_gains(gains: Integers) -> None:
+    """Reset a gains vector to "not possible"."""
+    for gain in range(GAINS):
+        gains[gain] = 0
 
 
 @kernel

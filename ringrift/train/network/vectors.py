@@ -6,7 +6,7 @@ of vectors become registers. LLVM splits vectors that are too wide for the CPU, 
 portable.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, cast
@@ -66,6 +66,12 @@ class Emitter:
         first = self.build.insert_element(self.vector_type(ir.Undefined), number, lane(0))
         order = ir.VectorType(lane, self.lanes)([0] * self.lanes)
         return Vector(self.build, self.build.shuffle_vector(first, first, order))
+
+    def switch(self, number: Scalar, cases: Iterable[int]) -> Iterator[int]:
+        """Yield each case. The code emitted for a case runs only if `number` equals it."""
+        for case in cases:
+            with self.build.if_then(self.build.icmp_signed("==", number, number.type(case))):
+                yield case
 
     @contextmanager
     def loop(self, length: Scalar, step: int = 1) -> Generator[Scalar]:

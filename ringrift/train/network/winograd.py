@@ -1,11 +1,14 @@
-"""Winograd F(4 x 4, 3 x 3) convolution (Lavin and Gray 2016).
+"""Winograd F(4 x 4, 3 x 3) and F(5 x 5, 3 x 3) convolution (Lavin and Gray 2016).
 
-Convolution is polynomial multiplication, which can be done pointwise. The board is covered with 4 x
-4 patches. Each patch and its surrounding cells are transformed to 6 x 6 interpolation points, and
-each point has one weight matrix. This produces 16 output cells with 36 products instead of 144.
+Convolution is polynomial multiplication, which can be done pointwise. The board is covered with
+square patches. A 4 x 4 patch and its surrounding cells are transformed to 6 x 6 interpolation
+points, and each point has one weight matrix. This produces 16 output cells with 36 products instead
+of 144. A patch's *side* includes the surrounding cells, so it is 6 or 7.
 """
 
 from collections.abc import Callable, Sequence
+from functools import cache
+from itertools import product
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,95 +26,224 @@ from ringrift.train.network.vectors import (
     simd_intrinsic,
 )
 
-_PATCH, _SIDE = 4, 6
-POINTS = _SIDE * _SIDE
-_A, _B = 5 / 8, 3 / 2
-"""Interpolation points are 0, ±A, ±B and infinity. The usual 1 and 2 give more rounding error."""
+_MAGNITUDES = {6: (5 / 8, 3 / 2), 7: (1 / 4, 7 / 8, 7 / 4)}
+"""The positive interpolation points by side. Small integers would give more rounding error.
+
+The points are 0 (if the side is even), then each magnitude with both signs, then infinity.
+"""
+POINTS = max(_MAGNITUDES) ** 2
+"""The maximum number of interpolation points."""
+_UNUSED = -1
 
 
-def build_patches(xy: Integers) -> Integers:
-    """Cover the board with patches and return their cell indices as int64[patches, 6, 6].
+def build_patches(xy: Integers, hexagonal: bool = False) -> Integers:
+    """Cover the board with the patches that need the fewest products.
 
-    Off-board cells have the index `len(xy)`.
+    Args:
+        xy: The row and column of each cell.
+        hexagonal: Whether the first and last of the filter's nine taps are 0.
+
+    Returns:
+        Cell indices, int64[patches, side, side]. Off-board cells have the index `len(xy)`.
     """
-    grid = np.full(xy.max(axis=0) + _SIDE, len(xy))
+    return _build_best_cover(tuple(map(tuple, xy.tolist())), hexagonal).copy()
+
+
+@cache
+def _build_best_cover(cells: tuple[tuple[int, int], ...], hexagonal: bool) -> Integers:
+    xy = np.array(cells)
+    taps = np.array(list(product(range(3), repeat=2)))[slice(1, -1) if hexagonal else slice(None)]
+    covers = (
+        _cover_board(xy + shift, side, taps)
+        for side in _MAGNITUDES
+        for shift in product(range(side - 2 if hexagonal else 1), repeat=2)
+    )
+    return min(covers, key=np.size)
+
+
+def _cover_board(xy: Integers, side: int, taps: Integers) -> Integers:
+    """Cut the board along a grid, and let pieces that do not overlap share a patch.
+
+    Opposite edges of a hexagon fit together, so hex8 needs only three 5 x 5 patches.
+    """
+    grid = np.full(xy.max(axis=0) + 3, len(xy))
     grid[xy[:, 0] + 1, xy[:, 1] + 1] = np.arange(len(xy))
+    corners = xy - xy % (side - 2)
     patches = list[Integers]()
-    for top in range(0, xy[:, 0].max() + 1, _PATCH):
-        columns = xy[xy[:, 0] // _PATCH == top // _PATCH, 1]
-        for left in range(columns.min(), columns.max() + 1, _PATCH):
-            patches.append(grid[top : top + _SIDE, left : left + _SIDE])
-    return np.stack(patches)
+    for corner in np.unique(corners, axis=0):
+        inputs = (xy[(corners == corner).all(axis=1)][:, None] + taps).reshape(-1, 2)
+        places, cells = tuple((inputs - corner).T), grid[tuple(inputs.T)]
+        fitting = (p for p in patches if ((p[places] == _UNUSED) | (p[places] == cells)).all())
+        if (patch := next(fitting, None)) is None:
+            patches.append(patch := np.full((side, side), _UNUSED))
+        patch[places] = cells
+    return np.where(np.stack(patches) == _UNUSED, len(xy), patches)
 
 
-def transform_weights(weight: Floats) -> NDArray[np.float64]:
-    """Transform weights [3, 3, inputs, outputs] to [POINTS, inputs, outputs]."""
-    points = np.array([0, _A, -_A, _B, -_B])
+@cache
+def build_weight_transform(side: int) -> NDArray[np.float64]:
+    """Return the matrix [side * side, 9] that maps a filter's taps to the interpolation points."""
+    points = np.array([0] * (1 - side % 2) + [s * p for p in _MAGNITUDES[side] for s in (1, -1)])
     denominators = (points[:, None] - points + np.eye(len(points))).prod(axis=1)
     axis = np.vstack([np.vander(points, 3, increasing=True) / denominators[:, None], [0, 0, 1]])
-    return np.einsum("pk,kio->pio", np.kron(axis, axis), weight.reshape(9, *weight.shape[2:]))
+    return np.kron(axis, axis)
+
+
+def transform_weights(weight: Floats, side: int = 6) -> NDArray[np.float64]:
+    """Transform weights [3, 3, inputs, outputs] to [side * side, inputs, outputs]."""
+    taps = weight.reshape(9, *weight.shape[2:])
+    return np.einsum("pk,kio->pio", build_weight_transform(side), taps)
+
+
+def _combine(factors: Sequence[float], vectors: Sequence[Vector]) -> Vector:
+    """Return a linear combination, without multiplying by 1. Extra vectors are ignored."""
+    terms = sorted(zip(factors, vectors, strict=False), key=lambda term: term[0] != 1)
+    first, *rest = (vector if factor == 1 else vector * factor for factor, vector in terms)
+    return sum(rest, first)
+
+
+def _expand_roots(magnitudes: Sequence[float]) -> list[float]:
+    """Return the coefficients of 1, x^2, x^4 and so on in the product of all (x^2 - p^2)."""
+    return np.poly(np.square(magnitudes))[::-1].tolist()
 
 
 def _transform_input_1d(x: Sequence[Vector]) -> list[Vector]:
-    """Transform six consecutive cells to values at the six interpolation points."""
-    a2, b2 = _A**2, _B**2
-    zero, infinity = (x[i + 4] - x[i + 2] * (a2 + b2) + x[i] * (a2 * b2) for i in (0, 1))
-    between = list[Vector]()
-    for point, other in ((_A, b2), (_B, a2)):
-        even, odd = x[4] - x[2] * other, (x[3] - x[1] * other) * point
-        between += [even + odd, even - odd]
-    return [zero, *between, infinity]
+    """Transform a patch row, including its surrounding cells, to the interpolation points."""
+    magnitudes, zeros = _MAGNITUDES[len(x)], 1 - len(x) % 2
+    values = [_combine(_expand_roots(magnitudes), x[::2])] if zeros else []
+    for point in magnitudes:
+        factors = _expand_roots([other for other in magnitudes if other != point])
+        low, high = (_combine(factors, x[zeros + i :: 2]) for i in range(2))
+        values += [high + low * point, high + low * -point]
+    return [*values, _combine(_expand_roots(magnitudes), x[zeros::2])]
 
 
 def _transform_output_1d(y: Sequence[Vector]) -> list[Vector]:
-    """Transform products at the six interpolation points back to the four inner cells."""
-    even_a, odd_a, even_b, odd_b = y[1] + y[2], y[1] - y[2], y[3] + y[4], y[3] - y[4]
-    return [
-        y[0] + even_a + even_b,
-        odd_a * _A + odd_b * _B,
-        even_a * _A**2 + even_b * _B**2,
-        y[5] + odd_a * _A**3 + odd_b * _B**3,
-    ]
+    """Transform products at the interpolation points back to the inner cells."""
+    magnitudes, zeros = _MAGNITUDES[len(y)], 1 - len(y) % 2
+    pairs = list(zip(y[zeros:-1:2], y[zeros + 1 :: 2], strict=True))
+    by_parity = [plus + minus for plus, minus in pairs], [plus - minus for plus, minus in pairs]
+    cells = list[Vector]()
+    for power in range(len(y) - 2):
+        ends = y[:zeros] if power == 0 else y[-1:] if power == len(y) - 3 else []
+        factors = [1] * len(ends) + [point**power for point in magnitudes]
+        cells.append(_combine(factors, [*ends, *by_parity[power % 2]]))
+    return cells
+
+
+def _transform_inner_1d(x: Sequence[Vector]) -> list[Vector]:
+    """Apply the transpose of `_transform_output_1d` to a row of inner cells."""
+    values = [x[0]] if len(x) % 2 == 0 else []
+    for point in _MAGNITUDES[len(x) + 2]:
+        even, odd = (_combine([point**n for n in range(0, len(x), 2)], x[i::2]) for i in range(2))
+        values += [even + odd * point, even + odd * -point]
+    return [*values, x[-1]]
 
 
 def _transform_2d(
     transform: Callable[[Sequence[Vector]], list[Vector]],
+    size: int,
     read: Callable[[int, int], Vector],
     write: Callable[[int, int, Vector], None],
 ) -> None:
     """Apply a 1D transform to the rows of a patch and then to its columns, one at a time."""
-    rows = [transform([read(row, column) for column in range(_SIDE)]) for row in range(_SIDE)]
+    rows = [transform([read(row, column) for column in range(size)]) for row in range(size)]
     for column, values in enumerate(zip(*rows, strict=True)):
         for row, value in enumerate(transform(values)):
             write(row, column, value)
 
 
+def _locate_cells(x: Array, patch: Array, places: range) -> list[list[Array]]:
+    return [[x[patch[row][column].scalar()] for column in places] for row in places]
+
+
+def _emit_to_points(code: Emitter, x: Array, patch: Array, values: Array, margin: int) -> None:
+    """Transform one patch of `x` [cells + 1, channels] into `values` [points, channels]."""
+    for side in code.switch(patch.shape[0], _MAGNITUDES):
+        cells = _locate_cells(x, patch, range(margin, side - margin))
+        with code.loop(x.shape[1], code.lanes) as channel:
+            _transform_2d(
+                _transform_inner_1d if margin else _transform_input_1d,
+                len(cells),
+                lambda row, column: cells[row][column][channel].vector(),  # noqa: B023
+                lambda row, column, y: values[side * row + column][channel].store(y),  # noqa: B023
+            )
+
+
 @simd_intrinsic
 def _transform_input_patch(code: Emitter, x: Array, patch: Array, values: Array) -> None:
-    """Transform one patch of `x` [cells + 1, channels] into `values` [POINTS, channels]."""
-    cells = [[x[patch[row][column].scalar()] for column in range(_SIDE)] for row in range(_SIDE)]
-    with code.loop(x.shape[1], code.lanes) as channel:
-        _transform_2d(
-            _transform_input_1d,
-            lambda row, column: cells[row][column][channel].vector(),
-            lambda row, column, value: values[_SIDE * row + column][channel].store(value),
-        )
+    _emit_to_points(code, x, patch, values, margin=0)
+
+
+@simd_intrinsic
+def _transform_inner_patch(code: Emitter, x: Array, patch: Array, values: Array) -> None:
+    _emit_to_points(code, x, patch, values, margin=1)
 
 
 @simd_intrinsic
 def _transform_output_patch(
     code: Emitter, values: Array, patch: Array, out: Array, bias: Array, floor: Scalar
 ) -> None:
-    """Transform `values` [POINTS, channels] into one patch of `out` [cells + 1, channels]."""
-    inner = range(1, 1 + _PATCH)
-    cells = [[out[patch[row][column].scalar()] for column in inner] for row in inner]
-    with code.loop(out.shape[1], code.lanes) as channel:
-        offset, lower = bias[channel].vector(), code.broadcast(floor)
-        _transform_2d(
-            _transform_output_1d,
-            lambda row, column: values[_SIDE * row + column][channel].vector(),
-            lambda row, column, y: cells[row][column][channel].store((y + offset).clamp_min(lower)),
-        )
+    """Transform `values` [points, channels] into one patch of `out` [cells + 1, channels]."""
+
+    def emit(side: int) -> None:
+        cells, lower = _locate_cells(out, patch, range(1, side - 1)), code.broadcast(floor)
+        with code.loop(out.shape[1], code.lanes) as channel:
+            offset = bias[channel].vector()
+            _transform_2d(
+                _transform_output_1d,
+                side,
+                lambda row, column: values[side * row + column][channel].vector(),
+                lambda row, column, y: cells[row][column][channel].store(
+                    (y + offset).clamp_min(lower)
+                ),
+            )
+
+    for side in code.switch(patch.shape[0], _MAGNITUDES):
+        emit(side)
+
+
+@kernel
+def transform_inputs(tile: Tile, patches: Integers, x: Floats, values: Floats) -> None:
+    """Transform all patches of `x` into `values[:, 1:]`. See `convolve_patches`."""
+    count = len(patches)
+    for position in range(len(x)):
+        for i in range(count):
+            _transform_input_patch(tile, x[position], patches[i], values[position * count + i, 1:])
+
+
+@kernel
+def transform_inner_cells(tile: Tile, patches: Integers, x: Floats, values: Floats) -> None:
+    """Apply the transposed output transform, which weight gradients need, to all patches of `x`."""
+    count = len(patches)
+    for position in range(len(x)):
+        for i in range(count):
+            _transform_inner_patch(tile, x[position], patches[i], values[position * count + i])
+
+
+@kernel
+def finish_convolution(
+    tile: Tile,
+    patches: Integers,
+    values: Floats,
+    weight: Floats,
+    out: Floats,
+    bias: Floats,
+    floor: float,
+) -> None:
+    """Compute the result of `convolve_patches` from the result of `transform_inputs`."""
+    count = len(patches)
+    rows = max(len(out) * count, len(tile[0]))
+    values[len(out) * count : rows].fill(0)  # padding would otherwise decay into slow denormals
+    for point in range(len(weight)):
+        # Overwrite the previous point's inputs, which are still in the L1 cache.
+        multiply(tile, values[:rows, point + 1], weight[point], values[:, point])
+    for position in range(len(out)):
+        for i in range(count):
+            _transform_output_patch(
+                tile, values[position * count + i], patches[i], out[position], bias, floor
+            )
+        out[position, -1].fill(0)
 
 
 @kernel
@@ -129,20 +261,17 @@ def convolve_patches(
 
     Both have shape [positions, cells + 1, channels], and the last cell is 0 before and after the
     call. `values` is a scratch buffer of shape
-    [max(positions x patches, tile rows), POINTS + 1, max(inputs, outputs)].
+    [max(positions x patches, tile rows), points + 1, max(inputs, outputs)].
     """
-    count = len(patches)
-    for position in range(len(x)):
-        for i in range(count):
-            _transform_input_patch(tile, x[position], patches[i], values[position * count + i, 1:])
-    rows = max(len(x) * count, len(tile[0]))
-    values[len(x) * count : rows].fill(0)  # padding would otherwise decay into slow denormals
-    for point in range(POINTS):
-        # Overwrite the previous point's inputs, which are still in the L1 cache.
-        multiply(tile, values[:rows, point + 1], weight[point], values[:, point])
-    for position in range(len(x)):
-        for i in range(count):
-            _transform_output_patch(
-                tile, values[position * count + i], patches[i], out[position], bias, floor
-            )
-        out[position, -1].fill(0)
+    transform_inputs(tile, patches, x, values)
+    finish_convolution(tile, patches, values, weight, out, bias, floor)
+
+
+def choose_chunk_size(patches: Integers, tile: Tile) -> int:
+    """Return the number of positions to convolve together, so that they share each weight load.
+
+    About 24 patches fill whole tiles of 4, 6 or 8 rows and fit in the L2 cache.
+    """
+    fewest = max(1, round(24 / len(patches)))
+    rows = len(tile[0])
+    return min((fewest, fewest + 1), key=lambda n: -n * len(patches) % rows / n)

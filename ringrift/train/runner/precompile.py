@@ -51,17 +51,20 @@ from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.match import play_match
 from ringrift.train.games.player import baseline
 from ringrift.train.network import initial_network
+from ringrift.train.network.bitboards import is_wide
+from ringrift.train.network.features import compute_features, new_lookahead_scratch
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork
+from ringrift.train.network.fused_training import TrainingKernels
 from ringrift.train.search import kernels
 from ringrift.train.search.kernels import build_leaf_symmetries
 from ringrift.train.search.search import Budget
 from ringrift.train.search.tree import new_forest, new_search_scratch
-from ringrift.wire.job import COMPILING, EvaluationJob, JobSpec, Progress, SelfplayJob
+from ringrift.wire.job import COMPILING, EvaluationJob, JobSpec, Progress, SelfplayJob, TrainingJob
 
-# Kernels do not depend on the board, so the smallest game compiles all of them. The `tiny` and
-# `scout` presets cover default self-play; other network widths may need an extra tile kernel.
-_CONFIG = Config("hex8", 2)
+# Only the lookahead kernels depend on the board, so the smallest game compiles all others. The
+# `tiny` and `scout` presets cover the defaults; other network widths may need an extra tile kernel.
+_CONFIG, _LARGE_CONFIG = Config("hex8", 2), Config("square19", 2)
 _POLL_INTERVAL_S = 0.5
 
 _in_memory: set[Path] = set()
@@ -89,7 +92,7 @@ def is_compiled(parts: Collection[str]) -> bool:
 def compile_kernels(
     world: JobContext, wait: Callable[[float], None], parts: Collection[str] | None = None
 ) -> None:
-    """Compile kernel groups (default: all), waiting for those that another process is compiling.
+    """Compile kernel groups (default: `ALL`), waiting for those that another process is compiling.
 
     If the job is stopped, return after the current group.
     """
@@ -145,8 +148,8 @@ def _count_cached_kernels() -> int:
 
 
 def load_kernels() -> None:
-    """Call every kernel once to load its machine code into this process."""
-    for name in _PARTS:
+    """Call every kernel of `ALL` once to load its machine code into this process."""
+    for name in ALL:
         _load(name)
 
 
@@ -221,6 +224,18 @@ def _compile_network(t: Tables, preset: str = "tiny") -> None:
     planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
     write_planes(t, new_state(t), planes[0], new_scratch(t))
     FusedNetwork(fold_batch_norm(initial_network(_CONFIG, 0, preset)))(torch.as_tensor(planes))
+
+
+def _compile_large_lookahead(_small: Tables) -> None:
+    t = tables_for(_LARGE_CONFIG)
+    planes = np.zeros((0, t.planes, t.height, t.width), dtype=np.float32)
+    compute_features(new_lookahead_scratch(_LARGE_CONFIG), planes)
+
+
+def _compile_gradients(t: Tables) -> None:
+    network = initial_network(_CONFIG, 0, "scout")
+    with torch.enable_grad(), TrainingKernels(network).enabled():
+        torch.autograd.backward(network(torch.zeros(1, t.planes, t.height, t.width)).wins.sum())
 
 
 class _SearchArguments:
@@ -323,8 +338,12 @@ _PARTS = {
     "outlook": _KernelGroup(partial(_compile_network, preset="scout"), ("network",)),
     "baselines": _KernelGroup(_compile_baselines, ("turns",)),
     "rows": _KernelGroup(_compile_sample_encoding, ("games",)),
+    "gradients": _KernelGroup(_compile_gradients, ("outlook",)),
+    "large": _KernelGroup(_compile_large_lookahead),
 }
-ALL = tuple(_PARTS)
+ON_DEMAND = ("gradients", "large")
+"""Groups for training and for the large boards. Only jobs that need them compile and load them."""
+ALL = tuple(part for part in _PARTS if part not in ON_DEMAND)
 MATCHES = tuple(part for part in ALL if part != "rows")
 SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", "outlook"))
 """The kernel groups needed for the first self-play games."""
@@ -332,15 +351,21 @@ SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", "outlook"
 
 def required_kernels(spec: JobSpec) -> tuple[str, ...]:
     """Return the kernel groups that a job needs. Warm starts use the baseline kernels."""
+    large = ("large",) if is_wide(tables_for(Config.parse(spec.config))) else ()
     match spec:
         case SelfplayJob(teacher=None, weights=weights):
             uses_lookahead = weights is not None and has_lookahead(Path(weights.path))
-            return (*SELFPLAY, "outlook") if uses_lookahead else SELFPLAY
-        case SelfplayJob() | EvaluationJob():
+            return (*SELFPLAY, "outlook", *large) if uses_lookahead else SELFPLAY
+        case SelfplayJob():
             return MATCHES
+        case EvaluationJob():
+            return (*MATCHES, *large)
+        case TrainingJob():
+            return (*ALL, "gradients", *large)
         case _:
             return ALL
 
 
 if __name__ == "__main__":  # `make wheel`
-    compile_kernels(JobContext(time.monotonic, lambda _line: None, lambda: False), time.sleep, ALL)
+    _context = JobContext(time.monotonic, lambda _line: None, lambda: False)
+    compile_kernels(_context, time.sleep, (*ALL, *ON_DEMAND))

@@ -24,6 +24,7 @@ from torch.optim.swa_utils import get_ema_multi_avg_fn
 
 from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network, Outputs
+from ringrift.train.network.fused_training import TrainingKernels
 from ringrift.train.training.distributed import ProcessGroup, synchronize_batch_norms
 
 _LOSS_WEIGHTS = {
@@ -44,13 +45,16 @@ def loss_counts(batch: Batch) -> Tensor:
     return torch.tensor([len(batch.policy.rows), rows, rows, cells, rows]).float()
 
 
-def loss_sums(outputs: Outputs, batch: Batch) -> tuple[Tensor, Tensor]:
+def loss_sums(outputs: Outputs, batch: Batch, selected: bool = False) -> tuple[Tensor, Tensor]:
     """Return each head's summed loss and a mask of the heads that are present.
 
-    Both are float32[len(TERMS)] and are 0 for missing heads. Cross entropies are in nats.
+    Both are float32[len(TERMS)] and are 0 for missing heads. Cross entropies are in nats. If
+    `selected`, `outputs.policy` holds only the logits of the batch's policy targets.
     """
+    target = batch.policy
+    logits = outputs.policy if selected else outputs.policy[target.rows].gather(1, target.actions)
     losses: tuple[tuple[Tensor | None, Callable[[Tensor, Batch], Tensor]], ...] = (
-        (outputs.policy, _policy_loss),
+        (logits, _policy_loss),
         (outputs.wins, _value_loss),
         (outputs.ranks, _rank_loss),
         (outputs.owner, _ownership_loss),
@@ -69,9 +73,9 @@ def total_loss(sums: Tensor, counts: Tensor) -> Tensor:
 
 
 def _policy_loss(logits: Tensor, batch: Batch) -> Tensor:
-    """Return the cross entropy over legal actions, ignoring all other logits."""
+    """Return the cross entropy of the logits [R, K] of the policy targets' actions."""
     target = batch.policy
-    chosen = logits[target.rows].gather(1, target.actions).masked_fill(~target.legal, -torch.inf)
+    chosen = logits.masked_fill(~target.legal, -torch.inf)
     # The padding's log probability is -inf, and -inf * 0 would be NaN.
     log_policy = functional.log_softmax(chosen, 1).masked_fill(~target.legal, 0.0)
     return -(target.weight * (target.policy * log_policy).sum(1)).sum()
@@ -175,8 +179,18 @@ class Learner:
         self.network = cast(Network, moved)
         self.average = copy.deepcopy(self.network).requires_grad_(False).eval()
         synchronize_batch_norms(self.network, team)
+        self._kernels = {each: TrainingKernels(each) for each in (self.network, self.average)}
+        # Walking the modules on every step would add a tenth to a small network's training time.
+        self._parameters = list(self.network.parameters())
+        self._averaged_pairs = list(
+            zip(
+                _parameters_and_buffers(self.average),
+                _parameters_and_buffers(self.network),
+                strict=True,
+            )
+        )
         self.optimiser: torch.optim.Optimizer = torch.optim.AdamW(
-            self.network.parameters(),
+            self._parameters,
             lr=0.0,
             eps=_ADAM_EPSILON,
             weight_decay=_WEIGHT_DECAY,
@@ -205,19 +219,19 @@ class Learner:
         present = torch.zeros_like(counts)
         for batch in batches:
             with torch.set_grad_enabled(learning), self._autocast():
-                outputs = self.network(batch.planes, auxiliary=True)
-            part, present = loss_sums(outputs, batch)
+                outputs = self._predict_targets(self.network, batch)
+            part, present = loss_sums(outputs, batch, selected=True)
             if learning:
                 torch.autograd.backward(total_loss(part, counts))
             sums += part.detach()
-        gradients = [p.grad for p in self.network.parameters() if p.grad is not None]
+        gradients = [p.grad for p in self._parameters if p.grad is not None]
         self.team.all_reduce([sums, *gradients])
         loss = float(total_loss(sums, counts))
         return StepLosses(_to_floats(sums), _to_floats(counts * present), loss)
 
     def step(self, rate: float, rows: int) -> bool:
         """Apply the gradients from `forward_backward`. Return False if they are not finite."""
-        norm = nn.utils.clip_grad_norm_(self.network.parameters(), _MAX_GRADIENT_NORM)
+        norm = nn.utils.clip_grad_norm_(self._parameters, _MAX_GRADIENT_NORM)
         if not bool(torch.isfinite(norm)):
             return False
         for group in self.optimiser.param_groups:
@@ -230,7 +244,9 @@ class Learner:
     def validate(self, batch: Batch) -> NDArray[np.float64]:
         """Return the averaged model's loss sums and counts in eval mode, as [2, len(TERMS)]."""
         with torch.inference_mode(), self._autocast():
-            sums, present = loss_sums(self.average(batch.planes, auxiliary=True), batch)
+            sums, present = loss_sums(
+                self._predict_targets(self.average, batch), batch, selected=True
+            )
         counts = loss_counts(batch).to(present.device) * present
         return torch.stack([sums, counts]).cpu().double().numpy()
 
@@ -269,15 +285,14 @@ class Learner:
                 self.optimiser.state[parameter] = {"step": step} | moments
         self.rows = rows
 
+    def _predict_targets(self, network: Network, batch: Batch) -> Outputs:
+        wanted = batch.policy.rows, batch.policy.actions
+        with self._kernels[network].enabled():
+            return network(batch.planes, auxiliary=True, wanted=wanted)
+
     def _update_average(self, rows: int) -> None:
         half_life = min(AVERAGE_HALF_LIFE_ROWS, EARLY_HALF_LIFE_FRACTION * self.rows)
-        pairs = list(
-            zip(
-                _parameters_and_buffers(self.average),
-                _parameters_and_buffers(self.network),
-                strict=True,
-            )
-        )
+        pairs = self._averaged_pairs
         moving = [pair for pair in pairs if pair[0].is_floating_point()]
         means, raw = map(list, zip(*moving, strict=True))
         get_ema_multi_avg_fn(0.5 ** (rows / half_life))(means, raw, 0)

@@ -1,0 +1,102 @@
+"""Connected areas of bitboards, for a search whose positions differ in only a few cells."""
+
+from functools import cache
+from itertools import product
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringrift.engine.jit import kernel
+from ringrift.engine.state import Tables
+from ringrift.train.network import bitboards
+from ringrift.train.network.bitboards import (
+    SIDES,
+    Bitboard,
+    Bitboards,
+    dilate,
+    empty_like,
+    hash_bitboard,
+    lowest_square,
+    read_window,
+    remove_lowest,
+    single_like,
+)
+from ringrift.train.network.vectors import Integers
+
+_CACHE_BYTES = 1 << 16
+
+
+class Areas(NamedTuple):
+    """A board's connectivity tables and a cache of flood fills."""
+
+    touched: Integers  # dilation tables for `SIDES` and `CORNERS`
+    windows: Integers  # table for `read_window`
+    cuts: NDArray[np.bool_]  # [512] result of `may_cut` for each window
+    known: Bitboards  # [slots, 2] arguments and results of `find_first_area`
+
+
+def new_areas(t: Tables) -> Areas:
+    """Build the tables and an empty cache for a board."""
+    slots = _CACHE_BYTES // bitboards.new_bitboards(t, 2).nbytes
+    return Areas(
+        touched=bitboards.build_dilation_table(t),
+        windows=bitboards.build_window_table(t),
+        cuts=_build_cut_table(bool(t.is_hex)),
+        known=bitboards.new_bitboards(t, slots, 2),
+    )
+
+
+@cache
+def _build_cut_table(is_hex: bool) -> NDArray[np.bool_]:
+    """For each 3 x 3 window, return whether the centre's neighbours are not in exactly one area."""
+    offsets = np.array(list(product((-1, 0, 1), repeat=2)))
+    steps = offsets[:, None] - offsets
+    lengths = np.abs((steps if is_hex else np.abs(steps)).sum(axis=2))
+    adjacent = (np.abs(steps).max(axis=2) <= 1) & (lengths <= 1)
+    centre = len(offsets) // 2
+    is_open = (np.arange(512)[:, None] >> np.arange(9) & 1 == 1) & (np.arange(9) != centre)
+    connected = np.linalg.matrix_power(adjacent & is_open[:, None] & is_open[:, :, None], 8)
+    neighbours = is_open & adjacent[centre]
+    apart = neighbours[:, None] & neighbours[:, :, None] & ~connected
+    return apart.any(axis=(1, 2)) | ~neighbours.any(axis=1)
+
+
+@kernel
+def flood_fill(areas: Areas, adjacency: int, cells: Bitboard, inside: Bitboard) -> Bitboard:
+    """Return the cells of `inside` that are connected to `cells`."""
+    before = empty_like(cells)
+    while cells != before and cells != inside:
+        before, cells = cells, dilate(cells, areas.touched[adjacency]) & inside
+    return cells
+
+
+@kernel
+def find_first_area(areas: Areas, inside: Bitboard) -> Bitboard:
+    """Return the area that contains the lowest cell of `inside`."""
+    slot = hash_bitboard(inside) * len(areas.known) >> 32
+    if areas.known[slot, 0] != inside:
+        areas.known[slot, 0] = inside
+        areas.known[slot, 1] = flood_fill(areas, SIDES, inside ^ remove_lowest(inside), inside)
+    return areas.known[slot, 1]
+
+
+@kernel
+def may_cut(areas: Areas, inside: Bitboard, square: int) -> bool:
+    """Return False if removing `square` from `inside` certainly keeps the number of areas."""
+    return areas.cuts[read_window(inside, square, areas.windows)]
+
+
+@kernel
+def find_equivalent(areas: Areas, inside: Bitboard, original: Bitboard) -> Bitboard:
+    """Return a superset of `inside` whose areas each contain exactly one area of `inside`.
+
+    If possible, the result includes all of `original`. It is then likely to be in the cache.
+    """
+    current = inside | original
+    while current != inside:
+        square = lowest_square(current ^ inside)
+        if may_cut(areas, current, square):
+            return inside
+        current ^= single_like(current, square)
+    return inside | original

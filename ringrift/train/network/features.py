@@ -1,0 +1,314 @@
+"""Lookahead features: the maximum gain that each choice can achieve before the end of the turn.
+
+Most games end with a claim of nearly the whole board, which is one of thousands of ways to finish a
+turn. A 3 x 3 convolution cannot detect enclosed areas, so a network that sees only the board rates
+such positions as even. Like KataGo's ladder features (Wu 2019), these features supply the
+consequences of the rules and leave the network to learn their value.
+
+The features are computed from the input planes alone, without PyTorch. They have the same order and
+scale on every board. The first `CELL_FEATURES` differ from cell to cell:
+
+- `turns.GAINS` values for each kind of choice: placing one ring, placing two, moving the stack (or
+  claiming the area that starts at this cell), and landing here;
+- whether the cell is enclosed by the mover's markers, and whether it is enclosed by an opponent's.
+
+The others are global:
+
+- gains of the best choice, and of skipping the placement or capture;
+- for each seat: stack count, has no stack, has one stack, marker count, rings on the board and has
+  an empty hand.
+
+Trained models depend on these definitions. To change one, add a field to `Architecture`.
+"""
+
+import math
+from typing import NamedTuple
+
+import numpy as np
+
+from ringrift.engine.config import Config
+from ringrift.engine.jit import int64, kernel
+from ringrift.engine.state import (
+    CAPTURE,
+    CHAIN_CAPTURE,
+    MOVEMENT,
+    PHASE_PLANES,
+    RING_PLACEMENT,
+    SEAT_PLANES,
+    Tables,
+    tables_for,
+)
+from ringrift.train.network import turns
+from ringrift.train.network.bitboards import (
+    Bitboard,
+    contains,
+    empty_like,
+    lowest_square,
+    popcount,
+    remove_lowest,
+    single_like,
+)
+from ringrift.train.network.turns import GAINS, HELD, START, Turn, merge_max
+from ringrift.train.network.vectors import Floats, Integers
+
+PLACE_ONE, PLACE_TWO, LEAVE, LAND = range(4)
+KINDS = 4
+CUT_OFF = KINDS * GAINS
+BEST = CELL_FEATURES = CUT_OFF + 2
+DECLINED = BEST + GAINS
+_FIRST_SEAT, _FEATURES_PER_SEAT = DECLINED + GAINS, 6
+
+# Offsets within the seat planes and the turn planes of `engine.kernels.encoding`.
+_CONTROLS, _HEIGHT, _CAP, _BURIED, _NEXT_OWNER, _MARKER, _WALL, _HAND, _ELIMINATED = range(9)
+_MUST, _OWES_RING, _OWES_CAP = 1, 2, 3
+
+
+def lookahead_size(players: int) -> int:
+    """Return the number of lookahead features per cell, including the global features."""
+    return _FIRST_SEAT + _FEATURES_PER_SEAT * players
+
+
+class LookaheadScratch(NamedTuple):
+    """Per-thread buffers for computing lookahead features in one game configuration."""
+
+    tables: Tables
+    turn: Turn
+    gains: Integers  # [KINDS, squares, GAINS], all 0 between positions
+    best: Integers  # [GAINS]
+    declined: Integers  # [GAINS]
+
+
+def new_lookahead_scratch(config: Config) -> LookaheadScratch:
+    """Allocate lookahead buffers for a game configuration."""
+    turn = turns.new_turn(config)
+    gains = np.zeros((KINDS, len(turn.piles), GAINS), np.int64)
+    return LookaheadScratch(tables_for(config), turn, gains, *np.zeros((2, GAINS), np.int64))
+
+
+def compute_features(look: LookaheadScratch, planes: Floats) -> tuple[Floats, Floats]:
+    """Compute the lookahead features of a batch.
+
+    Args:
+        look: Buffers for the positions' game configuration.
+        planes: Encoded positions, float32[B, planes, height, width].
+
+    Returns:
+        Cell features float32[B, cells, CELL_FEATURES] and global features float32[B, G].
+
+    Raises:
+        ValueError: The planes have the wrong shape for the game configuration.
+    """
+    t, batch = look.tables, len(planes)
+    if planes.shape[1:] != (t.planes, t.height, t.width):  # the kernel would read out of bounds
+        raise ValueError(
+            f"Input planes have the wrong shape {planes.shape[1:]}: expected "
+            f"{(t.planes, t.height, t.width)}. Encode positions with `write_planes`."
+        )
+    flat = np.ascontiguousarray(planes, np.float32).reshape(batch, t.planes, t.height * t.width)
+    by_cell = np.zeros((batch, t.cells, CELL_FEATURES), np.float32)
+    overall = np.empty((batch, lookahead_size(t.players) - CELL_FEATURES), np.float32)
+    _write_features(look, flat, by_cell, overall)
+    return by_cell, overall
+
+
+def write_lookahead_features(look: LookaheadScratch, rows: Floats) -> None:
+    """Fill the trailing lookahead channels of `rows` [B, cells, planes + features] in place."""
+    t = look.tables
+    planes = np.zeros((len(rows), t.planes, t.height * t.width), np.float32)
+    planes[:, :, t.grid] = rows[:, : t.cells, : t.planes].swapaxes(1, 2)
+    by_cell, overall = compute_features(look, planes.reshape(-1, t.planes, t.height, t.width))
+    features = rows[:, : t.cells, t.planes :]
+    features[:, :, :CELL_FEATURES], features[:, :, CELL_FEATURES:] = by_cell, overall[:, None]
+
+
+@kernel
+def _write_features(
+    look: LookaheadScratch, planes: Floats, by_cell: Floats, overall: Floats
+) -> None:
+    t, turn = look.tables, look.turn
+    for position in range(len(planes)):
+        _decode_board(t, turn, planes[position])
+        _explore_choices(look, planes[position])
+        current_lead = turns.LEAD_OFFSET + popcount(turn.boards[START, HELD])
+        for seat in range(1, t.players):
+            current_lead -= popcount(turn.boards[START, HELD + seat])
+        _write_cell_features(look, current_lead, by_cell[position])
+        _write_global_features(look, planes[position], current_lead, overall[position])
+
+
+@kernel
+def _write_cell_features(look: LookaheadScratch, current_lead: int, out: Floats) -> None:
+    """Move `look.gains` to the zeroed array `out` and merge them into `look.best`."""
+    turn = look.turn
+    walls = turn.boards[START, turns.WALLS]
+    own, other = turns.find_enclosed_cells(turn, walls | turn.markers[0]), empty_like(walls)
+    for seat in range(1, len(turn.markers)):
+        other |= turns.find_enclosed_cells(turn, walls | turn.markers[seat])
+    for cell in range(len(out)):
+        square = turn.squares[cell]
+        out[cell, CUT_OFF], out[cell, CUT_OFF + 1] = contains(own, square), contains(other, square)
+        for kind in range(KINDS):
+            gains = look.gains[kind, square]
+            if gains[turns.POSSIBLE]:
+                merge_max(gains, look.best)
+                _write_gains(gains, current_lead, out[cell], kind * GAINS)
+                turns.clear_gains(gains)
+
+
+@kernel
+def _write_global_features(
+    look: LookaheadScratch, planes: Floats, current_lead: int, out: Floats
+) -> None:
+    turn, anywhere = look.turn, look.tables.grid[0]
+    merge_max(look.declined, look.best)
+    _write_gains(look.best, current_lead, out, int64(0))
+    _write_gains(look.declined, current_lead, out, int64(DECLINED - BEST))
+    for seat in range(len(turn.markers)):
+        counts = out[_FIRST_SEAT - BEST + _FEATURES_PER_SEAT * seat :]
+        stacks = popcount(turn.boards[START, HELD + seat])
+        counts[0], counts[1], counts[2] = stacks / 4, stacks == 0, stacks == 1
+        counts[3], counts[4] = popcount(turn.markers[seat]) / 8, turn.rings[seat] / 8
+        counts[5] = planes[SEAT_PLANES * seat + _HAND, anywhere] == 0
+
+
+@kernel
+def _write_gains(gains: Integers, current_lead: int, out: Floats, first: int) -> None:
+    """Write gains scaled to roughly unit range, with the stack lead relative to `current_lead`."""
+    out[first + turns.POSSIBLE] = gains[turns.POSSIBLE]
+    out[first + turns.WINS] = gains[turns.WINS]
+    out[first + turns.RINGS] = math.sqrt(gains[turns.RINGS]) / 2
+    out[first + turns.TERRITORY] = math.sqrt(gains[turns.TERRITORY]) / 4
+    out[first + turns.LEAD] = gains[turns.POSSIBLE] * (gains[turns.LEAD] - current_lead) / 2
+
+
+@kernel
+def _denormalize(fraction: float, scale: int) -> int:
+    """Recover the integer that a plane stores as a fraction of `scale`."""
+    return int64(fraction * scale + 0.5)
+
+
+@kernel
+def _decode_set(t: Tables, turn: Turn, plane: Floats) -> Bitboard:
+    """Return the bitboard of the cells that are positive in a plane."""
+    found = empty_like(turn.board[0])
+    for cell in range(t.cells):
+        if plane[t.grid[cell]] > 0:
+            found |= single_like(found, turn.squares[cell])
+    return found
+
+
+@kernel
+def _decode_board(t: Tables, turn: Turn, planes: Floats) -> None:
+    """Reconstruct the starting position of `turn` from the input planes [P, height * width]."""
+    start, lead, territory = turn.boards[START], 0, 0
+    for buffer in (turn.steps[START], turn.piles, turn.heights, turn.rings):
+        buffer.fill(0)
+    start[turns.OTHER_MARKERS] = start[turns.WALLS] = empty_like(turn.board[0])
+    for seat in range(t.players):
+        first = SEAT_PLANES * seat
+        turn.markers[seat] = _decode_set(t, turn, planes[first + _MARKER])
+        start[HELD + seat] = _decode_set(t, turn, planes[first + _CONTROLS])
+        walls = _decode_set(t, turn, planes[first + _WALL])
+        start[turns.WALLS] |= walls
+        if seat == 0:
+            start[turns.OWN_MARKERS], territory = turn.markers[seat], popcount(walls)
+        else:
+            start[turns.OTHER_MARKERS] |= turn.markers[seat]
+        lead += -popcount(walls) if seat else territory
+        stacks = start[HELD + seat]
+        while stacks:
+            square, stacks = lowest_square(stacks), remove_lowest(stacks)
+            _decode_stack(turn, planes[:, turn.grid[square]], square, seat)
+    eliminated = _denormalize(planes[_ELIMINATED, t.grid[0]], t.threshold)
+    turn.lacking[turns.RINGS] = t.threshold - eliminated
+    turn.lacking[turns.TERRITORY] = max(t.territory - territory, 1 - lead)
+    turns.begin_turn(turn)
+
+
+@kernel
+def _decode_stack(turn: Turn, planes: Floats, cell: int, holder: int) -> None:
+    """Reconstruct a stack. The planes give the exact order only for the cap and the next ring."""
+    players = len(turn.markers)
+    cap = max(1, _denormalize(planes[SEAT_PLANES * holder + _CAP], int64(10)))
+    _add_rings_below(turn, cell, holder, cap)
+    next_owner = holder
+    for seat in range(players):
+        if planes[SEAT_PLANES * seat + _NEXT_OWNER] > 0:
+            next_owner = seat
+    for i in range(players):
+        seat = (next_owner + i) % players
+        buried = _denormalize(planes[SEAT_PLANES * seat + _BURIED], int64(5))
+        _add_rings_below(turn, cell, seat, buried - (cap - 1 if seat == holder else 0))
+
+
+@kernel
+def _add_rings_below(turn: Turn, cell: int, seat: int, rings: int) -> None:
+    for _ in range(min(rings, turns.MAX_RINGS - turn.heights[cell])):
+        turn.piles[cell] |= seat << 2 * turn.heights[cell]
+        turn.heights[cell] += 1
+        turn.rings[seat] += 1
+
+
+@kernel
+def _explore_choices(look: LookaheadScratch, planes: Floats) -> None:
+    """Compute the gains of every choice in the current phase, including skipping."""
+    t, turn, gains = look.tables, look.turn, look.gains
+    start, phases = turn.steps[START], planes[SEAT_PLANES * t.players :, t.grid[0]]
+    turns.clear_gains(look.best)
+    turns.clear_gains(look.declined)
+    can_place = phases[RING_PLACEMENT] > 0
+    can_move = can_place or phases[MOVEMENT] > 0
+    held = turn.boards[START, HELD]
+    if not (can_move or phases[CHAIN_CAPTURE] > 0):
+        if phases[PHASE_PLANES + _OWES_RING] > 0:
+            start[turns.ELIMINATED] = 1
+        if phases[PHASE_PLANES + _OWES_CAP] > 0:
+            start[turns.ELIMINATED] = turns.largest_cap(turn, START, held)
+        turn.claims.fill(0)
+        turns.score_turn_end(turn, START)
+        merge_max(turn.end, look.declined)
+        if phases[CAPTURE] == 0:
+            for cell in turn.squares:
+                merge_max(turn.claims[cell], gains[LEAVE, cell])
+            return
+    must = _decode_set(t, turn, planes[SEAT_PLANES * t.players + PHASE_PLANES + _MUST])
+    movers = held & must if must else held
+    while movers:
+        cell, movers = lowest_square(movers), remove_lowest(movers)
+        turns.explore_stack(
+            turn, cell, int64(0), can_move, turns.YES, gains[LEAVE, cell], gains[LAND]
+        )
+        if can_place:
+            merge_max(gains[LEAVE, cell], look.declined)
+    if can_place:
+        _explore_placements(turn, _denormalize(planes[_HAND, t.grid[0]], t.rings), gains)
+
+
+@kernel
+def _explore_placements(turn: Turn, hand: int, gains: Integers) -> None:
+    """Compute the gains of placing on each existing stack and of creating promising new stacks.
+
+    New stacks account for nearly all ways to finish a turn. A large claim needs an area where some
+    seat has no stack, so new stacks are searched in depth only if the mover has no stack or an
+    opponent has at most one.
+    """
+    start = turn.boards[START]
+    tactical = not start[HELD]
+    for seat in range(1, len(turn.markers)):
+        tactical |= turn.rings[seat] > 0 and popcount(start[HELD + seat]) <= 1
+    taken = start[turns.WALLS] | start[turns.OWN_MARKERS] | start[turns.OTHER_MARKERS]
+    for kind in range(min(hand, 2 if tactical else 1)):
+        placed = kind + 1
+        if tactical and turn.is_large:
+            for cell in turn.squares:
+                if turn.weakest[cell] <= placed and not contains(taken, cell):
+                    onward = turn.onward[cell]
+                    turns.clear_gains(onward)
+                    turns.explore_stack(turn, cell, placed, turns.NO, turns.NO, onward, gains[LAND])
+        for cell in turn.squares:
+            is_new = turn.heights[cell] == 0
+            if not contains(taken, cell) and (is_new or kind == PLACE_ONE):
+                deep = tactical or not is_new
+                turns.explore_stack(
+                    turn, cell, placed, turns.YES, deep, gains[kind, cell], gains[LAND]
+                )
