@@ -231,10 +231,12 @@ class GameStats(msgspec.Struct, frozen=True, forbid_unknown_fields=True, array_l
     Attributes:
         seat_wins: Wins per seat, in games that began at the standard start without a baseline.
         victories: Games per victory type, in the order of `VICTORY_TYPES`.
+        moves: Total moves without forced passes, which make up about half of a game's record.
     """
 
     seat_wins: Annotated[tuple[GameCount, ...], msgspec.Meta(min_length=2, max_length=4)]
     victories: Annotated[tuple[GameCount, ...], msgspec.Meta(max_length=8)]
+    moves: Annotated[int, msgspec.Meta(ge=0, le=2**53)] | None = None
 
 
 class ShardWritten(msgspec.Struct, frozen=True, tag="shard", tag_field="line"):

@@ -109,7 +109,7 @@ class BatchBuilder:
         later = np.take_along_axis(d.later[rows], seats, axis=1)
         won = np.take_along_axis(d.ranking[game] == 1, seats, axis=1)
         return Batch(
-            torch.as_tensor(augmented.planes).contiguous(memory_format=torch.channels_last),
+            torch.as_tensor(augmented.planes),
             policy,
             _to_float_tensor((1 - root_share) * won + root_share * later),
             _to_float_tensor(ranks),

@@ -320,6 +320,7 @@ def summarize_games(games: Sequence[GameRecord]) -> GameStats | None:
     return GameStats(
         seat_wins=tuple(wins[seat] for seat in range(len(games[0].ranking))),
         victories=tuple(victories[name] for name in VICTORY_TYPES),
+        moves=sum(not move.startswith("no_") for game in games for move in game.moves),
     )
 
 
