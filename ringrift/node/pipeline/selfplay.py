@@ -72,7 +72,7 @@ class SelfplayScheduler:
         if (
             state.full
             or self._update_backpressure(state)
-            or (settings.warm_start and _is_warm_start_upgrade_pending(state))
+            or _is_needed_upgrade_pending(state, settings)
         ):
             return commands
         blocked_slots, wanted = blocked_slots or {}, slots * settings.selfplay_pending_per_slot
@@ -97,13 +97,17 @@ class SelfplayScheduler:
         return self._throttled
 
 
-def _is_warm_start_upgrade_pending(state: ClusterState) -> bool:
-    """Return whether the state format is about to be upgraded to support warm starts.
+def _is_needed_upgrade_pending(state: ClusterState, settings: PipelineSettings) -> bool:
+    """Return whether the state format is about to be upgraded to support the settings.
 
-    Items queued before the upgrade would be played without a teacher.
+    Items queued before the upgrade would be played without their teacher or options.
     """
+    if _build_options(settings) != SelfplayOptions():
+        needed = LEARNING_CONTROLS
+    else:
+        needed = WARM_STARTS if settings.warm_start else 1
     wanted = state.charter.current.format + 1
-    return wanted <= WARM_STARTS and not state.members.find_outdated_nodes(wanted, state.voters)
+    return wanted <= needed and not state.members.find_outdated_nodes(wanted, state.voters)
 
 
 def _build_next_item(

@@ -302,9 +302,8 @@ def _build_section(kind: type[Section], section: str, given: _RawFields) -> Sect
             reason = str(error).replace(" - at `$", f" - at `{label}").replace("`", "")
             unknown = _find_invalid(value, _get_choices(hint))
             if unknown:
-                reason = (
-                    f"{unknown[0]!r} is unknown; expected one of {', '.join(_get_choices(hint))}"
-                )
+                choices = ", ".join(choice or '""' for choice in _get_choices(hint))
+                reason = f"{unknown[0]!r} is unknown; expected one of {choices}"
             elif "matching regex" in reason:
                 reason = (
                     f"{value!r} may contain only ASCII letters, digits, '.', '_' and '-', as in "

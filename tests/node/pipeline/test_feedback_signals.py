@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import get_args
 
 import pytest
-from cluster_support import CONFIG
+from cluster_support import CONFIG, join_command
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -15,7 +15,7 @@ from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.health.learning_problems import find_learning_problems
 from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.settings import Opponent
-from ringrift.node.state.formats import RESULT_CODES
+from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES
 from ringrift.train.feedback.boosts import accumulate_anomalies, has_excess_spikes, is_loss_jump
 from ringrift.train.feedback.regression import Severity, grade_regression
 from ringrift.wire.views import ProblemView
@@ -171,6 +171,15 @@ def test_older_state_format_gets_no_new_job_options() -> None:
     assert cluster.loop("exploration").adjustments == cluster.loop("regression").adjustments == {}
     with pytest.raises(RequestError, match="upgrade"):
         build_setting_commands(cluster.state, cluster.profile, {"pipeline.temperature": "3"}, "n")
+
+
+def test_selfplay_with_options_waits_for_an_imminent_format_upgrade() -> None:
+    cluster = FeedbackCluster(state_format=RESULT_CODES)
+    cluster.ledger.do(join_command("n", 2, supports=LEARNING_CONTROLS))
+    cluster.configure(temperature=2)
+    assert cluster.run_controller("populator") == []
+    cluster.configure(temperature=1)
+    assert cluster.run_controller("populator")
 
 
 @pytest.mark.parametrize(
