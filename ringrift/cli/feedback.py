@@ -13,6 +13,7 @@ from ringrift.tui.summary import build_display_names
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.text import printable
 from ringrift.wire.views import FEEDBACK_SETTING, FeedbackName, FeedbackView
+from ringrift.wire.views.models import STANDARD_ERRORS_95
 
 app = App(name="feedback")
 LoopName = Annotated[FeedbackName, Parameter(help="Name of the feedback loop.")]
@@ -46,7 +47,7 @@ def _format_feedback(row: FeedbackView) -> str:
     if row.error is None:
         signal = f"{round(row.signal, 1):g}"
     else:
-        signal = f"{row.signal:.1f} ± {row.error:.1f}"
+        signal = f"{row.signal:.1f} ± {STANDARD_ERRORS_95 * row.error:.1f} (95%)"
     cause = "" if row.cause is None else f" ({row.cause})"
     duration = "" if row.since_s is None else f", for {text.age(row.since_s)}"
     return f"{signal} {row.unit}{cause}, {text.age(row.age_s)} ago: {_format_effect(row)}{duration}"

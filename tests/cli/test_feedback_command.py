@@ -38,7 +38,9 @@ def node(data: Path) -> Iterator[FakeNode]:
 def test_feedback_shows_signals_and_effects(node: FakeNode, data: Path) -> None:
     lines = ringrift("feedback", "--data", data).stdout.splitlines()
     first, second = (" ".join(line.split()) for line in lines)
-    assert first.startswith("hex8_2p velocity off 12.0 ± 3.0 Elo for an hour of a slot, 1 min ago")
+    assert first.startswith(
+        "hex8_2p velocity off 12.0 ± 5.9 (95%) Elo for an hour of a slot, 1 min"
+    )
     assert first.endswith(": would be × 1.5 on its share of selfplay (0.5 to 1.5)")
     assert second == "hex8_2p velocity on not measured yet (Elo for an hour of a slot)"
     rows = json.loads(ringrift("feedback", "--json", "--data", data).stdout)

@@ -235,7 +235,7 @@ def _measure_exploration(
 
 
 def _seconds_since_evaluation(state: ClusterState, model: Model, now_ms: int) -> float:
-    """Return the seconds since a model's last match.
+    """Return the seconds since a model's last promotion match.
 
     If the match's work item has been evicted, return the model's age instead.
     """
@@ -245,6 +245,7 @@ def _seconds_since_evaluation(state: ClusterState, model: Model, now_ms: int) ->
         if item.state == "completed"
         and isinstance(item.payload, EvaluationWork)
         and item.payload.candidate == model.sha256
+        and not item.payload.rating
     )
     return max(0, now_ms - max(ended, default=model.at_ms)) / 1000
 

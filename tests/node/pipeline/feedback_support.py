@@ -15,7 +15,7 @@ from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Queued, ShardKept
 from ringrift.wire.job import ShardQuality
-from ringrift.wire.views import FeedbackView
+from ringrift.wire.views import FeedbackView, ModelsView
 
 OTHER = "square8_3p"
 """A configuration that is unrelated to `CONFIG`, so that promotions do not affect it."""
@@ -103,8 +103,11 @@ class FeedbackCluster:
     def now_ms(self) -> int:
         return self.ledger.clock_offset_ms + 10_000
 
+    def rate_models(self) -> ModelsView:
+        return build_models_view(snapshot_registry(self.state, {}), self.now_ms)
+
     def shares(self) -> Shares:
-        models = build_models_view(snapshot_registry(self.state, {}), self.now_ms)
+        models = self.rate_models()
         return ShareAllocator().compute(self.state, self.profile.pipeline, models, self.now_ms)
 
     def loop(self, name: str) -> FeedbackView:
@@ -123,6 +126,7 @@ class FeedbackCluster:
             unable_to_train=frozenset,
             blocked_slots=dict,
             shares=self.shares,
+            models=self.rate_models,
             is_recovering_files=lambda: False,
         )
         decide = next(each.decide for each in controllers if each.name == name)
