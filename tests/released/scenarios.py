@@ -475,6 +475,14 @@ def partial_and_rating_matches(log: Transcript) -> None:
     play(1, 1, 2)
 
 
+@since(12)
+def skipped_configurations(log: Transcript) -> None:
+    log.do(add_work())
+    for config in (CONFIG, OTHER_CONFIG):
+        skip = (("selfplay", config),)
+        log.do(c.ClaimWork(node="n", boot=1, kinds=("selfplay",), slots=1, skip=skip))
+
+
 @since(1)
 def repeated_format_and_revoked_id(log: Transcript) -> None:
     log.do(c.RaiseFormat(format=log.format, by="n"))

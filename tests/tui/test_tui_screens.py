@@ -13,7 +13,7 @@ from ringrift.tui.screens import PAGES
 from ringrift.wire.details import AccessView
 from ringrift.wire.job import COMPILING
 from ringrift.wire.logs import LogLineView
-from ringrift.wire.views import ProgressView
+from ringrift.wire.views import ProgressView, SeedView
 
 TOUR = "12\rl\x1b\x1bm3\r45\r6789"
 """Keys that visit every page."""
@@ -110,6 +110,22 @@ def test_standalone_overview_has_an_elo_curve_and_a_board(size):
     text = PureDashboard(SyntheticCluster(nodes=1, items=6, configs=1), size=size).text
     assert "ELO hex8_2p" in text and text.count("★") > 4
     assert "RECENT GAME" in text and "●3" in text
+
+
+@pytest.mark.parametrize("size", SIZES[:2])
+def test_model_pages_show_the_seed_and_rating_matches(size):
+    cluster = SyntheticCluster(nodes=1, items=6, configs=1)
+    *older, newest = cluster.models().models
+    rated = replace(newest.matches[0], early=False)
+    seed = SeedView("square8_3p", "ab" * 32, 12)
+    seeded = replace(newest, seed=seed, matches=(rated,), rating_matches=(rated,))
+    view = replace(cluster.models(), models=(*older, seeded))
+    cluster.models = lambda: view
+    screen = PureDashboard(cluster, "models", size)
+    assert "Seeded from square8_3p generation 12" in screen.text and "95% interval" in screen.text
+    screen.press("\r")
+    assert "Seeded from square8_3p generation 12" in screen.text
+    assert [row.kind for row in screen.table.rows] == ["fixed length", "rating"]
 
 
 def test_unknown_speed_is_not_shown_as_zero():

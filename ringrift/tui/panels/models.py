@@ -68,6 +68,8 @@ def describe_verdict(models: ModelIndex, model: ModelView, width: int, *, full: 
     """Explain the verdict and list its checks. Unless `full`, passed evidence checks are folded."""
     headline, explanation = explain_verdict(models, model)
     lines = wrap(headline, width, theme.STRONG) + wrap(explanation, width, theme.MUTED)
+    if model.seed is not None:
+        lines += wrap(f"Seeded from {model.seed.describe()}.", width, theme.MUTED)
     checks = sorted(
         model.verdict.checks if model.verdict else (), key=lambda c: c.passed is not False
     )
@@ -105,10 +107,8 @@ def describe_training(models: ModelIndex, model: ModelView) -> list[Line]:
     if stats is None:
         return align([[dim("origin"), model.origin or "unknown"]])
     validation = text.losses(stats.holdout_policy_loss, stats.holdout_value_loss)
-    seed = model.seed
     return align(
         [
-            *([] if seed is None else [[dim("origin"), f"seeded from {seed.describe()}"]]),
             [
                 dim("parent"),
                 join(

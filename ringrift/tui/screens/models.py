@@ -136,8 +136,6 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
 def _draw_details(frame: Frame, model: ModelView, width: int, height: int) -> list[Line]:
     models, gap = frame.data.models, frame.gap
     verdict = describe_verdict(models, model, width - 2, full=False)
-    if model.seed is not None:
-        verdict = [join(dim(f"Seeded from {model.seed.describe()}")), *verdict]
     lines = panel(f"GENERATION {model.generation}", verdict, width, height=height)
     rows: list[list[Content]] = [
         [
