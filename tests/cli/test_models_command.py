@@ -47,7 +47,7 @@ def test_models_are_listed_and_shown(data: Path) -> None:
     ]
     assert run_json("models list --config hex8_3p", data) == []
     assert [it["generation"] for it in run_json("models show latest", data)["lineage"]] == [2, 1]
-    assert "heuristic-2" in run("models show", data).stdout
+    assert "random-1" in run("models show", data).stdout
 
 
 def test_export_has_metadata_and_replaces_a_file_only_with_force(data: Path) -> None:
@@ -179,6 +179,21 @@ def test_actions_accept_every_kind_of_reference(command: str, data: Path) -> Non
             run(command.format(reference), data)
             action = node.actions.pop()
             assert (action.model or action.opponent) in (CHAMPION, CHAMPION[:6])
+
+
+def test_round_robin_pairs_the_latest_champions(data: Path) -> None:
+    command = "work add hex8_2p --kind evaluation --round-robin"
+    with serving_node(data) as node:
+        assert "has 1" in run(f"{command} 2", data, code=2).stderr
+        run(f"{command} 2 --against random-1", data, code=2)
+        view = json.loads(node.raw["/models"][1])
+        for model in view["models"]:
+            model["verdict"] = {"decision": "promoted", "against": None, "checks": []}
+        node.raw["/models"] = 200, json.dumps(view).encode()
+        assert len(run_json(f"{command} 3", data)) == 3
+    first, second, third = (model["sha256"] for model in view["models"])
+    pairs = [(action.model, action.opponent) for action in node.actions]
+    assert pairs == [(third, second), (third, first), (second, first)]
 
 
 @pytest.mark.parametrize("command", QUERIES.values())
