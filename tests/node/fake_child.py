@@ -129,12 +129,15 @@ def run_transfer(spec: dict, pace_s: float) -> None:
 
 
 def run_evaluation(spec: dict, pace_s: float) -> None:
-    if wait_for_stop(pace_s):
+    if sys.argv[1] == "partial":
+        emit_decisions(spec, 1)
+    if wait_for_stop(pace_s) and sys.argv[1] != "partial":
         emit(line="finished", result=None, partial=True)
         return
     opponent = spec["opponent"]
     rotations = int(spec["config"][-2])
     openings = spec["openings"] if spec["error"] is None else 20  # Simulate early stopping.
+    openings = 5 if stopped else openings
     result = {
         "of": "evaluation",
         "opponent": opponent if isinstance(opponent, str) else opponent["sha256"],
@@ -142,7 +145,7 @@ def run_evaluation(spec: dict, pace_s: float) -> None:
         "distinct_openings": openings, "distinct_games": rotations * openings,
         "seconds": 0.1, "early": spec["error"] is not None,
     }  # fmt: skip
-    emit(line="finished", result=result, partial=False)
+    emit(line="finished", result=result, partial=stopped)
 
 
 def emit_decisions(spec: dict, decisions: int) -> None:

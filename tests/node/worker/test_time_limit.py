@@ -1,0 +1,38 @@
+"""A match that approaches its timeout is stopped, so that it can submit a partial result."""
+
+import hashlib
+from pathlib import Path
+
+import pytest
+from replacing import ConstantPatcher
+
+from ringrift.node.data.blobs import BlobStore
+from ringrift.node.state.commands import RaiseFormat
+from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.work import EvaluationWork
+from tests.node.worker.worker_harness import NODE, open_node
+
+MODEL = hashlib.sha256(b"weights").hexdigest()
+
+
+@pytest.mark.parametrize("has_result", [True, False])
+async def test_match_at_its_time_limit_submits_a_result_or_fails(
+    tmp_path: Path, bounds: ConstantPatcher, has_result: bool
+) -> None:
+    path = BlobStore(tmp_path / "blobs").path(MODEL)
+    path.parent.mkdir(parents=True)
+    path.write_bytes(b"weights")
+    async with open_node(tmp_path, supports=LEARNING_CONTROLS) as node:
+        await node.propose(RaiseFormat(format=LEARNING_CONTROLS, by=NODE))
+        await node.set_selfplay_model(MODEL)
+        item = await node.add(EvaluationWork(MODEL, "random-1", 40, 8), max_attempts=1)
+        worker = node.worker("partial" if has_result else "good", 600)
+        async with node.run_worker(worker):
+            await node.wait_until(worker.progress if has_result else worker.claims)
+            bounds(SOFT_TIMEOUT_FRACTION=0.0)
+            if has_result:
+                await node.wait_until(lambda: node.state.models.rows[MODEL].matches)
+                assert node.item(item).live
+            else:
+                await node.wait_until(lambda: node.item(item).state == "failed")
+                assert "timed out" in str(node.item(item).error)
