@@ -287,6 +287,12 @@ class SyntheticCluster:
             champion=champions[-1].sha256 if champions else None,
             champion_rating=champions[-1].rating if champions else None,
             games_since_training=300,
+            game_stats=v.configs.GameStatsView(
+                games=416,
+                seat_wins=(56, 70, 44, 38)[: int(name[-2])],
+                mean_moves=61.5 + 30 * number,
+                victories={"elimination": 290, "territory": 104, "lps_rounds": 22},
+            ),
             champion_before=champions[-2].sha256 if len(champions) > 1 else None,
             share=v.ShareView(
                 wanted=1 / 12, got=(1.2 - number / 30) / 12, factors={"few games": 1.5}

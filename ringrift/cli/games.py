@@ -1,4 +1,4 @@
-"""`ringrift games`: list and export games, exclude them from training, or restore them."""
+"""`ringrift games`: list, summarize and export games, or exclude them from training."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,7 +14,16 @@ from ringrift.cli.submit import (
     require_upgraded_node,
     submit_action,
 )
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, number, print_json
+from ringrift.cli.target import (
+    LOCAL_NODE,
+    AsJson,
+    Target,
+    fail,
+    flag,
+    number,
+    open_client,
+    print_json,
+)
 from ringrift.wire.actions import DropGames
 
 if TYPE_CHECKING:
@@ -71,6 +80,26 @@ def list_games(
         models = registry.list_models().models
     limit = len(selected) if show_all else LISTED_SHARDS
     print(*format_games(selected, models, SystemClock().wall_ms() / 1000, limit), sep="\n")
+
+
+@app.command
+def stats(
+    *, config: GamesConfig = None, target: Target = LOCAL_NODE, as_json: AsJson = False
+) -> None:
+    """Show the seat balance, length and victory types of recent self-play games."""
+    from ringrift.cli.game_stats import LEGEND, format_game_stats
+
+    name = None if config is None else parse_config_name(config)
+    with open_client(target) as client:
+        known = client.status().configs
+    configs = [each for each in known if name in (None, each.name)]
+    if name is not None and not configs:
+        available = ", ".join(each.name for each in known) or "none"
+        fail(f"This cluster does not train {name}. Its configurations: {available}", 2)
+    if as_json:
+        print_json({each.name: each.game_stats for each in configs})
+    else:
+        print(*format_game_stats(configs), "", LEGEND, sep="\n")
 
 
 @app.command

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 from rich.cells import cell_len
 
+from ringrift.cli.game_stats import format_game_stats
 from ringrift.cli.status_summary import (
     Topic,
     format_verdict,
@@ -90,6 +91,7 @@ def format_full_report(status: StatusView, work: Iterable[WorkView]) -> list[str
         summary.append(f"{topic.label:<{LABEL_WIDTH}}{' · '.join(facts)}")
     tables = (
         _format_configs(status, None),
+        format_game_stats(config for config in status.configs if config.game_stats),
         _format_running([item for item in work if item.state == "claimed"], names, None),
         _format_nodes(status, names),
         _format_stages(status),
@@ -182,7 +184,7 @@ def _wrap_fix(problem: ProblemView, columns: int) -> Block:
 def _format_configs(status: StatusView, width: int | None) -> Block:
     configs = sorted(status.configs, key=lambda config: (config.mode != "active", -config.games))
     return format_table(
-        ("CONFIG", "GAMES", "SPEED", "GEN", "CHAMPION", "ELO", "NEXT TRAINING"),
+        ("CONFIG", "GAMES", "SPEED", "GEN", "CHAMPION", "ELO ±95%", "NEXT TRAINING"),
         (
             (
                 config.name,
@@ -203,6 +205,8 @@ def _format_configs(status: StatusView, width: int | None) -> Block:
 def _format_next_training(config: ConfigView) -> str:
     if config.mode == "paused":
         return "paused"
+    if config.waits_for is not None:
+        return f"waits for {config.waits_for}"
     if config.new_rows is None or not config.rows_due:
         return text.UNKNOWN
     if config.new_rows >= config.rows_due:

@@ -1,5 +1,6 @@
 """Build and cache the status and model views in the background, outside request handlers."""
 
+import dataclasses
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
@@ -11,6 +12,7 @@ from ringrift.node.health.changes import StatusChangeDetector
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.reachability import Reachability
+from ringrift.node.pipeline.game_stats import GameStatsCache
 from ringrift.node.raft.replica import Replica
 from ringrift.node.rating_tracker import RatingTracker
 from ringrift.node.runtime.clock import Clock
@@ -79,13 +81,14 @@ class ViewCache:
         pulse.ready()
         while self.models is None:
             await self.clock.sleep(POLL_INTERVAL_S)
-        reachability = Reachability(self.interval_s)
+        reachability, game_stats = Reachability(self.interval_s), GameStatsCache()
         while True:
             started = self.clock.now()
             built, self._next_build = self._next_build, trio.Event()
             self._rebuild_requested = trio.Event()
             state = self.replica.state
             observed = reachability.update(state, self.observe(), started)
+            observed = dataclasses.replace(observed, game_stats=game_stats.summarize(state))
             problems = self.problems.update(state, observed, started)
             await trio.lowlevel.checkpoint()  # The steps before and after can each take 20 ms.
             status = build_status_view(state, self.models, self.process, observed, problems)

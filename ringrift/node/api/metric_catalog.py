@@ -62,12 +62,20 @@ CLUSTER_METRICS = {
     "ringrift_backup_age_seconds": _gauge("Time since the node's last successful backup", "node"),
     "ringrift_backup_interval_seconds": _gauge("Configured time between its backups", "node"),
     "ringrift_champion_elo": _gauge("Elo rating of each game configuration's champion", "config"),
+    "ringrift_champion_elo_standard_error": _gauge(
+        "Standard error of the champion's Elo rating; the 95% interval is 1.96 times this to each "
+        "side",
+        "config",
+    ),
     "ringrift_evaluation_games_per_second": _gauge(
         "Combined speed of the running evaluation jobs", "config"
     ),
     "ringrift_files_required": _gauge("Game and model files that the cluster needs"),
     "ringrift_files_unavailable": _gauge("Required files with no reachable replica"),
     "ringrift_files_under_replicated": _gauge("Required files with fewer replicas than the target"),
+    "ringrift_game_length_moves": _gauge(
+        "Mean length of recent self-play games, without forced passes", "config"
+    ),
     "ringrift_games": _counter("Games registered for each game configuration", "config"),
     "ringrift_generation": _gauge("Latest model generation of each game configuration", "config"),
     "ringrift_health_score": _gauge("Cluster health score, from 0 (worst) to 1 (best)"),
@@ -80,6 +88,11 @@ CLUSTER_METRICS = {
     "ringrift_problems": _gauge("Current problems, by severity and kind", "severity", "kind"),
     "ringrift_replicas_min": _gauge("Lowest number of reachable replicas of any required file"),
     "ringrift_replicas_target": _gauge("Target number of replicas of each required file"),
+    "ringrift_seat_win_ratio": _gauge(
+        "Fraction of recent self-play games from the standard start that each seat won",
+        "config",
+        "seat",
+    ),
     "ringrift_selfplay_games_per_second": _gauge("Current self-play speed of the cluster"),
     "ringrift_term": _gauge("Current Raft term"),
     "ringrift_training_loss": _gauge(
@@ -89,6 +102,9 @@ CLUSTER_METRICS = {
         "Completed fraction of the running training job", "config"
     ),
     "ringrift_training_samples_per_second": _gauge("Speed of the running training job", "config"),
+    "ringrift_victory_ratio": _gauge(
+        "Fraction of recent self-play games that ended in each type of victory", "config", "type"
+    ),
     "ringrift_voter_quorum_ok": _gauge("1 if the cluster has a quorum, otherwise 0"),
     "ringrift_voters": _gauge("Raft voters"),
     "ringrift_voters_alive": _gauge("Raft voters that are alive and responding"),

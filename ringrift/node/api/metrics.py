@@ -192,7 +192,15 @@ def _sample_configs(status: StatusView) -> Iterator[Sample]:
         labels, rating = (config.name,), config.champion_rating
         yield "ringrift_games", labels, config.games
         yield "ringrift_generation", labels, config.generation
-        yield "ringrift_champion_elo", labels, None if rating is None else rating.elo
+        if rating is not None:
+            yield "ringrift_champion_elo", labels, rating.elo
+            yield "ringrift_champion_elo_standard_error", labels, rating.standard_error
+        if (stats := config.game_stats) is not None:
+            yield "ringrift_game_length_moves", labels, stats.mean_moves
+            for seat, share in enumerate(stats.seat_shares, 1):
+                yield "ringrift_seat_win_ratio", (config.name, str(seat)), share
+            for victory, games in stats.victories.items():
+                yield "ringrift_victory_ratio", (config.name, victory), games / stats.games
 
 
 def _sample_work(status: StatusView) -> Iterator[Sample]:

@@ -26,6 +26,7 @@ from ringrift.node.health.stages import (
 )
 from ringrift.node.health.throughput import measure_throughput
 from ringrift.node.health.waiting import QueueExplainer, count_reasons
+from ringrift.node.pipeline.seeding import find_waiting_configs
 from ringrift.node.pipeline.training import count_new_samples
 from ringrift.node.state import formats
 from ringrift.node.state.members import NODE_ROLES, Member
@@ -225,6 +226,8 @@ def build_status_view(
         node.id: build_peer_view(node, state.members.rows[node.id], observed, running)
         for node in nodes
     }
+    settings = observed.shares.settings
+    sources = {} if settings is None else find_waiting_configs(state, settings)
     voters = observed.current_voters(state)
     responding = {node.id for node in nodes if node.alive and not node.silent}
     status = StatusView(
@@ -250,7 +253,15 @@ def build_status_view(
         members=_build_member_views(state, observed),
         nodes=nodes,
         configs=tuple(
-            _build_config_view(state, row, ratings, observed, stages, throughput.configs[row.name])
+            _build_config_view(
+                state,
+                row,
+                ratings,
+                observed,
+                stages,
+                throughput.configs[row.name],
+                sources.get(row.name),
+            )
             for row in state.configs.rows.values()
         ),
         work_counts={name: counts[name] for name in STATES},
@@ -496,6 +507,7 @@ def _build_config_view(
     observed: Observation,
     stages: Mapping[str, tuple[StageAgeView, ...]],
     live_games_per_s: float | None,
+    waits_for: str | None,
 ) -> ConfigView:
     totals = state.shards.totals_for(row.name)
     before = state.models.champion_before(row)
@@ -517,4 +529,6 @@ def _build_config_view(
         stages=stages[row.name],
         new_rows=count_new_samples(state, row.name),
         rows_due=observed.shares.required_samples.get(row.name),
+        game_stats=observed.game_stats.get(row.name),
+        waits_for=waits_for,
     )

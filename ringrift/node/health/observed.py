@@ -12,6 +12,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import CircuitView, GpuView, LoopView, ProgressView, ReplicasView
+from ringrift.wire.views.configs import GameStatsView
 
 
 class HistorySource(Protocol):
@@ -31,6 +32,7 @@ class Observation:
     """A node's view of itself and its peers at one point in time.
 
     `Reachability` sets `silent`, `unreachable` and `restarting`.
+    `ViewCache` sets `game_stats`.
 
     Attributes:
         me: This node's ID.
@@ -46,6 +48,7 @@ class Observation:
         sole_replicas: For each node, the number of needed files that only it holds.
         drained: The nodes that can safely be stopped, or None if unknown.
         shares: The self-play allocation and the effects of the feedback loops.
+        game_stats: How each configuration's recent games ended, where that is known.
         gpus: This node's GPUs.
         voters: The voters in the Raft log, which are known before any entry is committed.
         heard_s: The age of the last gossip message from each peer.
@@ -75,6 +78,7 @@ class Observation:
     sole_replicas: Mapping[str, int] = field(default_factory=dict[str, int])
     drained: frozenset[str] | None = None
     shares: Shares = NO_SHARES
+    game_stats: Mapping[str, GameStatsView] = field(default_factory=dict[str, GameStatsView])
     gpus: tuple[GpuView, ...] = ()
     voters: tuple[str, ...] = ()
     heard_s: Mapping[str, float] = field(default_factory=dict[str, float])

@@ -13,6 +13,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from ringrift.node.health.codes import BlockCode, BlockReason
+from ringrift.node.health.collapse import find_collapses
 from ringrift.node.health.loop_failures import (
     diagnose_loops,
     diagnose_without_leader,
@@ -296,6 +297,7 @@ def find_problems(
     if not unreachable:
         yield from find_stranded_files(state, observed, names)
     yield from _find_resource_problems(state, observed, names)
+    yield from find_collapses(state, observed)
     explained = set[tuple[str, str]]()
     for found in (
         *find_stalls(state, observed, quiet_s),

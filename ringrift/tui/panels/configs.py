@@ -48,6 +48,8 @@ def get_stage_age(config: ConfigView, name: str) -> StageAge:
     phases = _TRAINING_PHASES if name == "TRAINING" else (name,)
     if any(stages[phase].busy for phase in phases if phase in stages):
         return StageAge(accent("▶"), Span("running", theme.FOCUS), 0.0)
+    if config.waits_for is not None:
+        return StageAge(dim("·"), dim("waiting"))
     if stage.age_s is None:
         return StageAge(dim("·"), dim("not yet"))
     label, used = text.about(stage.age_s), stage.age_s / max(stage.limit_s, 1.0)
@@ -68,7 +70,7 @@ def format_config_name(data: ClusterData, config: ConfigView) -> Line:
 
 
 def format_rating(rating: RatingView | None) -> Line:
-    """Format a rating with a dim standard error."""
+    """Format a rating with a dim 95% margin."""
     elo, _, rest = text.elo(rating).partition(" ")
     return join(elo, dim(f" {rest}")) if rest else join(dim(elo))
 

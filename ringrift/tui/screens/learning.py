@@ -26,6 +26,7 @@ from ringrift.tui.page import Frame, Page, toggle_alternate
 from ringrift.tui.panels import configs, work
 from ringrift.tui.panels.curves import draw_elo_panel, draw_loss_panel
 from ringrift.tui.panels.feedback import build_feedback_table
+from ringrift.tui.panels.game_stats import draw_game_stats
 from ringrift.tui.panels.problems import format_problem_title
 from ringrift.tui.state import ClusterData
 from ringrift.wire.views import ConfigView
@@ -52,7 +53,7 @@ def draw(frame: Frame) -> list[Line]:
     if config is None:
         return lines
     if height >= 16 or not frame.is_wide:
-        status = _draw_training_status(data, config, width, min(height, 6 if gap else 3))
+        status = _draw_config_panels(data, config, width, min(height, 6 if gap else 3))
         height -= len(status) + gap
         widths = split_width(width, *[1] * (3 if frame.is_very_wide else 2))
         charts = _draw_losses(frame, widths[:2], min(height, MAX_CHART_LINES))
@@ -61,8 +62,19 @@ def draw(frame: Frame) -> list[Line]:
             charts.append((elo, widths[2]))
         return stack(lines, beside(*charts) if height >= MIN_CHART_LINES else [], status, gap=gap)
     *widths, last = split_width(width, 1, 1, 1.1)
-    status = _draw_training_status(data, config, last, height)
+    games = draw_game_stats(config, last, height // 2)
+    status = stack(_draw_training_status(data, config, last, height - len(games)), games, gap=0)
     return stack(lines, beside(*_draw_losses(frame, widths, height), (status, last)), gap=gap)
+
+
+def _draw_config_panels(
+    data: ClusterData, config: ConfigView, width: int, height: int
+) -> list[Line]:
+    left, right = split_width(width, 1, 1)
+    return beside(
+        (_draw_training_status(data, config, left, height), left),
+        (draw_game_stats(config, right, height), right),
+    )
 
 
 def _draw_losses(frame: Frame, widths: list[int], height: int) -> list[tuple[list[Line], int]]:
@@ -147,6 +159,8 @@ def _draw_training_status(
         node = f" on {data.get_name(item.node)}" if item.node else ""
         rows.append([dim(f"#{item.id}"), join(work.format_work_state(item, 12), node)])
         rows.append([dim("status"), work.format_work_status(item)])
+    elif config.waits_for is not None:
+        rows.append([dim("state"), f"waiting for a model from {config.waits_for}"])
     elif config.new_rows is not None and config.rows_due:
         samples = join(f" {config.new_rows:,}", dim(f" of {config.rows_due:,}"))
         rows.append(

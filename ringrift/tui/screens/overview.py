@@ -128,6 +128,8 @@ def _build_config_table(data: ClusterData) -> Table[ConfigView]:
         return (good if gain.elo > 0 else warn)(f"{gain.elo:+.0f} ")
 
     def draw_trend(config: ConfigView) -> Line:
+        if config.waits_for is not None:
+            return join(dim(f"after {config.waits_for}"))
         elos = [model.rating.elo or 0.0 for model in champions.get(config.name, ())]
         if len(elos) < 2:
             return []
@@ -145,7 +147,7 @@ def _build_config_table(data: ClusterData) -> Table[ConfigView]:
         columns=[
             Column("CONFIG", lambda config: configs.format_config_name(data, config)),
             Column(
-                "ELO",
+                "ELO ±95%",
                 lambda c: configs.format_rating(c.champion_rating),
                 configs.get_champion_elo,
                 True,

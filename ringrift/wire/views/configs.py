@@ -28,6 +28,30 @@ class StageAgeView(View, frozen=True):
     uptime_s: float | None = None
 
 
+class GameStatsView(View, frozen=True):
+    """How a game configuration's most recent self-play games ended.
+
+    Attributes:
+        games: The number of games that are summarized.
+        seat_wins: Wins by seat, in the games that began at the standard start without a baseline.
+        mean_moves: The mean number of moves without forced passes, or None if unknown.
+        victories: Games by victory type.
+        dominant_seat: The index of the seat that wins nearly every game, if self-play collapsed.
+    """
+
+    games: int
+    seat_wins: tuple[int, ...]
+    mean_moves: float | None
+    victories: dict[str, int]
+    dominant_seat: int | None = None
+
+    @property
+    def seat_shares(self) -> tuple[float, ...]:
+        """Each seat's fraction of `seat_wins`. Empty if no game began at the standard start."""
+        games = sum(self.seat_wins)
+        return tuple(wins / games for wins in self.seat_wins) if games else ()
+
+
 class ConfigView(View, frozen=True):
     """The training status of a game configuration.
 
@@ -49,6 +73,9 @@ class ConfigView(View, frozen=True):
         new_rows: Full-search samples added since the last training attempt.
         rows_due: The new samples required for the next training job, or None if none is planned.
         live_games_per_s: The speed of its running self-play jobs, or else `games_per_s`.
+        game_stats: How its recent games ended, or None if no recent shard has statistics.
+        waits_for: The configuration whose champion will be transferred as this one's first model.
+            Self-play starts after that.
     """
 
     name: str
@@ -68,6 +95,8 @@ class ConfigView(View, frozen=True):
     new_rows: int | None = None
     rows_due: int | None = None
     live_games_per_s: float | None = None
+    game_stats: GameStatsView | None = None
+    waits_for: str | None = None
 
     @property
     def current_games_per_s(self) -> float | None:

@@ -1,0 +1,125 @@
+"""Summarize how a configuration's recent self-play games ended. Performs no I/O.
+
+The summary depends only on the shard index, so all nodes agree on it, even after a restart.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice, zip_longest
+from typing import NamedTuple
+
+from msgspec import UNSET
+
+from ringrift.node.state.shards import Totals
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.job import VICTORY_TYPES, GameStats
+from ringrift.wire.views.configs import GameStatsView
+
+WINDOW_GAMES = 200
+"""The games from the standard start in a window. A seat's share has a standard error of 3.5%
+or less."""
+MAX_SHARDS, MAX_UPDATES = 1_000, 3
+"""The shards to read per configuration, which take up to 5 ms, and the configurations to update in
+one call. Both are limited to avoid blocking the event loop."""
+COLLAPSE_ODDS, RECOVERY_ODDS = 9.0, 4.5
+"""A seat's odds of winning, relative to even odds, at which a collapse begins and ends.
+
+A collapse begins at 90%, 82% or 75% with 2, 3 or 4 players, and ends below 82%, 69% or 60%.
+"""
+
+
+class _ShardStats(NamedTuple):
+    games: int
+    stats: GameStats
+    is_trained: bool
+
+
+class GameStatsCache:
+    """Each configuration's summary, recomputed when its shards change."""
+
+    def __init__(self) -> None:
+        self._entries: dict[str, tuple[Totals, GameStatsView | None]] = {}
+
+    def summarize(self, state: ClusterState) -> dict[str, GameStatsView]:
+        """Return the summaries of the configurations that have statistics."""
+        for config in state.configs.rows:
+            self._entries.setdefault(config, (Totals(), None))
+        stale = [
+            config
+            for config, (totals, _) in self._entries.items()
+            if totals != state.shards.totals_for(config)
+        ]
+        for config in stale[:MAX_UPDATES]:
+            del self._entries[config]  # Move it to the end, so that configurations take turns.
+            totals = state.shards.totals_for(config)
+            self._entries[config] = totals, summarize_recent_games(state, config)
+        return {config: view for config, (_, view) in self._entries.items() if view is not None}
+
+
+def summarize_recent_games(state: ClusterState, config: str) -> GameStatsView | None:
+    """Summarize the latest window of games, or return None if no recent shard has statistics."""
+    window = list(_take_window(_read_shards(state, config)))
+    if not window:
+        return None
+    victories = _sum_columns(shard.stats.victories for shard in window)
+    measured = [shard for shard in window if shard.stats.moves is not None]
+    moves = sum(shard.stats.moves or 0 for shard in measured)
+    return GameStatsView(
+        games=sum(shard.games for shard in window),
+        seat_wins=_sum_columns(shard.stats.seat_wins for shard in window),
+        mean_moves=moves / sum(shard.games for shard in measured) if measured else None,
+        victories=dict(zip(VICTORY_TYPES, victories, strict=False)),
+        dominant_seat=_find_dominant_seat(_read_shards(state, config)),
+    )
+
+
+def _read_shards(state: ClusterState, config: str) -> Iterator[_ShardStats]:
+    """Yield the statistics of this cluster's own shards, newest first."""
+    for shard in islice(state.shards.newest_first(config, archive=False), MAX_SHARDS):
+        facts = shard.facts
+        if facts.stats is not UNSET and not shard.imported_from:
+            yield _ShardStats(facts.games, facts.stats, facts.source != "untrained")
+
+
+def _take_window(shards: Iterable[_ShardStats]) -> Iterator[_ShardStats]:
+    """Yield shards until they hold `WINDOW_GAMES` games from the standard start."""
+    games = 0
+    for shard in shards:
+        yield shard
+        games += sum(shard.stats.seat_wins)
+        if games >= WINDOW_GAMES:
+            return
+
+
+def _slide_window(seat_wins: Iterable[Sequence[int]]) -> Iterator[tuple[int, ...]]:
+    """Yield the wins in the latest full window, and then in each window that preceded it."""
+    window, total = deque[Sequence[int]](), tuple[int, ...]()
+    for wins in seat_wins:
+        window.append(wins)
+        total = _sum_columns([total, wins])
+        while sum(total) >= WINDOW_GAMES:
+            yield total
+            total = _sum_columns([total, [-count for count in window.popleft()]])
+
+
+def _find_dominant_seat(shards: Iterable[_ShardStats]) -> int | None:
+    """Return the seat whose odds reached `COLLAPSE_ODDS` and have not recovered since.
+
+    Games without a trained model are ignored, because a baseline may always play the same game.
+    """
+    seat = None
+    for wins in _slide_window(shard.stats.seat_wins for shard in shards if shard.is_trained):
+        seat = wins.index(max(wins)) if seat is None else seat
+        if _has_odds(wins, seat, COLLAPSE_ODDS):
+            return seat
+        if not _has_odds(wins, seat, RECOVERY_ODDS):
+            break
+    return None
+
+
+def _has_odds(wins: Sequence[int], seat: int, odds: float) -> bool:
+    return wins[seat] * (len(wins) - 1) >= odds * (sum(wins) - wins[seat])
+
+
+def _sum_columns(rows: Iterable[Sequence[int]]) -> tuple[int, ...]:
+    return tuple(map(sum, zip_longest(*rows, fillvalue=0)))
