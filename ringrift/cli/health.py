@@ -80,7 +80,7 @@ def show(node: NodeName = None, /, *, target: Target = LOCAL_NODE, as_json: AsJs
     for circuit in failing:
         retry = f"in {circuit.retry_in_s:.0f} s" if circuit.retry_in_s else "now"
         failed = "once" if circuit.failures == 1 else f"{circuit.failures} times"
-        tier = "" if circuit.tier is None else f", tier {circuit.format_tier()}"
+        tier = "" if circuit.tier is None else f", tier {circuit.tier} of {circuit.max_tier}"
         print(f"{circuit.name}: {circuit.state}, failed {failed}, retry {retry}{tier}")
         print(f"  {circuit.reason}")
     name = build_display_names(status).get(node_id, node_id)

@@ -293,7 +293,7 @@ def _format_circuits(status: StatusView) -> Block:
                 circuit.name,
                 circuit.state,
                 text.count(circuit.failures),
-                circuit.format_tier(),
+                format_tier(circuit),
                 circuit.reason,
             )
             for circuit in status.circuits or ()

@@ -26,6 +26,13 @@ class NodeLoop(NamedTuple):
     view: LoopView
 
 
+def format_tier(circuit: CircuitView) -> str:
+    """Format an escalation tier, as in "2 of 4". A closed breaker has none."""
+    if circuit.state == "closed":
+        return ""
+    return text.UNKNOWN if circuit.tier is None else f"{circuit.tier} of {circuit.max_tier}"
+
+
 def _count(number: int, label: str, *, is_fault: bool) -> Line:
     return join((bad if is_fault and number else Span)(f"{number:,}"), dim(f" {label}"))
 
@@ -64,7 +71,7 @@ def build_circuit_table(
             "SINCE", lambda r: text.about(r.view.since_s), lambda r: r.view.since_s, True, drop=3
         ),
         Column("FAILURES", lambda r: str(r.view.failures), lambda r: r.view.failures, True, drop=2),
-        Column("TIER", lambda r: r.view.format_tier(), lambda r: r.view.tier, True, drop=1),
+        Column("TIER", lambda r: format_tier(r.view), lambda r: r.view.tier, True, drop=1),
         Column("RETRY", format_retry, lambda row: row.view.retry_in_s, right=True, drop=1),
         Column("LAST ERROR", lambda row: row.view.reason, flex=24),
     ]

@@ -108,10 +108,6 @@ class CircuitView(View, frozen=True):
     tier: int | None = None
     max_tier: int | None = None
 
-    def format_tier(self) -> str:
-        """Format the tier as in "2 of 4", or return an empty string if there is none."""
-        return "" if self.tier is None else f"{self.tier} of {self.max_tier}"
-
 
 class ProblemView(View, frozen=True):
     """A detected problem, with its cause and a suggested fix.
