@@ -287,7 +287,7 @@ class SyntheticCluster:
             champion=champions[-1].sha256 if champions else None,
             champion_rating=champions[-1].rating if champions else None,
             games_since_training=300,
-            game_stats=v.configs.GameStatsView(
+            game_stats=v.GameStatsView(
                 games=416,
                 seat_wins=(56, 70, 44, 38)[: int(name[-2])],
                 mean_moves=61.5 + 30 * number,

@@ -179,7 +179,7 @@ def format_status_line(status: StatusView) -> str:
     """Summarize the node's status on one line."""
     parts: list[str] = []
     for config in status.configs:
-        if config.games == 0 and config.mode == "paused":
+        if config.waits_for or (config.games == 0 and config.mode == "paused"):
             continue
         summary = f"{config.name}: {text.count(config.games)} games"
         if config.current_games_per_s is not None:
@@ -191,6 +191,10 @@ def format_status_line(status: StatusView) -> str:
             rating += "" if rating == text.UNKNOWN else " (95%)"
             summary += f", champion {text.player(config.champion)} Elo {rating}"
         parts.append(summary + (" (paused)" if config.mode == "paused" else ""))
+    for source in dict.fromkeys(config.waits_for for config in status.configs if config.waits_for):
+        names = [config.name for config in status.configs if config.waits_for == source]
+        subject = names[0] if len(names) == 1 else f"{len(names)} configurations"
+        parts.append(f"{subject}: waiting for a model from {source}")
     for work in status.work:
         if work.state == "claimed":
             progress = work.progress

@@ -5,7 +5,7 @@ clients need not compare clocks across machines. Older nodes may omit fields tha
 """
 
 from ringrift.wire.views.base import ErrorView, MetricValue, View
-from ringrift.wire.views.configs import ConfigMode, ConfigView, StageAgeView
+from ringrift.wire.views.configs import ConfigMode, ConfigView, GameStatsView, StageAgeView
 from ringrift.wire.views.health import (
     Advice,
     CircuitState,
@@ -86,6 +86,7 @@ __all__ = [
     "FeedbackName",
     "FeedbackView",
     "FixStep",
+    "GameStatsView",
     "GpuView",
     "HealthView",
     "LoopState",
