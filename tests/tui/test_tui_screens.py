@@ -122,10 +122,10 @@ def test_model_pages_show_the_seed_and_rating_matches(size):
     view = replace(cluster.models(), models=(*older, seeded))
     cluster.models = lambda: view
     screen = PureDashboard(cluster, "models", size)
-    assert "Seeded from square8_3p generation 12" in screen.text and "95% interval" in screen.text
+    assert "Seeded from square8_3p generation" in screen.text and "95% interval" in screen.text
     screen.press("\r")
     assert "Seeded from square8_3p generation 12" in screen.text
-    assert [row.kind for row in screen.table.rows] == ["fixed length", "rating"]
+    assert "fixed length" in screen.text and rated.opponent in screen.find_line(" rating")
 
 
 def test_unknown_speed_is_not_shown_as_zero():

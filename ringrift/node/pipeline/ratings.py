@@ -1,7 +1,7 @@
 """Compute Elo ratings from the recorded matches.
 
 Ratings are never stored. Each configuration has its own scale, anchored at the heuristic baseline.
-Fitting takes half a second per thousand models, so it runs in a thread on an immutable copy of the
+Fitting takes up to a second per thousand models, so it runs in a thread on an immutable copy of the
 registry, and is cached while the matches are unchanged.
 """
 

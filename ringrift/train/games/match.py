@@ -54,7 +54,7 @@ _MAX_SLOTS = 128
 _GAMES_PER_CHUNK = 64
 # Concurrent games per job. A stopped job loses its unfinished games, so each limit is the smallest
 # that keeps the inference backend efficient.
-_SERVER_CONCURRENCY, _DEFAULT_CONCURRENCY, _FUSED_CONCURRENCY = 256, 64, 16
+_SERVER_CONCURRENCY, _DEFAULT_CONCURRENCY, _FUSED_CONCURRENCY = 256, 64, 32
 _LARGE_BOARD_CONCURRENCY, _MAX_SMALL_BOARD_CELLS = 8, 64
 
 
