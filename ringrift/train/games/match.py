@@ -429,9 +429,10 @@ class _Arena:
     def _create_player(self, weights: Weights) -> NetworkPlayer:
         slots = min(self._job.openings * self.tables.players, _MAX_SLOTS)
         evaluator = self._load(weights, slots)
-        self._concurrent_games = min(
-            self._concurrent_games, _choose_concurrency(self._job.config, evaluator)
-        )
+        concurrent_games = _choose_concurrency(self._job.config, evaluator)
+        self._concurrent_games = min(self._concurrent_games, concurrent_games)
+        # Each slot has a search tree, which takes megabytes on a large board.
+        slots = min(slots, concurrent_games)
         player = match_player(self.tables, evaluator, self._job.simulations, slots=slots)
         self._model_players.append(player)
         return player
