@@ -21,7 +21,7 @@ from cluster_support import (
 )
 from msgspec import UNSET
 from msgspec.structs import replace
-from scenarios import dropped_games, reusable_tokens_and_departures, rollback
+from scenarios import dropped_games, reusable_tokens_and_departures, rollback, transfers
 from transcript import Transcript
 
 from ringrift.node.raft.ready import HardState, Ready
@@ -32,8 +32,8 @@ from ringrift.node.state import formats
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done, ShardKept
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Needs
-from ringrift.wire.job import ShardQuality
+from ringrift.node.state.work import EvaluationWork, Needs, SelfplayOptions
+from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.raft import Entry
 
 SNAPSHOT, ENTRIES = 1_000, 1_400
@@ -195,7 +195,7 @@ def build_format_10() -> list[Entry]:
     """Format 10: dropped games, departed members, reusable tokens and rollback."""
     log = Transcript(10)
     log.set_voters("n")
-    for scenario in (dropped_games, reusable_tokens_and_departures, rollback):
+    for scenario in (dropped_games, reusable_tokens_and_departures, rollback, transfers):
         scenario(log)
     return log.entries
 
@@ -210,6 +210,19 @@ def build_format_11() -> list[Entry]:
     log.do(c.ShareSettings(values=(("pipeline.batch_size", "16"),), by="n"))
     log.do(c.ExpireClaim(item=log.add(attempts=1), claim=log.claim().claim))
     rollback(log)
+    return log.entries
+
+
+def build_format_12() -> list[Entry]:
+    """Format 12: job options, game statistics and transfers."""
+    log = Transcript(12)
+    log.set_voters("n")
+    transfers(log)
+    facts = replace(shard(2), quality=ShardQuality(32.0, 0.5, 3))
+    stats = GameStats(seat_wins=(4, 12), victories=(20, 12, 0, 0, 0), moves=2_000)
+    log.do(c.RegisterShard(item=1, claim=1, shard=replace(facts, stats=stats)))
+    log.add(SELFPLAY.with_options(SelfplayOptions(1.5, "heuristic-1", 0.25)))
+    log.add(training((sha(2),)).with_weighting("late_game"))
     return log.entries
 
 
@@ -263,5 +276,6 @@ if __name__ == "__main__":
         "format-9": build_format_9,
         "format-10": build_format_10,
         "format-11": build_format_11,
+        "format-12": build_format_12,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

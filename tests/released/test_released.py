@@ -221,6 +221,18 @@ def test_format_11_log_keeps_earlier_text_and_setting_history(tmp_path: Path) ->
     assert state.digest() == "482897de059748520c5dcd29e28c4913179c6e2e0441be3571d4051eae2555ad"
 
 
+def test_format_12_log_keeps_transfers_and_job_options(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-12", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    assert state.models.for_config("square8_2p")[0].transferred_from == "hex8_2p"
+    training, selfplay = sorted(state.work.pending(), key=lambda item: -item.id)
+    assert (selfplay.payload.options.temperature, training.payload.weighting) == (1.5, "late_game")
+    assert state.digest() == "7562140c6e55258a70ae11295ccfb21b8d0c8989140a83b5a5cd222e068d02e8"
+
+
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
     recovered = recover_fixture("log", tmp_path)
     assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(
