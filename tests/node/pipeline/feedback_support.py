@@ -126,7 +126,7 @@ class FeedbackCluster:
             unable_to_train=frozenset,
             blocked_slots=dict,
             shares=self.shares,
-            models=self.rate_models,
+            models=self.rate_models(),
             is_recovering_files=lambda: False,
         )
         decide = next(each.decide for each in controllers if each.name == name)
