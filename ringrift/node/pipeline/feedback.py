@@ -306,23 +306,16 @@ def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs
         curriculum = (
             after_promotion(CurriculumState()) if model.promoted else after_failure(curriculum)
         )
-    related = [
-        transfer_share(
-            Config.parse(other),
-            Config.parse(config),
-            _compute_champion_elo_lead(state, other, config, inputs),
-        )
-        for other in state.configs.rows.keys() - {config}
-        if any(each.promoted for each in _list_recently_decided_models(state, other, inputs.now_ms))
-    ]
-    curriculum = after_propagation(curriculum, max(filter(None, related), default=0.0))
-    factor = curriculum.multiplier if decided else 1.0
+    related, share = _find_related_promotion(state, config, inputs)
+    factor = after_propagation(curriculum, share).multiplier
+    latest = decided[-1] if decided else related
     return FeedbackView(
         name="promotion",
         config=config,
-        signal=float(curriculum.failures) if decided else None,
+        signal=None if latest is None else float(curriculum.failures),
         error=None,
-        age_s=_seconds_since_evaluation(state, decided[-1], inputs.now_ms) if decided else None,
+        age_s=None if latest is None else _seconds_since_evaluation(state, latest, inputs.now_ms),
+        cause=None if decided or related is None else f"promotion in {related.config}",
         unit="consecutive rejections",
         effect=SHARE_EFFECT,
         factor=factor,
@@ -331,6 +324,21 @@ def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs
         on=False,
         adjustments=_omit_neutral({"share": factor}),
     )
+
+
+def _find_related_promotion(
+    state: ClusterState, config: str, inputs: FeedbackInputs
+) -> tuple[Model | None, float]:
+    """Return the recently promoted model that transfers best to `config`, and by what fraction."""
+    best, best_share = None, 0.0
+    for other in sorted(state.configs.rows.keys() - {config}):
+        decided = _list_recently_decided_models(state, other, inputs.now_ms)
+        if promoted := [model for model in decided if model.promoted]:
+            lead = _compute_champion_elo_lead(state, other, config, inputs)
+            share = transfer_share(Config.parse(other), Config.parse(config), lead) or 0.0
+            if share > best_share:
+                best, best_share = promoted[-1], share
+    return best, best_share
 
 
 def _compute_champion_elo_lead(

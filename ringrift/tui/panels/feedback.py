@@ -43,7 +43,7 @@ def describe_signal(view: FeedbackView) -> str:
             return (
                 f"{text.plural(round(signal), 'rejection')} in a row"
                 if signal
-                else "last candidate promoted"
+                else view.cause or "last candidate promoted"
             )
         case "regression":
             even = 100 / int(view.config[-2])

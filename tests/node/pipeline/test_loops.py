@@ -224,6 +224,12 @@ def test_promotion_raises_the_share_of_similar_configurations() -> None:
     assert find_loop(shares(ledger), "promotion").factor == 1.1
 
 
+def test_configuration_without_verdicts_benefits_from_a_related_promotion() -> None:
+    ledger = make_ledger()
+    win_promotion(ledger, ledger.publish(51))
+    assert find_loop(shares(ledger), "promotion", OTHER).factor == pytest.approx(1.12)
+
+
 def test_training_reverts_to_the_champion_only_if_the_loop_is_enabled() -> None:
     ledger = make_ledger()
     champion = ledger.publish(50)
