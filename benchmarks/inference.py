@@ -1,24 +1,29 @@
 """Measure single-core inference throughput for each network preset.
 
-    python benchmarks/inference.py [CONFIG ...]
+    python benchmarks/inference.py [CONFIG ...] [--presets NAME ...]
 
-Runs untrained networks on batches of 64 positions from random games. "speedup" is relative to plain
-PyTorch. "of peak" is relative to the matrix kernel with its operands in the L1 cache. It uses
-PyTorch's operation count, so Winograd convolutions can exceed 100%. See `search.py` for throughput
-during self-play.
+Runs untrained networks on batches of 64 positions from random games. "PyTorch" is the speedup over
+plain PyTorch. "ONNX" is the speedup over ONNX Runtime on one thread, which needs `pip install onnx
+onnxruntime` and cannot compute lookahead features (see `onnx_peer.py`).
+
+"of peak" is relative to the matrix kernel with its operands in the L1 cache. It uses PyTorch's
+operation count, so Winograd convolutions can exceed 100%. See `search.py` for throughput during
+self-play.
 
 Each timing is the best CPU time of several interleaved runs, to reduce noise from other processes.
 """
 
-import sys
+import argparse
 import time
 from collections.abc import Callable
+from functools import partial
 
 import numpy as np
+import onnx_peer
 import torch
 from torch.utils.flop_counter import FlopCounterMode
 
-from ringrift.engine.config import Config
+from ringrift.engine.config import Config, EngineError
 from ringrift.engine.jit import kernel
 from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.state import new_scratch, new_state, tables_for
@@ -28,7 +33,6 @@ from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.network import PRESETS, initial_network
 from ringrift.train.network.tile import multiply, select_tile, split_into_strips, tile_width
 from ringrift.train.network.vectors import Tile
-from ringrift.wire.presets import LOOKAHEAD_BOARDS
 
 BATCH = 64
 SECONDS = 1.0
@@ -80,40 +84,53 @@ def sample_positions(config: Config) -> np.ndarray:
     return planes
 
 
-def main(names: list[str]) -> None:
+def measure_preset(config: Config, preset: str, planes: np.ndarray, peak_flops: float) -> str:
+    """Return one row of the report."""
+    wanted = np.arange(0, BATCH * tables_for(config).actions, 100)  # about 1% of moves are legal
+    network = initial_network(config, 0, preset, scalars=0).eval()  # search provides no scalars
+    evaluator, inputs = Evaluator(network, device="cpu"), torch.as_tensor(planes)
+    has_peer = onnx_peer.is_installed() and not network.architecture.outlook
+    peers = onnx_peer.build_peers(network, planes) if has_peer else []
+    with torch.inference_mode():
+        with FlopCounterMode(display=False) as counter:
+            network(inputs)
+        evaluator_s, torch_s, *peers_s = time_calls(
+            partial(evaluator.evaluate_wanted, planes, wanted), partial(network, inputs), *peers
+        )
+    millions = sum(parameter.numel() for parameter in network.parameters()) / 1e6
+    over_onnx = f"{min(peers_s) / evaluator_s:.2f}×" if peers else "-"
+    utilization = counter.get_total_flops() / evaluator_s / peak_flops
+    return (
+        f"{config.name:14} {preset:16} {millions:13.2f}  {evaluator.precision:9} "
+        f"{BATCH / evaluator_s:10.0f} {torch_s / evaluator_s:8.2f}× {over_onnx:>7} "
+        f"{utilization:8.0%}"
+    )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("configs", nargs="*", metavar="CONFIG", default=["hex8_2p", "square8_2p"])
+    parser.add_argument("--presets", nargs="+", choices=PRESETS, default=list(PRESETS))
+    arguments = parser.parse_args()
+    try:
+        configs = [Config.parse(name) for name in arguments.configs]
+    except EngineError as error:
+        parser.error(str(error))
     torch.set_num_threads(1)
     retain_freed_memory()
+    if not onnx_peer.is_installed():
+        print("ONNX Runtime is not installed. To compare with it: pip install onnx onnxruntime")
     peak_flops = measure_peak_flops()
     print(f"matrix kernel peak: {peak_flops / 1e9:.0f} GFLOP/s")
-    print("config         preset            M parameters  precision    evals/s   speedup  of peak")
-    for name in names:
-        config = Config.parse(name)
+    print(
+        f"{'config':14} {'preset':16} {'M parameters':>13}  {'precision':9} "
+        f"{'evals/s':>10} {'PyTorch':>9} {'ONNX':>7} {'of peak':>8}"
+    )
+    for config in configs:
         planes = sample_positions(config)
-        wanted = np.arange(
-            0, BATCH * tables_for(config).actions, 100
-        )  # about 1% of moves are legal
-        for preset, fields in PRESETS.items():
-            if fields.get("outlook") and config.board not in LOOKAHEAD_BOARDS:
-                continue
-            # Search provides no scalar inputs.
-            network = initial_network(config, 0, preset, scalars=0).eval()
-            evaluator = Evaluator(network, device="cpu")
-            inputs = torch.as_tensor(planes)
-            with torch.inference_mode():
-                with FlopCounterMode(display=False) as counter:
-                    network(inputs)
-                evaluator_s, torch_s = time_calls(
-                    lambda: evaluator.evaluate_wanted(planes, wanted),  # noqa: B023
-                    lambda: network(inputs),  # noqa: B023
-                )
-            millions = sum(parameter.numel() for parameter in network.parameters()) / 1e6
-            utilization = counter.get_total_flops() / evaluator_s / peak_flops
-            print(
-                f"{name:14} {preset:16} {millions:13.2f}  {evaluator.precision:9} "
-                f"{BATCH / evaluator_s:10.0f} {torch_s / evaluator_s:8.2f}× {utilization:7.0%}",
-                flush=True,
-            )
+        for preset in arguments.presets:
+            print(measure_preset(config, preset, planes, peak_flops), flush=True)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:] or ["hex8_2p", "square8_2p"])
+    main()

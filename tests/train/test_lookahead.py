@@ -19,7 +19,7 @@ from ringrift.engine.notation import cell_numbers, parse_state
 from ringrift.train.data.replay import Referee
 from ringrift.train.inference.backend import open_inference_backend
 from ringrift.train.inference.evaluator import Evaluator, utilities
-from ringrift.train.network import initial_network, lookahead, turns
+from ringrift.train.network import bitboards, initial_network, lookahead, turns
 from ringrift.train.network.lookahead import Lookahead
 from ringrift.train.network.turns import GAINS
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
@@ -33,6 +33,8 @@ LARGE = [Config("square19", 2), Config("hexagonal", 3)]
 @cache
 def sample_decisions(config):
     """Return every decision from a few random games."""
+    if config in LARGE:
+        return sample_corner_fights(config)
     t, rng, found = s.tables_for(config), random.Random(1), []
     referee = Referee(t)
     while len(found) < 500:
@@ -100,7 +102,7 @@ def group_deep_choices(t, row, scratch):
     return found
 
 
-@pytest.mark.parametrize("config", SMALL, ids=lambda config: config.name)
+@pytest.mark.parametrize("config", SMALL + LARGE, ids=lambda config: config.name)
 def test_lookahead_features_match_exhaustive_search(config):
     t, rows = s.tables_for(config), sample_decisions(config)
     below_caps = rows[:, t.at_height : t.at_cap] - rows[:, t.at_cap : t.at_top]
@@ -117,6 +119,87 @@ def test_lookahead_features_match_exhaustive_search(config):
                 assert [wins, (2 * rings) ** 2, (4 * cells) ** 2] == pytest.approx(expected, 1e-5)
                 compared.append(expected)
     assert len(compared) > 100 and max(cells for _, _, cells in compared) > 5
+
+
+def sample_corner_fights(config):
+    """Return decisions from short games near a corner, where enclosures and lines are common."""
+    t, rng, found = s.tables_for(config), random.Random(2), []
+    referee, distances = Referee(t), np.abs(t.xy - t.xy[0]).sum(axis=1)
+    for _ in range(8):
+        row = s.new_state(t)
+        legal, _ = referee.apply_forced_moves(row)
+        for _ in range(24):
+            found.append(row.copy())
+            nearest = sorted(legal.tolist(), key=lambda choice: distances[get_last_cell(choice)])
+            legal, _ = referee.play(row, rng.choice(nearest[: 1 + len(nearest) // 25]))
+            if len(legal) == 0:
+                break
+    return np.stack(found)
+
+
+def get_last_cell(choice):
+    is_move = moves.MOVE <= move_kind(choice) <= moves.CAPTURE_NEXT
+    return field_b(choice) if is_move else field_a(choice)
+
+
+def build_corner_positions(config):
+    """Return placement decisions with random markers and stacks near a corner."""
+    t, rng, rows = s.tables_for(config), random.Random(3), []
+    names = list(cell_numbers(config.board))
+    nearest = np.argsort(np.abs(t.xy - t.xy[0]).max(axis=1), kind="stable")[1:16]
+    hands, zeros = (",".join([value] * t.players) for value in ("9", "0"))
+    for _ in range(60):
+        stack, *marked = rng.sample(nearest.tolist(), 10)
+        stacks = f"{names[stack]}:{rng.choice(['1', '12', '2', '22'])};{names[t.cells // 2]}:222"
+        markers = ";".join(f"{names[cell]}:{rng.choice('1112')}" for cell in sorted(marked))
+        _, row = parse_state(
+            f"RR1|{config.board}|n={t.players}|ph=ring_placement|p=1|hand={hands}|elim={zeros}"
+            f"|terr={zeros}|S={stacks}|M={markers}|C=|must=-|pend=-|rec=0|act=0"
+            f"|lps=1:1{'-' * (t.players - 1)}:0:0|swap=0|win=-"
+        )
+        rows.append(row)
+    return np.stack(rows)
+
+
+def list_outcomes(t, row, choice, scratch):
+    """Yield "win", "line" or "other" for each way to play a turn that starts with `choice`."""
+    after = row.copy()
+    choose(t, after, choice, scratch)
+    if moves.LINE <= move_kind(choice) <= moves.LINE_WINDOW:
+        yield "line"
+    elif after[s.WINNER] >= 0 or after[s.TURN] != row[s.TURN]:
+        yield "win" if after[s.WINNER] == row[s.SEAT] else "other"
+    else:
+        for each in get_choices(t, after, scratch):
+            yield from list_outcomes(t, after, each, scratch)
+
+
+@pytest.mark.parametrize("config", LARGE, ids=lambda config: config.name)
+def test_reported_wins_without_lines_are_real_on_large_boards(config):
+    t, rows = s.tables_for(config), build_corner_positions(config)
+    scratch, checked = new_scratch(t), 0
+    for row, features in zip(rows, compute_features(config, rows), strict=True):
+        choices = get_choices(t, row, scratch)
+        wins = features[:, turns.WINS : lookahead.LAND * GAINS : GAINS]
+        for cell, kind in np.argwhere(wins)[:2].tolist():
+            first = moves.encode(moves.PLACE, cell, kind + 1)
+            if kind == lookahead.LEAVE:
+                first = moves.encode(moves.SKIP_PLACEMENT)
+            assert first in choices
+            # The features ignore that paying for a line can remove the stack that would claim.
+            outcome = next((o for o in list_outcomes(t, row, first, scratch) if o != "other"), None)
+            assert outcome is not None
+            checked += outcome == "win"
+    assert checked > 10
+
+
+@pytest.mark.parametrize("config", SMALL[::5], ids=lambda config: config.name)
+def test_wide_bitboards_give_the_same_features(config, monkeypatch):
+    expected = compute_features(config, sample_decisions(config))
+    monkeypatch.setattr(bitboards, "MAX_NARROW_CELLS", 0)
+    monkeypatch.setattr(turns, "LARGE_BOARD_PRUNING", turns.NO_PRUNING)
+    assert turns.new_turn(config).board.itemsize > 8
+    assert np.array_equal(compute_features(config, sample_decisions(config)), expected)
 
 
 def features_by_cell(stacks, markers):
@@ -162,11 +245,14 @@ def test_features_are_independent_of_batch_order():
     )
 
 
-def test_features_match_the_pinned_digest():
+@pytest.mark.parametrize(
+    ("configs", "expected"), [(SMALL, "e9ec43a7036ae523"), (LARGE, "22559cf6656fdcc2")]
+)
+def test_features_match_the_pinned_digest(configs, expected):
     digest = hashlib.sha256()
-    for config in SMALL:
+    for config in configs:
         digest.update(compute_features(config, sample_decisions(config)).tobytes())
-    assert digest.hexdigest()[:16] == "e9ec43a7036ae523"
+    assert digest.hexdigest()[:16] == expected
 
 
 @pytest.mark.parametrize("config", SMALL[::5] + LARGE, ids=lambda config: config.name)
@@ -186,7 +272,7 @@ def test_logits_are_distinct_and_sum_origin_and_destination(config):
 def test_inference_matches_the_training_forward_pass(config):
     network = randomized_network(config, outlook=True, stem=1, channels=32)
     torch.nn.init.normal_(network.value.wins.weight, 0, 0.02, torch.Generator().manual_seed(0))
-    planes, evaluator = encode_batch(config, sample_decisions(config)[:40]), Evaluator(network)
+    planes, evaluator = encode_batch(config, sample_decisions(config)[:16]), Evaluator(network)
     with torch.inference_mode():
         expected = network(torch.as_tensor(planes))
     logits, values = evaluator.evaluate(planes)
@@ -195,6 +281,14 @@ def test_inference_matches_the_training_forward_pass(config):
     wanted = np.random.default_rng(0).integers(logits.size, size=500)
     picked, _ = evaluator.evaluate_wanted(planes, wanted)
     assert np.array_equal(picked.take(wanted), logits.take(wanted))
+
+
+def test_lookahead_with_a_wide_stem_matches_the_training_forward_pass():
+    network = randomized_network(HEX8, outlook=True, stem=3, channels=32)
+    planes = encode_batch(HEX8, sample_decisions(HEX8)[:10])
+    with torch.inference_mode():
+        expected = network(torch.as_tensor(planes))
+    np.testing.assert_allclose(Evaluator(network).evaluate(planes)[0], expected.policy, atol=1e-4)
 
 
 def save_preset(directory, preset):

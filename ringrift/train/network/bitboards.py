@@ -274,13 +274,9 @@ def _emit_dilate(build: Any, cells: Any, table: Any) -> Any:
     return build.or_(build.or_(cells, sideways), build.or_(above, below))
 
 
-for _operators, _emit in (
-    ((operator.and_, operator.iand), ir.IRBuilder.and_),
-    ((operator.or_, operator.ior), ir.IRBuilder.or_),
-    ((operator.xor, operator.ixor), ir.IRBuilder.xor),
-):
-    for _operator in _operators:
-        _register_wide(_operator, _WIDE, _emit, _WIDE)
+for _name, _emit in {"and": "and_", "or": "or_", "xor": "xor"}.items():
+    for _operator in (f"__{_name}__", f"__i{_name}__"):
+        _register_wide(getattr(operator, _operator), _WIDE, getattr(ir.IRBuilder, _emit), _WIDE)
 _register_wide(operator.invert, _WIDE, _emit_not)
 _register_wide(operator.eq, types.boolean, _emit_equals, _WIDE)
 _register_wide(operator.ne, types.boolean, _emit_differs, _WIDE)

@@ -299,7 +299,7 @@ def _explore_placements(turn: Turn, hand: int, gains: Integers) -> None:
     taken = start[turns.WALLS] | start[turns.OWN_MARKERS] | start[turns.OTHER_MARKERS]
     for kind in range(min(hand, 2 if tactical else 1)):
         placed = kind + 1
-        if tactical and turn.is_large:
+        if tactical and turn.pruning.shares_captures:
             for cell in turn.squares:
                 if turn.weakest[cell] <= placed and not contains(taken, cell):
                     onward = turn.onward[cell]

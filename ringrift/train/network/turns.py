@@ -5,9 +5,7 @@ scores each end-of-turn position in tens of nanoseconds. The results are network
 never decide a game: they ignore recoveries, second lines and claims, the effect of a line's cost on
 the paying stack, and steps beyond `MAX_STEPS`.
 
-New stacks account for nearly all of the work, so the large boards approximate them further. A new
-stack tries only `LARGE_BOARD_REACH` landings per direction. If it moves quietly and then captures,
-it usually reuses the gains of a stack placed on that landing (`Turn.onward`).
+New stacks account for nearly all of the work, so the large boards prune their search (`Pruning`).
 
 Cells are identified by their squares (see `bitboards`).
 """
@@ -50,8 +48,6 @@ MAX_STEPS = 96
 """Maximum moves and captures explored per cell. A position can have millions of capture chains."""
 MAX_RINGS = 29
 """Height limit of a *pile*: a stack packed at two bits per ring, top ring in the low bits."""
-LARGE_BOARD_REACH = 2
-"""Landings per direction that a new stack tries on the large boards."""
 
 # Indices into a gains vector: whether the choice is possible, whether it wins, rings eliminated,
 # territory gained and the lead in stacks. The lead includes `LEAD_OFFSET`, so 0 means no result.
@@ -63,8 +59,10 @@ LEAD_OFFSET = MAX_CELLS
 # The moving stack is `PILE` on `CELL` and is excluded from the bitboards. `HELD + seat` is the
 # bitboard of each seat's other stacks, with the mover as seat 0.
 # `PATH` counts the cells that the step passes or lands on and that are not quiet, except `TARGET`.
-PARENT, DIRECTION, DISTANCE, CELL, TARGET, PATH, PILE, HEIGHT, ELIMINATED, FIRST_LANDING = range(10)
-_STEP_SIZE = 10
+# `MAY_CLAIM` is 0 only if no colour has more than one area.
+PARENT, DIRECTION, DISTANCE, CELL, TARGET, PATH = range(6)
+PILE, HEIGHT, ELIMINATED, FIRST_LANDING, MAY_CLAIM = range(6, 11)
+_STEP_SIZE = 11
 OWN_MARKERS, OTHER_MARKERS, WALLS, LINES, HELD = range(5)
 _SEATS = 4  # loops of a known length are unrolled
 
@@ -77,12 +75,33 @@ NO, YES = cast(tuple[bool, bool], (np.False_, np.True_))
 """NumPy booleans, which also keep numba from specializing kernels on literal arguments."""
 
 
+class Pruning(NamedTuple):
+    """Limits on the search for a new stack.
+
+    Attributes:
+        first_landings: Landings per direction for the first move or capture.
+        later_landings: Landings per direction for the captures that follow.
+        later_steps: Maximum number of those captures.
+        shares_captures: Whether a quiet move followed by a capture may reuse the gains of a stack
+            placed on the landing (`Turn.onward`), which ignores the first marker.
+    """
+
+    first_landings: int
+    later_landings: int
+    later_steps: int
+    shares_captures: int
+
+
+NO_PRUNING = Pruning(MAX_CELLS, MAX_CELLS, MAX_STEPS, shares_captures=0)
+LARGE_BOARD_PRUNING = Pruning(first_landings=2, later_landings=1, later_steps=8, shares_captures=1)
+
+
 class Turn(NamedTuple):
     """Board geometry, the starting position and scratch buffers for a turn search."""
 
     board: Bitboards  # [1] all cells
     areas: Areas
-    is_large: int
+    pruning: Pruning
     line: int  # markers needed for a line
     spreads: int  # whether a claim's border extends through connected markers
     ring: int  # the bits of a window that are neighbours of its centre
@@ -125,7 +144,7 @@ def new_turn(config: Config) -> Turn:
     return Turn(
         board=bitboards.new_full_board(t),
         areas=new_areas(t),
-        is_large=int(bitboards.is_wide(t)),
+        pruning=LARGE_BOARD_PRUNING if bitboards.is_wide(t) else NO_PRUNING,
         line=t.line,
         spreads=t.spreads,
         ring=0b011_101_110 if t.is_hex else 0b111_101_111,
@@ -156,12 +175,13 @@ def new_turn(config: Config) -> Turn:
 def begin_turn(turn: Turn) -> None:
     """Prepare to search from `START`, after its stacks, markers and walls have been set."""
     start = turn.boards[START]
-    turn.steps[START, CELL] = -1
+    turn.steps[START, CELL], turn.steps[START, MAY_CLAIM] = -1, 0
     start[LINES] = _find_lines(turn, start[OWN_MARKERS], start[OWN_MARKERS])
     walls = start[WALLS] | start[LINES]
     for colour in range(len(turn.insides)):
         inside = turn.insides[colour] = _find_inside(turn, START, colour)
         turn.is_whole[colour] = not inside or find_first_area(turn.areas, inside) == inside
+        turn.steps[START, MAY_CLAIM] |= not turn.is_whole[colour]
     turn.quiet[0] = _find_quiet_cells(turn, walls, start[OWN_MARKERS])
     turn.sight.fill(0)
     turn.weakest.fill(2 * MAX_RINGS)
@@ -298,6 +318,8 @@ def _find_lines(turn: Turn, markers: Bitboard, candidates: Bitboard) -> Bitboard
     found = empty_like(markers)
     while candidates:
         middle, candidates = lowest_square(candidates), remove_lowest(candidates)
+        if read_window(markers, middle, turn.areas.windows) & turn.ring == 0:
+            continue
         for axis in range(len(turn.axes)):
             run, length = single_like(markers, middle), 1
             for side in range(2):
@@ -322,7 +344,7 @@ def score_turn_end(turn: Turn, step: int) -> None:
     rings = current[ELIMINATED] + (bool(boards[LINES]) and bool(turn.held[0]))
     walls = boards[WALLS] | boards[LINES]
     _record_gains(turn, turn.end, rings, walls)
-    if not turn.held[0]:
+    if not current[MAY_CLAIM] or not turn.held[0]:
         return
     start = turn.boards[START]
     others_unchanged = not (
@@ -361,9 +383,14 @@ def _apply_step(turn: Turn, step: int) -> None:
     departure, paid = single_like(own, current[CELL]), 0
     if child[PATH] == 0:
         after[OWN_MARKERS] = own | departure
-        if read_window(own, current[CELL], turn.areas.windows) & turn.ring:
+        inside = turn.board[0] & ~own & ~before[WALLS]
+        window = read_window(inside, current[CELL], turn.areas.windows)
+        child[MAY_CLAIM] = current[MAY_CLAIM] | turn.areas.cuts[window]
+        if window & turn.ring != turn.ring and popcount(own) >= turn.line - 1:
             after[LINES] |= _find_lines(turn, own | departure, departure)
+            child[MAY_CLAIM] |= after[LINES] != before[LINES]
     else:
+        child[MAY_CLAIM] = 1
         passed, cell = empty_like(own), current[CELL]
         for _ in range(child[DISTANCE] - 1):
             cell = int64(turn.neighbours[cell, child[DIRECTION]])
@@ -456,8 +483,8 @@ def explore_stack(
     """Explore the rest of the turn for one stack and record the maximum gains.
 
     Args:
-        turn: The starting position and scratch buffers, after `begin_turn`. A deep search for a new
-            stack on a large board also needs `onward` for the same number of rings.
+        turn: The starting position and scratch buffers, after `begin_turn`. If captures are
+            shared, a deep search for a new stack also needs `onward` for the same number of rings.
         cell: The stack's square.
         placed: Number of rings to place on the cell first.
         moves: Allow a non-capturing first move.
@@ -471,13 +498,17 @@ def explore_stack(
     boards[holder] &= ~single_like(held, cell)
     start[CELL], start[PILE] = cell, turn.piles[cell] << 2 * placed
     start[HEIGHT] = turn.heights[cell] + placed
-    cap, reach = _cap_height(start[PILE], start[HEIGHT]), int64(LARGE_BOARD_REACH)
+    cap, pruning = _cap_height(start[PILE], start[HEIGHT]), turn.pruning
     quiet, exact_distance = _assess_departure(turn, cell)
-    if not turn.is_large or turn.heights[cell] > 0:
-        reach = exact_distance = int64(MAX_CELLS)
-    step, steps = START, _list_steps(turn, START, int64(1), moves, deep, quiet, reach)
-    has_quiet = False
-    while step + 1 < min(steps, MAX_STEPS):
+    first_reach, reach, later_steps = int64(MAX_CELLS), int64(MAX_CELLS), int64(MAX_STEPS)
+    if turn.heights[cell] == 0:
+        first_reach, reach = pruning.first_landings, pruning.later_landings
+        later_steps = pruning.later_steps
+    if turn.heights[cell] > 0 or not pruning.shares_captures:
+        exact_distance = MAX_CELLS
+    step, steps = START, _list_steps(turn, START, int64(1), moves, deep, quiet, first_reach)
+    limit, has_quiet = min(steps + later_steps, MAX_STEPS), False
+    while step + 1 < min(steps, limit):
         step += 1
         current, before = turn.steps[step], steps
         is_move = current[TARGET] < 0

@@ -34,6 +34,7 @@ The points are 0 (if the side is even), then each magnitude with both signs, the
 POINTS = max(_MAGNITUDES) ** 2
 """The maximum number of interpolation points."""
 _UNUSED = -1
+_Transform = Callable[[Sequence[Vector]], list[Vector]]
 
 
 def build_patches(xy: Integers, hexagonal: bool = False) -> Integers:
@@ -46,15 +47,15 @@ def build_patches(xy: Integers, hexagonal: bool = False) -> Integers:
     Returns:
         Cell indices, int64[patches, side, side]. Off-board cells have the index `len(xy)`.
     """
-    return _build_best_cover(tuple(map(tuple, xy.tolist())), hexagonal).copy()
+    return _build_best_cover(tuple((row, column) for row, column in xy.tolist()), hexagonal).copy()
 
 
 @cache
 def _build_best_cover(cells: tuple[tuple[int, int], ...], hexagonal: bool) -> Integers:
-    xy = np.array(cells)
+    xy = np.array(cells, np.int64)
     taps = np.array(list(product(range(3), repeat=2)))[slice(1, -1) if hexagonal else slice(None)]
     covers = (
-        _cover_board(xy + shift, side, taps)
+        _cover_board(xy + np.array(shift, np.int64), side, taps)
         for side in _MAGNITUDES
         for shift in product(range(side - 2 if hexagonal else 1), repeat=2)
     )
@@ -86,7 +87,7 @@ def build_weight_transform(side: int) -> NDArray[np.float64]:
     points = np.array([0] * (1 - side % 2) + [s * p for p in _MAGNITUDES[side] for s in (1, -1)])
     denominators = (points[:, None] - points + np.eye(len(points))).prod(axis=1)
     axis = np.vstack([np.vander(points, 3, increasing=True) / denominators[:, None], [0, 0, 1]])
-    return np.kron(axis, axis)
+    return np.kron(axis, axis).astype(np.float64)
 
 
 def transform_weights(weight: Floats, side: int = 6) -> NDArray[np.float64]:
@@ -125,7 +126,7 @@ def _transform_output_1d(y: Sequence[Vector]) -> list[Vector]:
     by_parity = [plus + minus for plus, minus in pairs], [plus - minus for plus, minus in pairs]
     cells = list[Vector]()
     for power in range(len(y) - 2):
-        ends = y[:zeros] if power == 0 else y[-1:] if power == len(y) - 3 else []
+        ends = y[:zeros] if power == 0 else y[-1:] if power == len(y) - 3 else y[:0]
         factors = [1] * len(ends) + [point**power for point in magnitudes]
         cells.append(_combine(factors, [*ends, *by_parity[power % 2]]))
     return cells
@@ -140,34 +141,34 @@ def _transform_inner_1d(x: Sequence[Vector]) -> list[Vector]:
     return [*values, x[-1]]
 
 
-def _transform_2d(
-    transform: Callable[[Sequence[Vector]], list[Vector]],
-    size: int,
-    read: Callable[[int, int], Vector],
-    write: Callable[[int, int, Vector], None],
+def _transform_line(
+    code: Emitter, transform: _Transform, sources: list[Array], targets: list[Array], width: Scalar
 ) -> None:
-    """Apply a 1D transform to the rows of a patch and then to its columns, one at a time."""
-    rows = [transform([read(row, column) for column in range(size)]) for row in range(size)]
-    for column, values in enumerate(zip(*rows, strict=True)):
-        for row, value in enumerate(transform(values)):
-            write(row, column, value)
-
-
-def _locate_cells(x: Array, patch: Array, places: range) -> list[list[Array]]:
-    return [[x[patch[row][column].scalar()] for column in places] for row in places]
+    """Apply a 1D transform to `width` channels of one row or column of a patch."""
+    with code.loop(width, code.lanes) as channel:
+        values = transform([source[channel].vector() for source in sources])
+        for target, value in zip(targets, values, strict=True):
+            target[channel].store(value)
 
 
 def _emit_to_points(code: Emitter, x: Array, patch: Array, values: Array, margin: int) -> None:
-    """Transform one patch of `x` [cells + 1, channels] into `values` [points, channels]."""
+    """Transform one patch of `x` [cells + 1, channels] into `values` [points, channels].
+
+    `margin` is 0 to transform the whole patch, or 1 to transform its inner cells.
+    """
+    build, index, width = code.build, patch.shape[0].type, x.shape[1]
+    transform = _transform_inner_1d if margin else _transform_input_1d
+    # The second pass works in place, so its vectors must not overlap.
+    padded = build.and_(build.add(width, index(code.lanes - 1)), index(-code.lanes))
     for side in code.switch(patch.shape[0], _MAGNITUDES):
-        cells = _locate_cells(x, patch, range(margin, side - margin))
-        with code.loop(x.shape[1], code.lanes) as channel:
-            _transform_2d(
-                _transform_inner_1d if margin else _transform_input_1d,
-                len(cells),
-                lambda row, column: cells[row][column][channel].vector(),  # noqa: B023
-                lambda row, column, y: values[side * row + column][channel].store(y),  # noqa: B023
-            )
+        places = range(margin, side - margin)
+        with code.loop(index(len(places))) as row:
+            cells = [x[patch.shifted(margin)[row][column].scalar()] for column in places]
+            points = values.shifted(build.mul(row, index(side)))
+            _transform_line(code, transform, cells, [points[i] for i in range(side)], width)
+        with code.loop(index(side)) as column:
+            line = [values.shifted(column)[side * i] for i in range(side)]
+            _transform_line(code, transform, line[: len(places)], line, padded)
 
 
 @simd_intrinsic
@@ -184,23 +185,20 @@ def _transform_inner_patch(code: Emitter, x: Array, patch: Array, values: Array)
 def _transform_output_patch(
     code: Emitter, values: Array, patch: Array, out: Array, bias: Array, floor: Scalar
 ) -> None:
-    """Transform `values` [points, channels] into one patch of `out` [cells + 1, channels]."""
-
-    def emit(side: int) -> None:
-        cells, lower = _locate_cells(out, patch, range(1, side - 1)), code.broadcast(floor)
-        with code.loop(out.shape[1], code.lanes) as channel:
-            offset = bias[channel].vector()
-            _transform_2d(
-                _transform_output_1d,
-                side,
-                lambda row, column: values[side * row + column][channel].vector(),
-                lambda row, column, y: cells[row][column][channel].store(
-                    (y + offset).clamp_min(lower)
-                ),
-            )
-
+    """Transform `values` [points, channels], overwriting them, into one patch of `out`."""
+    index, width, lower = patch.shape[0].type, out.shape[1], code.broadcast(floor)
     for side in code.switch(patch.shape[0], _MAGNITUDES):
-        emit(side)
+        with code.loop(index(side)) as column:
+            line = [values.shifted(column)[side * i] for i in range(side)]
+            _transform_line(code, _transform_output_1d, line, line[:-2], width)
+        with code.loop(index(side - 2)) as row:
+            cells = [out[patch.shifted(1)[row][column].scalar()] for column in range(1, side - 1)]
+            points = values.shifted(code.build.mul(row, index(side)))
+            with code.loop(width, code.lanes) as channel:
+                offset = bias[channel].vector()
+                results = _transform_output_1d([points[i][channel].vector() for i in range(side)])
+                for cell, result in zip(cells, results, strict=True):
+                    cell[channel].store((result + offset).clamp_min(lower))
 
 
 @kernel
