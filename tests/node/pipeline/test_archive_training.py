@@ -147,7 +147,7 @@ def test_retirement_and_allocation_ignore_the_archive(ledger):
     control = Ledger.bootstrap(SAFE_OPERATIONS)
     for each in (ledger, control):
         for number in range(1, 101):
-            facts = replace(shard(number, games=16), decisions=2_000, full_rows=900)
+            facts = replace(shard(number, games=32), decisions=2_000, full_rows=900)
             each.do(c.RegisterShard(item=1, claim=1, shard=facts))
     archive = import_archive(ledger, 100_000)
     assert observe(ledger) == observe(control)

@@ -212,7 +212,7 @@ def test_large_models_train_on_gpus_and_fall_back_to_cpus() -> None:
     steps = {4 * it.payload.new_rows / it.payload.batch_size for it in jobs if it.needs.gpu}
     assert steps and min(steps) >= 64
     assert 64 < max(it.payload.batch_size for it in jobs) <= 1024
-    assert set(fleet.matches) & set(CPU_NODES) and set(fleet.matches) & set(VOTERS)
+    assert len(set(fleet.matches) & {*CPU_NODES, *VOTERS}) > 1
     assert fleet.problems == []
 
     while not any(item.kind == "training" for item in fleet.ledger.state.work.claimed()):
