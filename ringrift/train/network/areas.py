@@ -20,6 +20,7 @@ from ringrift.train.network.bitboards import (
     lowest_square,
     read_window,
     remove_lowest,
+    run_ahead,
     single_like,
 )
 from ringrift.train.network.vectors import Integers
@@ -67,7 +68,9 @@ def flood_fill(areas: Areas, adjacency: int, cells: Bitboard, inside: Bitboard) 
     """Return the cells of `inside` that are connected to `cells`."""
     before = empty_like(cells)
     while cells != before and cells != inside:
-        before, cells = cells, dilate(cells, areas.touched[adjacency]) & inside
+        before = cells
+        for _ in range(2):  # the comparisons cost as much as a step
+            cells = run_ahead(dilate(cells, areas.touched[adjacency]) & inside, inside)
     return cells
 
 

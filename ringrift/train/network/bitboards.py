@@ -261,6 +261,11 @@ def _emit_hash(build: Any, cells: Any) -> Any:
     return build.zext(_call(build, f"llvm.vector.reduce.add.v{_ROWS}i32", _LANE, mixed), _INDEX)
 
 
+def _emit_run_ahead(build: Any, cells: Any, inside: Any) -> Any:
+    carried = build.xor(build.add(inside, cells), inside)  # a carry runs to the end of its run
+    return build.or_(cells, build.and_(carried, inside))
+
+
 def _emit_dilate(build: Any, cells: Any, table: Any) -> Any:
     masks = build.extract_value(table, 4)  # the data pointer of numba's array struct
     main, anti = (_splat(build, build.load(build.gep(masks, [_INDEX(i)]))) for i in range(2))
@@ -343,6 +348,12 @@ def lowest_square(cells: Bitboard) -> int:
 def hash_bitboard(cells: Bitboard) -> int:
     """Return a 32-bit hash whose high bits are well mixed."""
     return int64(np.uint64(cells) * _HASH_MULTIPLIER >> np.uint64(32))
+
+
+@_primitive(_WIDE, _emit_run_ahead, _WIDE)
+def run_ahead(cells: Bitboard, inside: Bitboard) -> Bitboard:
+    """Add the cells of `inside` that are cheap to reach from its subset `cells`, along rows."""
+    return cells
 
 
 @_primitive(_WIDE, _emit_dilate, _TABLE)

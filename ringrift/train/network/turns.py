@@ -353,9 +353,9 @@ def score_turn_end(turn: Turn, step: int) -> None:
     for colour in range(len(turn.insides)):
         if turn.is_whole[colour] and others_unchanged and colour != _OWN_COLOUR:
             continue
-        inside = _find_inside(turn, step, colour)
-        rest = find_equivalent(turn.areas, inside, turn.insides[colour])
-        if turn.is_whole[colour] and rest == turn.insides[colour]:
+        inside, original = _find_inside(turn, step, colour), turn.insides[colour]
+        rest = find_equivalent(turn.areas, inside, original)
+        if turn.is_whole[colour] and find_equivalent(turn.areas, original, rest) == rest:
             continue
         while rest:
             area = find_first_area(turn.areas, rest)
