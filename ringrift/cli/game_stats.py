@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from ringrift.cli.table import format_table
 from ringrift.tui import text
-from ringrift.tui.panels.game_stats import list_victories
+from ringrift.tui.victories import list_victories
 from ringrift.wire.views import ConfigView
 
 LEGEND = (

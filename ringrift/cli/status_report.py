@@ -18,8 +18,7 @@ from ringrift.cli.status_summary import (
 )
 from ringrift.cli.table import clip, format_table
 from ringrift.tui import text
-from ringrift.tui.panels.circuits import format_tier
-from ringrift.tui.summary import UNIT_LABELS, build_display_names, estimate_remaining_s
+from ringrift.tui.summary import UNIT_LABELS, build_display_names, estimate_remaining_s, format_tier
 from ringrift.tui.summary import format_problem as format_full_problem
 from ringrift.wire.fixes import format_fix
 from ringrift.wire.views import ConfigView, ProblemView, StatusView, WorkView

@@ -7,7 +7,7 @@ from ringrift.tui import text
 from ringrift.wire import job
 from ringrift.wire.fixes import format_fix
 from ringrift.wire.text import printable
-from ringrift.wire.views import EventView, ProblemView, ProgressView, StatusView
+from ringrift.wire.views import CircuitView, EventView, ProblemView, ProgressView, StatusView
 
 Level = Literal["good", "warn", "bad"]
 
@@ -116,3 +116,10 @@ def event_matches(event: EventView, words: str) -> bool:
     """Return whether every word occurs in the event, ignoring case."""
     searched = " ".join((event.name, event.config or "", event.node or "", event.text)).lower()
     return all(word in searched for word in words.lower().split())
+
+
+def format_tier(circuit: CircuitView) -> str:
+    """Format an escalation tier, as in "2 of 4". A closed breaker has none."""
+    if circuit.state == "closed":
+        return ""
+    return text.UNKNOWN if circuit.tier is None else f"{circuit.tier} of {circuit.max_tier}"

@@ -104,7 +104,10 @@ def test_every_command_and_option_has_help() -> None:
             "--openings requires --kind evaluation",
         ),
         (("circuits", "reset", "anvil", "--all"), "not both"),
-        (("circuits", "reset", "--only", "trainig"), "Available: evaluation, populator, selfplay"),
+        (
+            ("circuits", "reset", "--only", "trainig"),
+            "Available: backup, evaluation, populator, selfplay",
+        ),
         (("work", "cancel", "0"), "Invalid work item ID"),
         (("drain", "--deadline", "soon"), "Invalid --deadline 'soon'"),
         (("events", "--limit", "5000"), "Must be <= 1000"),

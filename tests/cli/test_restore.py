@@ -275,7 +275,7 @@ def test_backup_after_rollback_is_complete_without_deleted_spare_files(site: Sit
     site.ledger.do(c.RollBack(config=CONFIG, champion=models[-1], reason="test", by=site.node))
     delete_from_cluster(site, deleted)
     kinds = {file.kind for file in site.state.needed_files() if file.sha256 in deleted}
-    assert kinds == {"network", "optimiser"}
+    assert kinds == {"optimiser"}  # Former champions are still stored, for rating matches.
     site.clock.seconds += 600
     progress = site.back_up()
     assert progress.stored == progress.needed

@@ -7,6 +7,7 @@ from ringrift.tui import text
 from ringrift.tui.draw.lines import Line, Span, bad, dim, join, separate, strong, warn
 from ringrift.tui.draw.table import Column, Folding, Table
 from ringrift.tui.state import ClusterData
+from ringrift.tui.summary import format_tier
 from ringrift.wire.views import CircuitView, LoopView
 
 _CIRCUIT_STATES: Final = {
@@ -24,13 +25,6 @@ class NodeCircuit(NamedTuple):
 class NodeLoop(NamedTuple):
     node: str
     view: LoopView
-
-
-def format_tier(circuit: CircuitView) -> str:
-    """Format an escalation tier, as in "2 of 4". A closed breaker has none."""
-    if circuit.state == "closed":
-        return ""
-    return text.UNKNOWN if circuit.tier is None else f"{circuit.tier} of {circuit.max_tier}"
 
 
 def _count(number: int, label: str, *, is_fault: bool) -> Line:

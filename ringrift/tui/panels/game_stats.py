@@ -1,13 +1,10 @@
 """Show the seat balance, length and victory types of a configuration's recent games."""
 
-from typing import Final
-
 from ringrift.tui import text
 from ringrift.tui.draw.lines import Content, Line, align, dim, join, panel, separate, strong, warn
 from ringrift.tui.panels.board import format_seat
+from ringrift.tui.victories import list_victories
 from ringrift.wire.views.configs import ConfigView, GameStatsView
-
-VICTORY_LABELS: Final = {"lps_rounds": "last player standing", "last_survivor": "last survivor"}
 
 
 def draw_game_stats(config: ConfigView, width: int, height: int) -> list[Line]:
@@ -24,19 +21,6 @@ def draw_game_stats(config: ConfigView, width: int, height: int) -> list[Line]:
         rows.append([dim("" if number else "by"), line])
     length = "" if stats.mean_moves is None else f"mean {stats.mean_moves:,.0f} moves"
     return panel(f"LAST {stats.games:,} GAMES", align(rows), width, length)[:height]
-
-
-def list_victories(stats: GameStatsView) -> list[tuple[str, str]]:
-    """Return the label and percentage of each victory type that occurred, most frequent first."""
-    ranked = sorted(stats.victories.items(), key=lambda entry: -entry[1])
-    return [
-        (
-            VICTORY_LABELS.get(name, name),
-            f"{games / stats.games:.0%}" if 200 * games > stats.games else "<1%",
-        )
-        for name, games in ranked
-        if games
-    ]
 
 
 def _format_seat_wins(stats: GameStatsView) -> Line:

@@ -48,6 +48,7 @@ from ringrift.wire.actions import (
     Shard,
     ShareSettings,
     TransferLeadership,
+    TransferModel,
 )
 from ringrift.wire.decoding import convert
 from ringrift.wire.raft import Entry
@@ -132,6 +133,7 @@ def test_every_action_is_mapped_or_has_a_custom_handler() -> None:
         RevokeToken,
         SetChampion,
         ShareSettings,
+        TransferModel,
     }
     assert set(get_args(ActionRequest)) - custom == set(COMMAND_TYPES)
     for action, command in COMMAND_TYPES.items():

@@ -20,7 +20,7 @@ STEPS = 1_500
 @pytest.fixture(scope="module")
 def ledger() -> Ledger:
     ledger = Ledger.bootstrap(state_format=NEWEST)
-    apply_random_commands(ledger, random.Random(41), STEPS)
+    apply_random_commands(ledger, random.Random(51), STEPS)
     return ledger
 
 
