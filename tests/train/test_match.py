@@ -175,3 +175,17 @@ def test_budget_allows_zero_simulations_but_not_one():
     assert match_budget(0) is None
     with pytest.raises(ValueError, match="at least 2, got 1"):
         match_budget(1)
+
+
+def test_openings_won_before_the_later_seats_move_do_not_invalidate_a_match():
+    t = tables("square8_3p")
+    random, games_with_a_move = baseline(RANDOM_NAME, t), {}
+
+    class Recorder:
+        def choose(self, positions):
+            games_with_a_move.update((id(each.rng), each.rng) for each in positions)
+            return random.choose(positions)
+
+    result, _ = match("square8_3p", Recorder(), baseline("heuristic-2", t), openings=12)
+    assert len(games_with_a_move) <= 36 - 2
+    assert result.distinct_games == 36

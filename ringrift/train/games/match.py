@@ -219,6 +219,7 @@ class _Game:
     state: Row
     legal: Moves
     rng: Rng
+    lone_has_moved: bool = False
 
 
 def play_match(
@@ -286,7 +287,7 @@ def play_match(
                 wins[game.opening] += won
                 finished += 1
                 on_result(won)
-                finals[game.opening][game.seat] = int(position_hash(tables, game.state))
+                finals[game.opening][game.seat] = _hash_final_position(tables, game)
         running = [game for game in running if len(game.legal) > 0]
         running += islice(waiting, concurrent_games - len(running))
         progress(finished, decisions)
@@ -302,9 +303,21 @@ def play_match(
     return match.truncate(complete_blocks) if keep_partial and complete_blocks else None
 
 
+def _hash_final_position(tables: Tables, game: _Game) -> int:
+    """Return the hash by which duplicate games are counted.
+
+    If an opening is won before the later seats move, their rotations are the same game. That does
+    not indicate a repetitive match, so each of those rotations gets its own hash.
+    """
+    final = int(position_hash(tables, game.state))
+    return final if game.lone_has_moved else derive_seed(final, game.seat)
+
+
 def _play_round(referee: Referee, games: list[_Game], lone: Player, others: Player) -> None:
     own = [game for game in games if game.state[SEAT] == game.seat]
     rest = [game for game in games if game.state[SEAT] != game.seat]
+    for game in own:
+        game.lone_has_moved = True
     for player, due in ((lone, own), (others, rest)):
         positions = [
             Position(game.state, referee.legal_moves(game.state), game.rng) for game in due
