@@ -30,7 +30,7 @@ CONFIG = "hex8_2p"
 IMPORTABLE = ROOT / "tests/released/learn"
 WORKERS = ("old-worker", "new-worker")
 ALL_ACTIONS = {action.__name__ for action in typing.get_args(ActionRequest)}
-NEW_ACTIONS = {"DropGames", "RevokeToken"}
+NEW_ACTIONS = {"DropGames", "RevokeToken", "TransferModel"}
 READ_COMMANDS = (
     "status",
     "members",
@@ -287,6 +287,7 @@ def exercise_new_actions(operator: Operator) -> None:
         ("games undrop --node old-worker", new_format),
         ("token revoke 000000000000", False),
         ("games drop --node unknown", False),
+        (f"models transfer {CONFIG}", False),
     ):
         if supported:
             operator.run(command)
@@ -294,6 +295,18 @@ def exercise_new_actions(operator: Operator) -> None:
             assert operator.expect_refusal(command)
     if new_node:
         assert operator.refused >= NEW_ACTIONS
+
+
+def transfer_champion(operator: Operator) -> None:
+    """Add a configuration, and have a worker transfer the champion to it."""
+    cluster, target = operator.cluster, "hex8_3p"
+    operator.run(f"config set pipeline.configs={CONFIG},{target}")
+    cluster.wait_for("the new configuration", lambda status: len(status.configs) == 2)
+    operator.run(f"models transfer {target} --from {CONFIG}:champion")
+    operator.run("undrain new-worker")
+    cluster.wait_for("the transfer", lambda _: bool(operator.state().models.for_config(target)))
+    operator.run("drain new-worker")
+    assert operator.state().models.for_config(target)[0].transferred_from == CONFIG
 
 
 def exercise_non_voter(operator: Operator) -> None:
@@ -338,7 +351,8 @@ def test_digests_stay_equal_through_every_action_and_a_rolling_upgrade(cluster, 
     cluster.wait_for("the newest format", lambda _: active_format(cluster) == formats.NEWEST)
     train_champion(admin)
     exercise_new_actions(admin)
-    assert admin.accepted >= NEW_ACTIONS
     exercise_released_actions(Operator(cluster, old, "new"), "old", next(serials))
+    transfer_champion(admin)
+    assert admin.accepted >= NEW_ACTIONS
     compared = sum(len(seen) == len(cluster.nodes) for seen in cluster.digests.values())
     print(f"Digests of all nodes were equal at {compared} of {max(cluster.digests)} indexes.")
