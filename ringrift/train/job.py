@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from ringrift.engine.config import Config
+from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.context import JobContext, StopFlag, derive_seed
 from ringrift.train.base.gpus import GpuOutOfMemoryError, GpuUnavailableError, assigned_gpus
 from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
@@ -52,7 +52,6 @@ MAX_FUSED_PARALLEL_GAMES = 16
 """Maximum concurrent games with the fused CPU kernels. Larger batches would only add latency."""
 MAX_FUSED_LARGE_BOARD_GAMES = 4
 """The same limit for large boards, where each game takes long and one position fills the cache."""
-SMALL_BOARD_CELLS = 64
 MIN_SERVER_PARALLEL_GAMES = 128
 """Minimum concurrent games per job when an inference server is used.
 
@@ -231,8 +230,8 @@ def _tune_parallel_games(
     if isinstance(evaluator, SharedEvaluator):
         games = max(games, MIN_SERVER_PARALLEL_GAMES)
     elif evaluator.is_fused:
-        is_small = Config.parse(spec.config).board_spec.cells <= SMALL_BOARD_CELLS
-        games = min(games, MAX_FUSED_PARALLEL_GAMES if is_small else MAX_FUSED_LARGE_BOARD_GAMES)
+        is_large = is_large_board(spec.config)
+        games = min(games, MAX_FUSED_LARGE_BOARD_GAMES if is_large else MAX_FUSED_PARALLEL_GAMES)
     return replace(spec, parallel_games=games)
 
 

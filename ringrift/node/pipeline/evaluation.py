@@ -43,6 +43,7 @@ from ringrift.node.state.work import (
     Item,
     Kind,
 )
+from ringrift.train.base.boards import is_large_board
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.promotion import (
     HEURISTIC,
@@ -59,7 +60,6 @@ DEADLINE_FRACTION = 0.5
 """Fraction of the evaluation deadline after which a match starts regardless of the budget."""
 # Timeout of a full sequential test relative to a fixed-length match.
 _SEQUENTIAL_TIMEOUT_FACTOR = 4.0
-LARGE_BOARDS = ("square19", "hexagonal")
 LARGE_BOARD_SIMULATION_DIVISOR, MIN_LARGE_BOARD_SIMULATIONS = 4, 8
 """Matches on large boards use fewer simulations, because their games cost over ten times more."""
 
@@ -338,7 +338,7 @@ def _build_match_items(
 def choose_match_simulations(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """Return the simulations per move for all of a configuration's matches."""
     simulations = settings.evaluation_simulations
-    if Config.parse(config).board not in LARGE_BOARDS or not _has_learning_controls(state):
+    if not is_large_board(config) or not _has_learning_controls(state):
         return simulations
     reduced = max(MIN_LARGE_BOARD_SIMULATIONS, simulations // LARGE_BOARD_SIMULATION_DIVISOR)
     return min(simulations, reduced)

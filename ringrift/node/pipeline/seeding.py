@@ -2,7 +2,7 @@
 
 A transferred model beats the baselines without any training, whereas learning a large board from
 random weights takes hours. A new cluster therefore spends all of its self-play on the cheapest
-configuration, the *pioneer*, and the other configurations wait until its champion is ready.
+configuration, and the other configurations wait until its champion is ready to be transferred.
 """
 
 from collections.abc import Set as AbstractSet
@@ -20,7 +20,7 @@ from ringrift.wire.presets import LOOKAHEAD_PRESETS, TRUNKS
 
 NAME = "seeding"
 MAX_WAIT_FACTOR = 2
-"""Multiple of `transfer_samples` after which any champion is ready and nothing waits any longer."""
+"""Multiple of `transfer_samples` after which any champion is ready and no configuration waits."""
 _TRANSFERABLE = frozenset(TRUNKS[preset] for preset in LOOKAHEAD_PRESETS)
 
 
@@ -54,14 +54,12 @@ def find_waiting_configs(state: ClusterState, settings: PipelineSettings) -> dic
         return {}
     if ready := _list_ready_champions(state, settings, frozenset()):
         return {config: choose_source(config, ready).config for config in unseeded}
-    pioneer = _find_pioneer(state, settings)
-    if pioneer is None:
+    first = _choose_first_config(state, settings)
+    if first is None:
         return {}
-    # A failing configuration keeps getting work, so that it can become the pioneer again.
+    # A failing configuration keeps getting work, so that it can become the source again.
     return {
-        config: pioneer
-        for config in unseeded
-        if config != pioneer and not _is_failing(state, config)
+        config: first for config in unseeded if config != first and not _is_failing(state, config)
     }
 
 
@@ -137,10 +135,10 @@ def _has_reached_wait_limit(state: ClusterState, config: str, settings: Pipeline
     return state.shards.totals_for(config).full_rows >= MAX_WAIT_FACTOR * settings.transfer_samples
 
 
-def _find_pioneer(state: ClusterState, settings: PipelineSettings) -> str | None:
-    """Return the cheapest configuration that is on course to produce a source for transfers."""
+def _choose_first_config(state: ClusterState, settings: PipelineSettings) -> str | None:
+    """Return the cheapest configuration that can still produce a source for transfers."""
 
-    def is_on_course(config: str) -> bool:
+    def can_become_source(config: str) -> bool:
         newest = next(state.models.newest_first(config), None)
         return (
             state.configs.is_active(config)
@@ -149,7 +147,7 @@ def _find_pioneer(state: ClusterState, settings: PipelineSettings) -> str | None
             and not _is_failing(state, config)
         )
 
-    return min(filter(is_on_course, settings.configs), key=_estimate_cost, default=None)
+    return min(filter(can_become_source, settings.configs), key=_estimate_cost, default=None)
 
 
 def _is_failing(state: ClusterState, config: str) -> bool:

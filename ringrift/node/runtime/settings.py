@@ -17,6 +17,7 @@ from msgspec import Meta
 
 from ringrift.engine.config import CONFIGS
 from ringrift.node.runtime.listen import is_listen_address
+from ringrift.train.stats.window import MAX_SAMPLES_PER_GAME
 from ringrift.wire.address import parse_address
 from ringrift.wire.job import ConfigName, Preset, Teacher
 from ringrift.wire.proxy import parse_proxy
@@ -286,7 +287,7 @@ class PipelineSettings(Section, frozen=True):
             description="full-search samples per game that count towards the training threshold "
             "and window, so that long games need as many games as short ones"
         ),
-    ] = 32
+    ] = MAX_SAMPLES_PER_GAME
     fit_first_rows: Annotated[
         Count, Meta(description="lower bound on the new full-search samples that trigger training")
     ] = 1_500

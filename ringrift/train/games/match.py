@@ -25,6 +25,7 @@ from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.notation import get_board_name
 from ringrift.engine.rng import Rng, randbelow, seed_rng
 from ringrift.engine.state import SEAT, Moves, Row, Tables, new_state, tables_for
+from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.context import JobContext, ProgressReporter, derive_seed
 from ringrift.train.data.replay import Referee, play_random_turns, winning_seat
 from ringrift.train.games.player import NetworkPlayer, Player, Position, baseline, match_player
@@ -55,7 +56,7 @@ _GAMES_PER_CHUNK = 64
 # Concurrent games per job. A stopped job loses its unfinished games, so each limit is the smallest
 # that keeps the inference backend efficient.
 _SERVER_CONCURRENCY, _DEFAULT_CONCURRENCY, _FUSED_CONCURRENCY = 256, 64, 32
-_LARGE_BOARD_CONCURRENCY, _MAX_SMALL_BOARD_CELLS = 8, 64
+_LARGE_BOARD_CONCURRENCY = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -454,7 +455,7 @@ class _Arena:
 def _choose_concurrency(config: str, evaluator: SearchEvaluator) -> int:
     if isinstance(evaluator, SharedEvaluator):
         return _SERVER_CONCURRENCY
-    if Config.parse(config).board_spec.cells > _MAX_SMALL_BOARD_CELLS:
+    if is_large_board(config):
         return _LARGE_BOARD_CONCURRENCY
     is_fused = isinstance(evaluator, Evaluator) and evaluator.is_fused
     return _FUSED_CONCURRENCY if is_fused else _DEFAULT_CONCURRENCY

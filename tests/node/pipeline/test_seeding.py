@@ -158,7 +158,7 @@ def train_another_architecture(ledger):
 
 
 @pytest.mark.parametrize("fault", [pause, fail_selfplay, never_promote, train_another_architecture])
-def test_next_cheapest_configuration_takes_over_from_an_unusable_pioneer(fault):
+def test_next_cheapest_configuration_takes_over_from_an_unusable_source(fault):
     ledger = new_cluster()
     fault(ledger)
     assert find_waiting_configs(ledger.state, SETTINGS) == {MULTIPLAYER: LARGE}
