@@ -34,7 +34,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     heads: tuple[Head, ...] = ("owner", "eliminations")
     learning_rate: Annotated[float, msgspec.Meta(ge=0, le=1)] = 3e-3
     batch_size: Annotated[int, msgspec.Meta(ge=1)] = 64
-    reuse: Annotated[float, msgspec.Meta(gt=0, le=4)] = 4.0
+    reuse: Annotated[float, msgspec.Meta(gt=0, le=100)] = 8.0
     first_rows: Annotated[int, msgspec.Meta(ge=1)] = 1_500
     most_rows: Annotated[int, msgspec.Meta(ge=1)] = 15_000
     rows_share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.15

@@ -77,6 +77,10 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
         opponent_share: The fraction of games that include `opponent`.
         teacher: A baseline that plays every seat instead. Its moves become the policy targets.
         seed: Replaces `run_id` as the random seed.
+        balanced_openings: Replace most random openings that already favour one seat.
+        branch_share: The fraction of finished games from which a new game branches at a close
+            position. Games then also depend on `parallel_games`.
+        shorten_decided: Use minimal search while one seat is almost certain to win.
         recent_games_dir: Where to save a sample of finished games for display. Jobs can share it.
     """
 
@@ -103,6 +107,9 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     teacher: Teacher | None = None
     seed: RunId | msgspec.UnsetType = msgspec.UNSET
     recent_games_dir: Path | None = None
+    balanced_openings: bool = False
+    branch_share: Share = 0.0
+    shorten_decided: bool = False
 
 
 class TrainingJob(_Job, frozen=True, tag="training"):

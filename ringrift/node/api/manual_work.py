@@ -9,7 +9,11 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.evaluation import build_evaluation_item, choose_match_simulations
 from ringrift.node.pipeline.selfplay import build_selfplay_item
 from ringrift.node.pipeline.tournament import build_rating_match
-from ringrift.node.pipeline.training import needs_warm_start, plan_training_job
+from ringrift.node.pipeline.training import (
+    count_selfplay_samples,
+    needs_warm_start,
+    plan_training_job,
+)
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.formats import LEARNING_CONTROLS
@@ -35,7 +39,8 @@ def build_manual_work(
     config, row = request.config, resolve_config(state, request.config)
     match request:
         case AddSelfplay(games=games):
-            work = build_selfplay_item(config, settings)
+            samples, _ = count_selfplay_samples(state, config, settings)
+            work = build_selfplay_item(config, settings, samples=samples)
             payload = msgspec.structs.replace(work.payload, games=games)
             if needs_warm_start(state, config, settings):
                 payload = msgspec.structs.replace(payload, teacher=settings.warm_start)

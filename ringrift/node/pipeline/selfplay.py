@@ -10,7 +10,7 @@ from ringrift.node.pipeline.containment import compute_queue_allowances
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.feedback import compute_temperature_boost
 from ringrift.node.pipeline.shared import scale_search_budget
-from ringrift.node.pipeline.training import needs_warm_start
+from ringrift.node.pipeline.training import count_selfplay_samples, needs_warm_start
 from ringrift.node.runtime.settings import MAX_TEMPERATURE, PipelineSettings
 from ringrift.node.state.commands import AddWork, Command, SetConfigMode
 from ringrift.node.state.formats import LEARNING_CONTROLS, WARM_STARTS
@@ -118,7 +118,8 @@ def _build_next_item(
         options = SelfplayOptions()
     else:
         options = _build_options(settings, compute_temperature_boost(shares.loops, config))
-    work = build_selfplay_item(config, settings, options)
+    samples, _ = count_selfplay_samples(state, config, settings)
+    work = build_selfplay_item(config, settings, options, samples)
     payload = replace(work.payload, games=games)
     if needs_warm_start(state, config, settings):
         payload = replace(payload, teacher=settings.warm_start)
@@ -144,10 +145,16 @@ def _build_options(settings: PipelineSettings, boost: float = 1.0) -> SelfplayOp
 
 
 def build_selfplay_item(
-    config: str, settings: PipelineSettings, options: SelfplayOptions | None = None
+    config: str,
+    settings: PipelineSettings,
+    options: SelfplayOptions | None = None,
+    samples: int = 0,
 ) -> AddWork:
-    """Build a self-play item from the settings. `options` overrides those in the settings."""
-    settings = scale_search_budget(settings, config)
+    """Build a self-play item for a configuration that has `samples` full-search samples.
+
+    `options` overrides those in the settings.
+    """
+    settings = scale_search_budget(settings, config, samples)
     options = options or _build_options(settings)
     work = SelfplayWork(
         games=settings.selfplay_games_per_item,

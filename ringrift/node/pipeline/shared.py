@@ -35,6 +35,7 @@ SHARED_SECTIONS: dict[str, type[PipelineSettings | PromotionSettings]] = {
 READ_AT_START = ("claim_ttl_s", "release_patience_s")
 """Settings that each leader reads from its own profile."""
 NAME = "settings"
+DEEP_SEARCH_FACTOR = 2
 
 
 def effective_section(state: ClusterState, base: S) -> S:
@@ -70,10 +71,15 @@ def _apply_overrides(base: S, overrides: tuple[tuple[str, str], ...]) -> S:
     return base
 
 
-def scale_search_budget(pipeline: PipelineSettings, config: str) -> PipelineSettings:
-    """Return the settings with search budgets scaled for one configuration."""
+def scale_search_budget(
+    pipeline: PipelineSettings, config: str, samples: int = 0
+) -> PipelineSettings:
+    """Return the settings with search budgets scaled for a configuration with `samples` so far."""
+    factor = get_config_factor(config, pipeline.searches)
+    if 0 < pipeline.deep_search_samples <= samples:
+        factor *= DEEP_SEARCH_FACTOR
     full, cheap = (
-        min(MAX_SIMULATIONS, max(2, round(budget * get_config_factor(config, pipeline.searches))))
+        min(MAX_SIMULATIONS, max(2, round(budget * factor)))
         for budget in (pipeline.full_simulations, pipeline.cheap_simulations)
     )
     return msgspec.structs.replace(

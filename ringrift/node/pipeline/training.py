@@ -123,7 +123,7 @@ def compute_required_new_samples(
     available = state.shards.totals_for(config).full_rows
     if available < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
         return WARM_START_SAMPLES
-    counted, factor = _count_selfplay_samples(state, config, settings)
+    counted, factor = count_selfplay_samples(state, config, settings)
     threshold = training_threshold(
         counted,
         share=settings.fit_rows_share,
@@ -133,7 +133,7 @@ def compute_required_new_samples(
     return round(threshold * factor)
 
 
-def _count_selfplay_samples(
+def count_selfplay_samples(
     state: ClusterState, config: str, settings: PipelineSettings
 ) -> tuple[int, float]:
     """Return the samples that count towards thresholds, and the actual samples per counted one."""
@@ -302,7 +302,7 @@ def _select_window(
 
 def compute_training_window(state: ClusterState, config: str, settings: PipelineSettings) -> int:
     """Return the size of a configuration's self-play window, in full-search samples."""
-    counted, factor = _count_selfplay_samples(state, config, settings)
+    counted, factor = count_selfplay_samples(state, config, settings)
     window = round(window_rows(counted, settings.window_start_rows) * factor)
     return min(window, MAX_WINDOW_SAMPLES)
 

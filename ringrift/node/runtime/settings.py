@@ -237,6 +237,14 @@ class PipelineSettings(Section, frozen=True):
     full_fraction: Annotated[
         float, Meta(gt=0, le=1, description="fraction of moves that use a full search")
     ] = 0.25
+    deep_search_samples: Annotated[
+        int,
+        Meta(
+            ge=0,
+            description="full-search samples after which a game configuration's self-play uses "
+            "twice the simulations; 0 disables the increase",
+        ),
+    ] = 100_000
     temperature: Annotated[
         float,
         Meta(
@@ -305,7 +313,7 @@ class PipelineSettings(Section, frozen=True):
     ] = 0.15
     max_reuse: Annotated[
         float, Meta(gt=0, le=100, description="maximum training samples drawn per new sample")
-    ] = 4.0
+    ] = 8.0
     window_start_rows: Annotated[
         Count,
         Meta(

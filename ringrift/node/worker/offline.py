@@ -19,6 +19,7 @@ import trio
 
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.pipeline.selfplay import build_selfplay_item
+from ringrift.node.pipeline.training import count_selfplay_samples
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock
@@ -80,7 +81,8 @@ def plan_offline_work(
         return "draining" if row.mode == "draining" else "this node is not eligible for work"
     planned: OfflineWork = []
     for name, config in state.configs.rows.items():
-        work = build_selfplay_item(name, settings).payload
+        samples, _ = count_selfplay_samples(state, name, settings)
+        work = build_selfplay_item(name, settings, samples=samples).payload
         if config.mode == "active" and isinstance(work, SelfplayWork):
             planned.append((name, msgspec.structs.replace(work, weights=config.generator)))
     return planned or "no configuration is active"

@@ -181,7 +181,8 @@ class GameRecord:
         opened: Index of the game in start order, within the run that started it. A resumed game
             keeps the index from its original run.
         models: Players in order of first use: a model hash, "untrained" or a baseline name.
-        opening_turns: Number of initial random turns, or None if unknown.
+        opening_turns: Number of initial turns that were random or copied from another game, or None
+            if unknown.
         victory: One of `VICTORY_TYPES`. Shards store only the totals, so it is None after reading.
     """
 

@@ -4,7 +4,8 @@ With probability `full_fraction`, a decision gets a full search with root noise 
 target. Otherwise it gets a cheap search without noise (KataGo's playout cap randomization). Early
 moves are sampled from the improved policy for diversity. Later moves are the winners of sequential
 halving, which with noise are also samples of an improved policy (Danihelka et al. 2022). Some games
-start with random turns to reach positions that the model would otherwise avoid.
+start with random turns to reach positions that the model would otherwise avoid. `focus.py`
+describes how search is concentrated on undecided positions.
 
 Random openings and move sampling are measured in turns, and search budgets apply per decision.
 
@@ -54,6 +55,12 @@ from ringrift.train.data.shards import (
     check_rows,
     pack_as,
     unpack_rows,
+)
+from ringrift.train.games.focus import (
+    DECIDED_BUDGET,
+    DECIDED_FULL_FACTOR,
+    NO_FOCUS,
+    FocusSettings,
 )
 from ringrift.train.games.player import Player, Position, baseline
 from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluator
@@ -209,6 +216,7 @@ class _Game:
     rows: list[DecisionRow] = field(default_factory=list[DecisionRow])
     models: list[str] = field(default_factory=list[str])
     full: bool = False
+    is_branch: bool = False
     part: int = 0  # choices made so far within the current move
     # RNG state, decision count and model count at the start of the current move.
     before: tuple[int, int, int] = (0, 0, 0)
@@ -220,7 +228,8 @@ class GameBatch:
     Games are numbered from 0 in order of completion. Resumed games start first and count towards
     `games`. Every game is either completed or returned by `unfinished`, which avoids a bias towards
     short games. A game is determined by `run_id`, its start index, the settings and the evaluator,
-    even if it is saved and resumed. `source` identifies the model in game records.
+    even if it is saved and resumed. With branching, it also depends on the order in which earlier
+    games finished. `source` identifies the model in game records.
     """
 
     def __init__(
@@ -235,11 +244,14 @@ class GameBatch:
         games: int,
         slots: int,
         threads: int = 1,
+        focus: FocusSettings = NO_FOCUS,
     ) -> None:
         """Set up a search with `threads` threads. Raise ValueError for an unknown opponent."""
         self._tables = tables
         self._budgets = budgets
         self._exploration = variety
+        self._focus = focus
+        self._branches: deque[list[int]] = deque()
         self._run_id = run_id
         self._source = source
         self._to_start = games
@@ -286,11 +298,17 @@ class GameBatch:
         for slot in self._search.step():
             game = self._running[slot]
             assert game is not None
-            if self._apply_decision(game, self._search.result(slot)):
+            decision = self._search.result(slot)
+            if self._should_replace_opening(game, decision):
+                again = self._open_game(game.opened, game.seed, game.rng, game.opening_turns)
+                self._run_game(slot, again, finished)
+            elif self._apply_decision(game, decision):
                 self._begin_search(slot, game)
             else:
                 finished.append(self._build_record(game))
                 self._running[slot] = None
+                if step := self._focus.choose_branch_step(game.rows, game.rng):
+                    self._branches.append(game.moves[:step])
         return finished
 
     def resume_games(self, games: Sequence[UnfinishedGame]) -> None:
@@ -312,35 +330,73 @@ class GameBatch:
         return [self._snapshot_game(game) for game in (*running, *self._carried)]
 
     def _fill_slot(self, slot: int, finished: list[GameRecord]) -> None:
-        while self._to_start > 0:
+        while self._to_start > 0 and self._running[slot] is None:
             self._to_start -= 1
             game = self._carried.popleft() if self._carried else self._start_game()
-            if winning_seat(game.state) < 0:
-                self._running[slot] = game
-                self._begin_search(slot, game)
-                return
+            self._run_game(slot, game, finished)
+
+    def _run_game(self, slot: int, game: _Game, finished: list[GameRecord]) -> None:
+        """Put a game in a slot, or add it to `finished` if it ended during its opening."""
+        if winning_seat(game.state) < 0:
+            self._running[slot] = game
+            self._begin_search(slot, game)
+        else:
+            self._running[slot] = None
             finished.append(self._build_record(game))
 
     def _start_game(self) -> _Game:
-        variety, players = self._exploration, self._tables.players
-        seed = derive_seed(self._run_id, self._opened)
+        opened, self._opened = self._opened, self._opened + 1
+        seed = derive_seed(self._run_id, opened)
+        if self._branches:
+            return self._open_branch(opened, seed, self._branches.popleft())
         rng = seed_rng(seed)
+        return self._open_game(
+            opened, seed, rng, self._exploration.random_turns(self._tables.players, rng)
+        )
+
+    def _open_game(self, opened: int, seed: int, rng: Rng, turns: int) -> _Game:
+        """Start a game with `turns` random turns."""
+        opponent = self._draw_opponent(rng)
         state = new_state(self._tables)
-        turns = variety.random_turns(players, rng)
-        opponent = None
-        if variety.opponent is not None and uniform(rng) < variety.opponent_share:
-            opponent = Opponent(randbelow(rng, players), variety.opponent)
         choices, moves = play_random_turns(self._referee, state, turns, rng)
-        game = _Game(self._opened, seed, rng, state, moves, turns, opponent)
-        self._opened += 1
+        game = _Game(opened, seed, rng, state, moves, turns, opponent)
         self._play_opponent_moves(game, choices)
         return game
+
+    def _open_branch(self, opened: int, seed: int, moves: list[int]) -> _Game:
+        """Start a game from the position after `moves`."""
+        _, state = self._referee.format_moves(new_state(self._tables), moves)
+        choices, _ = self._referee.apply_forced_moves(state)
+        rng, turns = seed_rng(seed), int(state[TURN])
+        game = _Game(
+            opened, seed, rng, state, moves, turns, self._draw_opponent(rng), is_branch=True
+        )
+        self._play_opponent_moves(game, choices)
+        return game
+
+    def _draw_opponent(self, rng: Rng) -> Opponent | None:
+        variety = self._exploration
+        if variety.opponent is None or uniform(rng) >= variety.opponent_share:
+            return None
+        return Opponent(randbelow(rng, self._tables.players), variety.opponent)
+
+    def _should_replace_opening(self, game: _Game, decision: Decision) -> bool:
+        is_random = game.opening_turns > 0 and not game.is_branch
+        return (
+            is_random
+            and not game.rows
+            and self._focus.rejects_opening(decision.root_value, game.rng)
+        )
 
     def _begin_search(self, slot: int, game: _Game) -> None:
         if game.part == 0:
             game.before = (int(game.rng[0]), len(game.rows), len(game.models))
-        game.full = uniform(game.rng) < self._budgets.full_fraction
-        budget = self._budgets.full if game.full else self._budgets.cheap
+        full_fraction, cheap = self._budgets.full_fraction, self._budgets.cheap
+        if self._focus.is_decided(game.rows):
+            full_fraction, cheap = full_fraction * DECIDED_FULL_FACTOR, DECIDED_BUDGET
+        # Root noise makes a branch diverge from its parent game.
+        game.full = uniform(game.rng) < full_fraction or (game.is_branch and not game.rows)
+        budget = self._budgets.full if game.full else cheap
         noise = game.rng if game.full else None
         self._search.begin(slot, game.state, budget, noise, salt=game.seed)
 

@@ -25,6 +25,7 @@ from ringrift.train.games.batch import (
     remove_carry,
     write_carry,
 )
+from ringrift.train.games.focus import FocusSettings
 from ringrift.train.games.sampler import GameSampler
 from ringrift.train.games.warm_start import WarmStartGames
 from ringrift.train.inference.serving.client import ServerLostError
@@ -112,6 +113,7 @@ def run_selfplay(job: SelfplayJob, evaluator: SearchEvaluator, world: JobContext
         games=games,
         slots=job.parallel_games,
         threads=job.threads,
+        focus=FocusSettings(job.balanced_openings, job.branch_share, job.shorten_decided),
     )
     for carried in () if job.carry is None else (job.carry, *job.adopt):
         # Once all slots are full, leave the remaining carry files for other jobs.

@@ -168,6 +168,16 @@ def test_game_time_estimate_uses_the_latest_search_budget():
     assert found.seconds_per_game[SMALL] == pytest.approx(4, 0.01)
 
 
+@pytest.mark.parametrize(
+    ("threshold", "samples", "expected"),
+    [(1000, 999, (32, 8)), (1000, 1000, (64, 16)), (0, 10**7, (32, 8))],
+)
+def test_search_budget_doubles_with_enough_samples(threshold, samples, expected):
+    settings = PipelineSettings(deep_search_samples=threshold)
+    work = build_selfplay_item(SMALL, settings, samples=samples).payload
+    assert (work.full_simulations, work.cheap_simulations) == expected
+
+
 def test_search_budget_is_scaled_per_configuration() -> None:
     settings = PipelineSettings(searches=(f"{LARGE}=2", f"{SMALL}=0.25"))
     queued = [build_selfplay_item(config, settings).payload for config in (LARGE, SMALL, THIRD)]

@@ -11,6 +11,8 @@ from ringrift.wire.job import SelfplayDone, SelfplayJob, ShardWritten
 
 UNTRAINED = "untrained"
 """The source of shards that were generated without a trained model."""
+RANDOM_OPENINGS, BRANCH_SHARE = 0.9, 0.3
+"""The fractions of games that start with random turns or from a position of an earlier game."""
 
 
 class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
@@ -40,6 +42,10 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
             cheap_simulations=work.cheap_simulations,
             cheap_considered=work.cheap_considered,
             full_fraction=work.full_fraction,
+            random_openings=RANDOM_OPENINGS,
+            balanced_openings=True,
+            branch_share=BRANCH_SHARE,
+            shorten_decided=True,
             temperature=options.temperature,
             opponent=options.opponent,
             opponent_share=options.opponent_share,
