@@ -5,6 +5,11 @@ VENV := .venv
 BIN := $(VENV)/bin
 ARGS ?=
 
+# The default PyTorch build needs NVIDIA driver 580. Drivers from 525 on can use the CUDA 12.6 build.
+DRIVER = $(shell nvidia-smi --query-gpu=driver_version --format=csv,noheader 2>/dev/null | sed -n '1s/^\([0-9]*\)\..*/\1/p')
+TORCH ?= $(if $(shell d='$(DRIVER)'; [ "$${d:-0}" -ge 525 ] && [ "$$d" -lt 580 ] && echo old),$(TORCH_CUDA_12))
+TORCH_CUDA_12 = --extra-index-url https://download.pytorch.org/whl/cu126 $(shell grep '^torch==' constraints.txt)+cu126
+
 .PHONY: up test integration check lint docs nightly wheel clean
 
 # The tests start hundreds of Python processes, which load faster from cached bytecode.
@@ -34,6 +39,7 @@ nightly: $(VENV)/.dev  ## run the long cluster simulations and randomized engine
 	$(BIN)/ringrift sim --seeds 200 --nodes 7
 	$(BIN)/ringrift sim --seeds 200 --nodes 5 --tier driver
 	$(BIN)/python tests/engine/fresh_games.py 2000
+	MODEL_SWAPS=200 $(BIN)/python -m pytest tests/train/test_simulated_cuda.py
 
 wheel: export XDG_CACHE_HOME = $(CURDIR)/build
 wheel: export RINGRIFT_COMPILED = $(CURDIR)/build/ringrift/numba
@@ -52,7 +58,7 @@ $(VENV)/bin/python:
 
 # --no-compile saves about a minute; Python compiles each module on first import instead.
 $(VENV)/.runtime: $(VENV)/bin/python pyproject.toml constraints.txt
-	$(BIN)/python -m pip install --quiet --no-compile --disable-pip-version-check -c constraints.txt -e .
+	$(BIN)/python -m pip install --quiet --no-compile --disable-pip-version-check -c constraints.txt -e . $(TORCH)
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.runtime

@@ -16,8 +16,9 @@ from pathlib import Path
 
 from ringrift.node.pipeline.anomalies import read_loss_history
 from ringrift.node.pipeline.exploration import find_regression, find_triggers
+from ringrift.node.pipeline.parents import check_regression
 from ringrift.node.pipeline.quality import estimate_quality
-from ringrift.node.pipeline.training import check_regression, compute_required_new_samples
+from ringrift.node.pipeline.training import compute_required_new_samples
 from ringrift.node.raft.storage import RecoveredState, Storage
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.runtime.settings import PipelineSettings

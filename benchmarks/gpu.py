@@ -39,6 +39,7 @@ from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train import job
 from ringrift.train.base.context import JobContext
+from ringrift.train.base.header import has_lookahead
 from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.selfplay import run_selfplay
 from ringrift.train.inference.evaluator import (
@@ -51,11 +52,13 @@ from ringrift.train.inference.serving.client import SharedEvaluator
 from ringrift.train.inference.serving.memory import GROUPS, Hello
 from ringrift.train.network import PRESETS, Network, initial_network
 from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
+from ringrift.train.network.inputs import packed_size
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.train.runner.precompile import UniformEvaluator
 from ringrift.train.search.search import Budget
 from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.job import JobLine, Progress, SelfplayJob, ShardWritten, TrainingJob, Weights
+from ringrift.wire.presets import LOOKAHEAD_TRUNKS
 
 GPU_PRESETS = tuple(name for name, fields in PRESETS.items() if not fields.get("outlook"))
 PEAK_TFLOPS = {
@@ -104,6 +107,11 @@ def default_preset(device: str) -> str:
     return "tiny" if device == "cpu" else "v3"
 
 
+def build_network(config: Config, preset: str) -> Network:
+    """Return an untrained network as a node would create it."""
+    return initial_network(config, 0, preset, outlook=preset in LOOKAHEAD_TRUNKS)
+
+
 def print_row(*cells: object) -> None:
     print("| " + " | ".join(map(str, cells)) + " |", flush=True)
 
@@ -131,7 +139,10 @@ def run_worker(
         slots = job.MAX_FUSED_PARALLEL_GAMES if evaluator.is_fused else 32
     else:
         slots = job.MIN_SERVER_PARALLEL_GAMES
-        evaluator = SharedEvaluator(socket_path, Hello(config.name, slots // GROUPS, weights, 0))
+        evaluator = SharedEvaluator(
+            socket_path,
+            Hello(config.name, slots // GROUPS, weights, 0, has_lookahead(Path(weights.path))),
+        )
     run = f"{seed:032x}"
     play = GameBatch(
         tables,
@@ -265,7 +276,10 @@ def benchmark_selfplay(
 
 def random_planes(network: Network, batch: int) -> torch.Tensor:
     a = network.architecture
-    planes = np.random.default_rng(0).random((batch, a.planes, a.height, a.width)) < 0.2
+    shape = (a.planes, a.height, a.width)
+    if network.outlook is not None:
+        shape = (packed_size(tables_for(network.outlook.config)),)
+    planes = np.random.default_rng(0).random((batch, *shape)) < 0.2
     return torch.as_tensor(planes.astype(np.float32))
 
 
@@ -301,7 +315,8 @@ def measure_baseline(network: Network, sizes: Sweep, device: torch.device) -> tu
     with torch.inference_mode():
         for batch in sizes.batches:
             planes = random_planes(network, batch).to(device, next(folded.parameters()).dtype)
-            planes = planes.contiguous(memory_format=torch.channels_last)
+            if planes.dim() == 4:
+                planes = planes.contiguous(memory_format=torch.channels_last)
 
             def start(planes: torch.Tensor = planes) -> Callable[[], object]:
                 outputs = folded(planes)
@@ -334,7 +349,7 @@ def benchmark_inference(
     baselines: dict[str, tuple[float, int]] = {}
     peak_flops = find_peak_flops(device)
     for preset in sizes.presets:
-        network = initial_network(config, 0, preset, scalars=0).eval()
+        network = build_network(config, preset).eval()
         baselines[preset] = best, best_batch = measure_baseline(network, sizes, device)
         evaluator = Evaluator(network, device=device.type)  # pyright: ignore[reportArgumentType]
         actions, cost = tables_for(config).actions, count_flops(network)
@@ -417,6 +432,8 @@ def benchmark_training(
                 batch_size=batch,
                 precision="auto",
                 preset=preset,
+                lookahead=preset in LOOKAHEAD_TRUNKS,
+                threads=1 if device.type == "cpu" else max(1, (os.cpu_count() or 1) // 4),
             )
             train_model(spec, TrainingContext(report, stop, note=lambda _: None, clock=clock))
             speed, (best, best_batch) = reports[-1].rate or 0.0, baselines[preset]
@@ -455,7 +472,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         shards, length = generate_shards(config, directory, 8 if options.quick else 200)
-        network = initial_network(config, 0, preset, scalars=0)
+        network = build_network(config, preset)
         info = WeightsInfo(
             config=config.name, architecture=network.architecture, parent=None, run_id=RUN_ID
         )

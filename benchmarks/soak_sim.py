@@ -36,13 +36,13 @@ from ringrift.node.lifecycle import backup
 from ringrift.node.pipeline import allocation, expiry
 from ringrift.node.pipeline.allocation import ShareAllocator
 from ringrift.node.pipeline.evaluation import (
-    choose_selfplay_models,
     decide_promotions,
     schedule_evaluations,
 )
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
 from ringrift.node.pipeline.retirement import retire
 from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
+from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training import count_required_slots, schedule_training
 from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.runtime.settings import NodeSettings, PipelineSettings, PromotionSettings

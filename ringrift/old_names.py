@@ -41,9 +41,9 @@ MODULES: Final = {
     "train.cards": "train.base.gpus",
     "train.carry": "train.games.batch",
     "train.checkpoint": "train.network.weights",
-    "train.combine": "train.data.dataset",
+    "train.combine": "train.data.dataset train.data.sample_cache train.data.window",
     "train.cuda": "train.base.cuda",
-    "train.dataset": "train.data.dataset",
+    "train.dataset": "train.data.dataset train.data.sample_cache train.data.window",
     "train.devices": "train.inference.evaluator",
     "train.dispatch": "train.job",
     "train.distributed": "train.training.distributed",
@@ -53,7 +53,7 @@ MODULES: Final = {
     "train.encode.positions": "engine.kernels.encoding",
     "train.evaluation": "train.games.match",
     "train.evaluator": "train.inference.evaluator",
-    "train.export": "train.data.dataset",
+    "train.export": "train.data.dataset train.data.sample_cache train.data.window",
     "train.exports": "train.data.exports",
     "train.feedback.exploration": "train.feedback.curriculum",
     "train.feedback.intensity": "train.feedback.curriculum",
@@ -309,15 +309,10 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "Choices": "PolicyTargets",
     },
     "train.data.dataset": {
-        "Combined": "TrainingWindow",
         "Dataset.seat_of": "seats_to_move",
         "Dataset.turn_of": "turn_numbers",
         "MOST_SURPRISE": "MAX_SURPRISE_RATIO",
-        "ROOM": "CAPACITY_FACTOR",
         "chances_of": "win_probabilities",
-        "combine": "load_training_window",
-        "exported": "load_or_export",
-        "forget_exports": "prune_exports",
         "is_held_out": "is_validation_game",
         "join": "concatenate_datasets",
         "later_chances": "n_step_value_targets",
@@ -330,6 +325,10 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "Referee.texts": "format_moves",
         "winner_of": "winning_seat",
     },
+    "train.data.sample_cache": {
+        "exported": "load_or_export",
+        "forget_exports": "prune_exports",
+    },
     "train.data.sampling": {
         "Facts": "SampleFeatures",
         "Known": "FeatureLookup",
@@ -340,6 +339,10 @@ NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "train.feedback": {
         "require": "require_in_range",
+    },
+    "train.data.window": {
+        "Combined": "TrainingWindow",
+        "combine": "load_training_window",
     },
     "train.feedback.curriculum": {
         "CurriculumState.escalates": "needs_attention",

@@ -19,7 +19,7 @@ from ringrift.doctor.check import (
 )
 from ringrift.doctor.context import NOT_RUNNING, Context
 from ringrift.node.runtime import hardware
-from ringrift.wire.presets import CPU_PRESETS, TRUNKS
+from ringrift.wire.presets import CPU_PRESETS
 from ringrift.wire.views import LoopView, ProblemView, StatusView
 
 MAX_LAG_MS = 200.0
@@ -39,8 +39,6 @@ SPECIFIC_CHECKS = (
     "backups",
 )
 """The checks whose findings can explain a failing background loop or a reported problem."""
-SMALL_ARCHITECTURES = ("", *CPU_PRESETS, *(TRUNKS[preset] for preset in CPU_PRESETS))
-"""CPU-sized architectures as named in `pipeline.network` and `/models`. The default is empty."""
 
 
 def check_health(context: Context) -> Finding:
@@ -157,16 +155,15 @@ def check_architecture(context: Context) -> Finding:
         gpu_count = len(hardware.detect_gpus())
     if not gpu_count:
         return not_applicable("the machine has no NVIDIA GPU")
-    status, settings = context.require_status(), context.fetch_report().settings
-    if settings is None:
+    context.require_status()
+    if (settings := context.fetch_report().settings) is None:
         return unknown("the node did not return the cluster settings")
-    known = {json.loads(entry.value) for entry in settings if entry.name == "pipeline.network"}
-    known |= {entry.name or "" for entry in status.architectures or ()}
-    if large := known.difference(SMALL_ARCHITECTURES):
-        return ok(", ".join(sorted(large)))
+    values = {entry.name: json.loads(entry.value) for entry in settings}
+    pinned = values.get("pipeline.network")
+    if pinned not in CPU_PRESETS:
+        return ok(pinned or values.get("pipeline.gpu_network") or "chosen automatically")
     return warning(
         f"{format_count(gpu_count, 'NVIDIA GPU')} found, but models are CPU-sized",
-        cause="the cluster was created without a GPU, and its architecture is not updated for new "
-        "GPUs",
-        fix=context.format_command("config", "set", "pipeline.network=v3"),
+        cause=f"pipeline.network pins {pinned}, so no larger model is trained",
+        fix=context.format_command("config", "set", "pipeline.network="),
     )

@@ -141,7 +141,9 @@ def check_packages(
     return ok(f"{seen} requirements satisfied")
 
 
-PYPI = "https://pypi.org/simple"  # Its Linux builds of torch include CUDA; other indexes vary.
+PYPI = "https://pypi.org/simple"  # Its Linux builds of torch use CUDA 13; other indexes vary.
+CUDA_12_INDEX = "https://download.pytorch.org/whl/cu126"
+MIN_CUDA_13_DRIVER, MIN_CUDA_12_DRIVER = 580, 525
 DRIVER_FIX = "update the NVIDIA driver (on Ubuntu: sudo ubuntu-drivers install), then reboot"
 TORCH_TIMEOUT_S = 120.0
 TOLERANCE = 1e-3
@@ -168,6 +170,7 @@ def check_torch(
         TORCH_SCRIPT, timeout_s=TORCH_TIMEOUT_S
     ),
     list_gpus: Callable[[], Sequence[object]] = hardware.detect_gpus,
+    find_driver: Callable[[], int | None] = hardware.detect_driver_version,
 ) -> Finding:
     """Check that PyTorch loads, computes a convolution correctly and can use any GPUs."""
     fix = "reinstall PyTorch: pip install -c constraints.txt --force-reinstall torch"
@@ -183,10 +186,22 @@ def check_torch(
         cause = f"{len(idle)} NVIDIA GPU{'s' if len(idle) > 1 else ''} cannot be used: "
         if result["cuda"] is None:
             cause += "this is a CPU-only build of PyTorch"
-            release = result["version"].split("+")[0]
-            fix = f"{sys.executable} -m pip install -i {PYPI} --force-reinstall torch=={release}"
         else:
             cause += f"torch is built for CUDA {result['cuda']}, which the driver does not support"
-            fix = f"{DRIVER_FIX}; `nvidia-smi` must show CUDA {result['cuda']} or newer"
+        fix = _suggest_torch_build(result["version"].split("+")[0], result["cuda"], find_driver())
         return failed(value, cause=cause, fix=fix)
     return ok(value)
+
+
+def _suggest_torch_build(release: str, cuda: str | None, driver: int | None) -> str:
+    """Return the command that installs the right build for a driver, or advice on the driver."""
+    install = f"{sys.executable} -m pip install -i {PYPI} --force-reinstall"
+    if driver is not None and driver < MIN_CUDA_12_DRIVER:
+        return (
+            f"driver {driver} is older than {MIN_CUDA_12_DRIVER}: {DRIVER_FIX}, or use another host"
+        )
+    if driver is not None and driver < MIN_CUDA_13_DRIVER and not (cuda or "").startswith("12."):
+        return f"{install} --extra-index-url {CUDA_12_INDEX} torch=={release}+cu126"
+    if cuda is None:
+        return f"{install} torch=={release}"
+    return f"{DRIVER_FIX}; `nvidia-smi` must show CUDA {cuda} or newer"

@@ -50,6 +50,7 @@ from ringrift.wire.job import (
     Failed,
     Finished,
     JobLine,
+    ModelLoaded,
 )
 from ringrift.wire.job import Progress as Advance
 
@@ -167,25 +168,26 @@ class LearningRun:
             activity = self.activities[item.id] = JobActivity(
                 item.kind, self._describe_work(item), cores
             )
+        if isinstance(line, ModelLoaded):
+            activity.description = self._name_player(line.sha256)
         if isinstance(line, Advance):
             activity.stage = "preparing" if line.unit == COMPILING else item.kind
             activity.advance = line
             if activity.stage != "preparing" and self._counted_at is None:
                 self._counted_at = self.clock.now()  # exclude startup and compilation
 
-    def _describe_work(self, item: Item) -> str:
+    def _name_player(self, player: str) -> str:
         assert self._node is not None
         models = self._node.replica.state.models.rows
+        return f"model {models[player].generation}" if player in models else player
 
-        def display_name(player: str) -> str:
-            return f"model {models[player].generation}" if player in models else player
-
+    def _describe_work(self, item: Item) -> str:
         match item.payload:
             case EvaluationWork(candidate=candidate, opponent=opponent):
-                return f"{display_name(candidate)} against {display_name(opponent)}"
+                return f"{self._name_player(candidate)} against {self._name_player(opponent)}"
             case SelfplayWork(weights=weights) as work:
                 untrained = work.active_teacher or "the untrained model"
-                return untrained if weights is None else display_name(weights)
+                return untrained if weights is None else self._name_player(weights)
             case TrainingWork() | TransferWork():
                 return f"model {len(self.progress.candidates) + 1}"
 

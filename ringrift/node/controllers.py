@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from ringrift.node.pipeline import departures, expiry, seeding, shared, tournament
 from ringrift.node.pipeline.allocation import Shares
 from ringrift.node.pipeline.evaluation import (
-    choose_selfplay_models,
     decide_promotions,
     schedule_evaluations,
 )
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
 from ringrift.node.pipeline.retirement import retire
 from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
+from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.pipeline.training import schedule_training
 from ringrift.node.raft import autopilot
@@ -140,7 +140,11 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
         Controller(seeding.NAME, fast, queue_transfers),
         Controller("training-trigger", fast, queue_training),
         Controller("retirement", fast, retire_data, reactive=False),
-        Controller("evaluation", fast, lambda ctx: schedule_evaluations(ctx.state, ctx.pipeline)),
+        Controller(
+            "evaluation",
+            fast,
+            lambda ctx: schedule_evaluations(ctx.state, ctx.pipeline, ctx.unreachable()),
+        ),
         Controller("promotion", fast, record_verdicts),
         Controller(tournament.NAME, fast, queue_rating_matches, reactive=False),
         Controller(

@@ -15,6 +15,7 @@ from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.history import Recorder
 from ringrift.node.data.placement import RetentionPolicy
 from ringrift.node.data.replication import Replication
+from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.machine import HostMonitor, build_soft_state
 from ringrift.node.health.observed import Observation
 from ringrift.node.lifecycle.bootstrap import Bootstrap
@@ -171,6 +172,8 @@ class LocalNode:
             return Admission((), self._node.exit.reason, draining=True)
         if (blocker := self._node.environment.work_blocker) is not None:
             return Admission((), blocker, draining=True)
+        if self._node.devices.awaits_self_test:
+            return Admission((), BlockReason(BlockCode.SELF_TEST, "testing the GPUs").encode())
         settings, host = self._node.base.settings, self._node.host
         return decide_admission(
             settings.worker.kinds,

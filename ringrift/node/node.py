@@ -39,7 +39,13 @@ from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import DuplicateCheck
 from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
-from ringrift.node.lifecycle.member import Membership, detect_devices, detect_slots, node_name
+from ringrift.node.lifecycle.member import (
+    Membership,
+    add_measurements,
+    detect_devices,
+    detect_slots,
+    node_name,
+)
 from ringrift.node.lifecycle.restarts import EXIT_RESTART, EXIT_STOPPED
 from ringrift.node.lifecycle.role_change import RoleChange, prepare_next_boot
 from ringrift.node.lifecycle.shutdown import RequestTracker, step_down
@@ -72,6 +78,7 @@ from ringrift.node.services import ClusterServices, StandaloneServices
 from ringrift.node.state.commands import JoinMember
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND, ForkServerLauncher
+from ringrift.node.worker.gpu_monitor import GpuMonitor
 from ringrift.node.worker.offline import OfflineSelfplay
 from ringrift.node.worker.worker import Worker, make_renewal_loop
 from ringrift.node.worker.workspace import Workspace, make_run_id_factory
@@ -131,7 +138,7 @@ class Node:
             database_thread=ThreadRunner(1),
             clock=clock,
         )
-        self.devices = detect_devices(base.boot)
+        self.devices = detect_devices(base.boot, base.settings.gpu)
         self.host = HostMonitor(
             settings=settings.node,
             data=base.paths.data,
@@ -287,6 +294,11 @@ class Node:
             Loop("worker", self.worker.run, worker.claim_interval_s),
             *([Loop("template", self.fork_server.run)] if self._uses_fork_server else []),
             *self.workplace.build_inference_loops(),
+            *(
+                [Loop("gpu-check", GpuMonitor(self.devices, self.clock).run)]
+                if self.devices.names
+                else []
+            ),
             Loop("leases", leases, ttl_s / 3),
             Loop("copies", self.replication.run, replication.MAX_SCAN_INTERVAL_S),
             Loop("retention", self._build_retention().run, node.eviction_interval_s),
@@ -398,6 +410,7 @@ class Node:
             on_reset=self.local.reset_circuits,
             clock=self.clock,
             has_gpu=lambda: bool(self.devices.available),
+            measure=partial(add_measurements, devices=self.devices),
         )
 
     def _build_workspace(self) -> Workspace:

@@ -16,6 +16,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -23,7 +24,12 @@ from msgspec.structs import replace
 
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.context import JobContext, StopFlag, derive_seed
-from ringrift.train.base.gpus import GpuOutOfMemoryError, GpuUnavailableError, assigned_gpus
+from ringrift.train.base.gpus import (
+    VISIBLE_DEVICES_VARIABLE,
+    GpuOutOfMemoryError,
+    GpuUnavailableError,
+    assigned_gpus,
+)
 from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
 from ringrift.train.training.multi_gpu import (
     is_group_member,
@@ -35,12 +41,14 @@ from ringrift.wire.job import (
     EvaluationJob,
     Failed,
     Finished,
+    GpuFallback,
     Heartbeat,
     JobLine,
     JobSpec,
     SelfplayJob,
     TrainingJob,
     TransferJob,
+    Weights,
 )
 
 if TYPE_CHECKING:
@@ -60,6 +68,7 @@ A GPU needs batches of at least 512 positions. This is estimated from FLOP count
 
 # A training spec lists every shard in its window, at about 200 bytes each.
 _MAX_SPEC_BYTES = 64 << 20
+_MAX_REQUEST_BYTES = 16 << 10
 
 
 class SpecError(ValueError):
@@ -124,11 +133,20 @@ def _format_decode_error(error: msgspec.DecodeError) -> str:
     return f"Invalid job spec: {field + ': ' if field else ''}{text.rstrip('.')}."
 
 
-def _watch_parent(fd: int, on_parent_exit: Callable[[], object]) -> None:
-    # Discard any further input and wait for EOF.
-    while os.read(fd, 65536):
-        pass
-    on_parent_exit()
+class _ModelRequests:
+    """The latest model that the parent sent on stdin after the job spec."""
+
+    latest: Weights | None = None
+
+    def read(self, fd: int, on_parent_exit: Callable[[], object]) -> None:
+        """Read requests until EOF, ignoring any other input."""
+        partial = b""
+        while data := os.read(fd, 65536):
+            *lines, partial = (partial[-_MAX_REQUEST_BYTES:] + data).split(b"\n")
+            for line in lines:
+                with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+                    self.latest = json_decoder(Weights).decode(line)
+        on_parent_exit()
 
 
 def _kill_self() -> None:
@@ -166,10 +184,12 @@ def main() -> int:
     retain_freed_memory()
     # A rank cannot stop gracefully, because it would wait for ranks that may have exited.
     on_parent_exit = _kill_self if is_group_member() else stop.set
-    threading.Thread(target=_watch_parent, args=(0, on_parent_exit), daemon=True).start()
+    requests = _ModelRequests()
+    context = JobContext(time.monotonic, lines.send, stop.is_set, lambda: requests.latest)
+    threading.Thread(target=requests.read, args=(0, on_parent_exit), daemon=True).start()
     threading.Thread(target=_send_heartbeats, args=(lines,), daemon=True).start()
     try:
-        outcome = _dispatch(spec, JobContext(time.monotonic, lines.send, stop.is_set))
+        outcome = _dispatch(spec, context)
     except Exception as error:  # noqa: BLE001  # every failure must be reported to the parent
         traceback.print_exc()
         outcome = _build_failure(spec, error)
@@ -180,11 +200,26 @@ def main() -> int:
 def _dispatch(spec: JobSpec, context: JobContext) -> Finished | Failed:
     """Run the job in this process, or in one process per GPU for multi-GPU training."""
     if isinstance(spec, TrainingJob) and len(gpus := assigned_gpus()) > 1:
-        return train_on_gpus(gpus, spec, context)
+        return _train_with_fallback(gpus, spec, context)
     from ringrift.train.runner.precompile import compile_kernels, required_kernels
 
     compile_kernels(context, time.sleep, required_kernels(spec))
     return run_job(spec, context)
+
+
+def _train_with_fallback(
+    gpus: tuple[str, ...], spec: TrainingJob, context: JobContext
+) -> Finished | Failed:
+    """Train on several GPUs. If that fails, resume on the first GPU alone."""
+    outcome = train_on_gpus(gpus, spec, context)
+    if isinstance(outcome, Finished) or outcome.code == "gpu_unavailable" or context.stopping():
+        return outcome
+    print(f"Retrying on one GPU: {outcome.reason}", file=sys.stderr)
+    os.environ[VISIBLE_DEVICES_VARIABLE] = gpus[0]  # This process has not initialized CUDA yet.
+    retried = _dispatch(spec, context)
+    if isinstance(retried, Finished) and not retried.partial:
+        context.emit(GpuFallback("multi_gpu", outcome.reason))
+    return retried
 
 
 def run_job(spec: JobSpec, world: JobContext) -> Finished:
@@ -192,19 +227,13 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
     import torch
 
     from ringrift.train.games.match import run_evaluation
-    from ringrift.train.games.selfplay import run_selfplay
     from ringrift.train.inference.backend import open_inference_backend
     from ringrift.train.training.trainer import TrainingContext, train_model
     from ringrift.train.training.transfer import run_transfer
 
     torch.set_num_threads(spec.threads)
     if isinstance(spec, SelfplayJob):
-        with open_inference_backend(spec.config) as make_evaluator:
-            games = max(spec.parallel_games, MIN_SERVER_PARALLEL_GAMES)
-            evaluator = make_evaluator(
-                spec.weights, derive_seed(spec.seed or spec.run_id, "network"), games
-            )
-            return run_selfplay(_tune_parallel_games(spec, evaluator), evaluator, world)
+        return _run_selfplay(spec, world)
     if isinstance(spec, EvaluationJob):
         with open_inference_backend(spec.config) as make_evaluator:
             return run_evaluation(
@@ -218,6 +247,24 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
             spec, TrainingContext(world.emit, world.stopping, clock=world.clock, team=group)
         )
     return Finished(result=done, partial=done is None)
+
+
+def _run_selfplay(spec: SelfplayJob, context: JobContext) -> Finished:
+    from ringrift.train.games.selfplay import run_selfplay
+    from ringrift.train.inference.backend import open_inference_backend
+
+    seed = derive_seed(spec.seed or spec.run_id, "network")
+    games = max(spec.parallel_games, MIN_SERVER_PARALLEL_GAMES)
+    with ExitStack() as connection:
+
+        def load(weights: Weights | None) -> "Evaluator | SharedEvaluator":
+            connection.close()  # The server can then evict the previous model.
+            return connection.enter_context(open_inference_backend(spec.config))(
+                weights, seed, games
+            )
+
+        evaluator = load(spec.weights)
+        return run_selfplay(_tune_parallel_games(spec, evaluator), evaluator, context, load)
 
 
 def _tune_parallel_games(

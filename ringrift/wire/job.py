@@ -48,7 +48,9 @@ class _Job(msgspec.Struct, frozen=True, tag_field="kind", forbid_unknown_fields=
     run_id: RunId
 
 
-Preset = Literal["scout", "scout64", "tiny", "tiny64", "v2", "v3", "v4", "v5", "v5-heavy-large"]
+Preset = Literal[
+    "scout", "scout64", "tiny", "tiny64", "v2", "v3", "v4", "v5", "v5-heavy", "v5-heavy-large"
+]
 """A named network architecture. See docs/reference/networks.md for their sizes."""
 
 Teacher = Literal["heuristic-2", "heuristic-3"]
@@ -81,6 +83,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
         branch_share: The fraction of finished games from which a new game branches at a close
             position. Games then also depend on `parallel_games`.
         shorten_decided: Use minimal search while one seat is almost certain to win.
+        reloadable: Report `ModelLoaded`, and switch to each `Weights` that arrives on stdin.
         recent_games_dir: Where to save a sample of finished games for display. Jobs can share it.
     """
 
@@ -110,6 +113,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     balanced_openings: bool = False
     branch_share: Share = 0.0
     shorten_decided: bool = False
+    reloadable: bool = False
 
 
 class TrainingJob(_Job, frozen=True, tag="training"):
@@ -130,8 +134,9 @@ class TrainingJob(_Job, frozen=True, tag="training"):
         weighting: A strategy from `train.data.sampling.STRATEGIES`.
         source_elos: The Elo of each self-play model, by hash prefix, if `weighting` needs it.
         preset: The architecture, if there is no parent.
+        lookahead: Add lookahead features to `preset`, if there is no parent.
         heads: The auxiliary heads, if there is no parent.
-        dataset_bytes: The dataset's memory limit. Fewer samples are loaded if necessary.
+        dataset_bytes: The limit on the memory-mapped samples. The window is truncated to fit.
         checkpoint: This job's checkpoint from another node, used if there is no local one.
     """
 
@@ -154,6 +159,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     dataset_bytes: Annotated[int, msgspec.Meta(ge=1)] = 4 << 30
     checkpoint: Weights | None = None
     source_elos: tuple[tuple[str, int], ...] = ()
+    lookahead: bool = False
 
 
 class TransferJob(_Job, frozen=True, tag="transfer"):
@@ -209,6 +215,23 @@ class Progress(msgspec.Struct, frozen=True, tag="progress", tag_field="line"):
 
 class Heartbeat(msgspec.Struct, frozen=True, tag="heartbeat", tag_field="line"):
     """A liveness signal, sent at least every five seconds when there is no other output."""
+
+
+class ModelLoaded(msgspec.Struct, frozen=True, tag="model_loaded", tag_field="line"):
+    """A reloadable self-play job now plays with this model, which is the source of later shards."""
+
+    sha256: Sha256
+
+
+GpuFeature = Literal["graphs", "bfloat16", "multi_gpu"]
+"""An optional GPU feature. Without it, jobs use eager mode, float32 or a single GPU."""
+
+
+class GpuFallback(msgspec.Struct, frozen=True, tag="gpu_fallback", tag_field="line"):
+    """A job failed with a GPU feature and succeeded without it."""
+
+    feature: GpuFeature
+    reason: str
 
 
 class ShardQuality(
@@ -360,4 +383,4 @@ class Failed(msgspec.Struct, frozen=True, tag="failed", tag_field="line", omit_d
     gpu: str | None = None
 
 
-JobLine = Progress | Heartbeat | ShardWritten | Finished | Failed
+JobLine = Progress | Heartbeat | ShardWritten | ModelLoaded | GpuFallback | Finished | Failed

@@ -13,6 +13,7 @@ TRUNKS: Final[dict[Preset, str]] = {
     "v3": "12 × 192",
     "v4": "0 × 128, 13 attention",
     "v5": "6 × 160, 5 attention",
+    "v5-heavy": "6 × 160, 5 attention, 21 scalars, outlook",
     "v5-heavy-large": "10 × 256, 8 attention",
 }
 """Each preset's architecture name, as stored with models and shown by `GET /models`."""
@@ -22,3 +23,43 @@ CPU_PRESETS: Final[frozenset[Preset]] = frozenset({*LOOKAHEAD_PRESETS, "tiny", "
 """Presets that are too small to benefit from a GPU."""
 LOOKAHEAD_BOARDS: Final = ("hex8", "square8")
 """Boards that have lookahead features since state format 9. The others need format 12."""
+LOOKAHEAD_TRUNKS: Final[dict[Preset, str]] = {
+    **{preset: f"{TRUNKS[preset]}, outlook" for preset in ("v2", "v3", "v4", "v5")},
+    "v5-heavy": TRUNKS["v5-heavy"],
+    "v5-heavy-large": f"{TRUNKS['v5-heavy-large']}, 49 scalars, outlook",
+}
+"""Architecture names of the presets that start with lookahead features since state format 13."""
+PARAMETERS: Final[dict[Preset, int]] = {
+    "scout": 40_000,
+    "scout64": 250_000,
+    "tiny": 160_000,
+    "tiny64": 270_000,
+    "v2": 850_000,
+    "v3": 6_700_000,
+    "v4": 2_800_000,
+    "v5": 3_800_000,
+    "v5-heavy": 3_900_000,
+    "v5-heavy-large": 15_900_000,
+}
+"""Approximate parameter counts, which vary slightly with the game configuration."""
+TRAINING_FLOPS_FACTOR: Final = 3
+"""The cost of training on a sample, relative to inference."""
+_MIN_GPU_TRUNK: Final = 4 * 64**2
+_PRESET_BY_ARCHITECTURE: Final[dict[str, Preset]] = {
+    name: preset for names in (TRUNKS, LOOKAHEAD_TRUNKS) for preset, name in names.items()
+}
+
+
+def find_preset(architecture: str | None) -> Preset | None:
+    """Return the preset of an architecture name, with or without lookahead features."""
+    return _PRESET_BY_ARCHITECTURE.get(architecture or "")
+
+
+def describe_architecture(architecture: str | None) -> str:
+    """Return an architecture's preset name if it has one, for use in messages."""
+    return find_preset(architecture) or architecture or "unknown architecture"
+
+
+def is_cpu_sized(layers: int, channels: int, *, lookahead: bool) -> bool:
+    """Return whether a model's lookahead features cost more than a GPU could save on its trunk."""
+    return lookahead and layers * channels**2 < _MIN_GPU_TRUNK

@@ -14,10 +14,11 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.client import transport
-from ringrift.doctor import context, discovery, engine, machine, network
+from ringrift.doctor import context, discovery, engine, gpu, machine, network
 from ringrift.doctor.catalog import CHECKS
 from ringrift.node.net import certificates
-from ringrift.node.runtime import hardware
+from ringrift.node.runtime import gpu_check, hardware
+from ringrift.node.runtime.gpu_features import GpuCheckReport
 from ringrift.wire import views
 from tests.doctor.doctor_site import (
     DAY_S,
@@ -70,6 +71,31 @@ def torch_cannot_be_imported(site: Site) -> None:
 @fault("torch", "failed", "error of 0.5")
 def torch_computes_incorrectly(site: Site) -> None:
     site.patch.setattr(machine, "run_script", lambda *_, **__: TORCH_RESULT | {"error": 0.5})
+
+
+def report_gpus(report: GpuCheckReport):
+    async def check_gpus(*_: object) -> GpuCheckReport:
+        return report
+
+    return check_gpus
+
+
+@fault("gpu", "warning", "RINGRIFT_GPU_GRAPHS=false")
+def cuda_graphs_are_wrong(site: Site) -> None:
+    site.patch.setattr(hardware, "detect_gpus", lambda: ("GPU",))
+    site.patch.setenv("CUDA_VISIBLE_DEVICES", "0")
+    site.patch.setattr(
+        gpu_check, "check_gpus", report_gpus(GpuCheckReport(fallbacks={"graphs": "x"}))
+    )
+
+
+@fault("shared-memory", "warning", "--shm-size")
+def container_has_little_shared_memory(site: Site) -> None:
+    site.patch.setattr(hardware, "detect_gpus", lambda: ("GPU", "GPU"))
+    site.patch.setenv("CUDA_VISIBLE_DEVICES", "0,1")
+    site.patch.setattr(gpu_check, "check_gpus", report_gpus(GpuCheckReport()))
+    site.patch.setattr(gpu, "SHARED_MEMORY", site.directory)
+    site.patch.setattr(gpu, "MIN_SHARED_MEMORY_BYTES", 1 << 60)
 
 
 @fault("python", "failed", "3.11 or newer")
@@ -429,8 +455,9 @@ def remote_node_is_stopped(site: Site) -> None:
     site.peers["anvil"].stop()
 
 
-@fault("model-size", "warning", "pipeline.network=v3")
+@fault("model-size", "warning", "pins tiny")
 def gpu_trains_small_models(site: Site) -> None:
+    site.patch.setattr(gpu_check, "check_gpus", report_gpus(GpuCheckReport()))
     site.patch.setattr(hardware, "detect_gpus", lambda: ("GPU",))
     site.share_setting("pipeline.network", "tiny")
 
@@ -586,7 +613,9 @@ def test_healthy_cluster_passes(site: Site) -> None:
     site.serve_sentinel()
     states = {name: result.state for name, result in site.diagnose().items()}
     not_passed = {name: state for name, state in states.items() if state != "ok"}
-    assert not_passed == dict.fromkeys(("raft-log", "proxy", "model-size"), "not applicable")
+    assert not_passed == dict.fromkeys(
+        ("raft-log", "proxy", "model-size", "gpu", "shared-memory"), "not applicable"
+    )
 
 
 def test_exposed_status_port_is_mentioned(site: Site) -> None:

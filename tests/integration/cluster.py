@@ -32,15 +32,43 @@ def use_fake_jobs(host: Host, kinds: str) -> None:
     host.env["RINGRIFT_WORKER_SLOTS"] = "1"
 
 
+def read_state(host: Host) -> ClusterState:
+    path = host.home / "snapshot"
+    with Client(data_directory(host) / "node.sock") as client:
+        path.write_bytes(b"".join(client.snapshot()))
+    return load(path).state
+
+
+def is_listening(host: Host) -> bool:
+    with socket.socket(socket.AF_UNIX) as probe:
+        sockets = host.home.glob(".local/share/ringrift/*/node.sock")
+        return any(probe.connect_ex(str(path)) == 0 for path in sockets)
+
+
+class StandaloneNode:
+    def __init__(self, host: Host, profile: str) -> None:
+        self.host, self.profile = host, profile
+        host.start(RINGRIFT, "node", "--profile", profile)
+        wait_for("the node starts", lambda: is_listening(host))
+
+    def command(self, *arguments: str) -> str:
+        return self.host.run(RINGRIFT, *arguments, "--profile", self.profile)
+
+    def state(self) -> ClusterState:
+        return read_state(self.host)
+
+
 class Cluster:
-    def __init__(self, network: Network) -> None:
+    def __init__(self, network: Network, computing_voters: int = 0) -> None:
         self.network = network
         self.voters = [network.add_host(f"voter{number}") for number in range(3)]
+        for voter in self.voters[:computing_voters]:
+            voter.env["RINGRIFT_WORKER_KINDS"] = "selfplay,training,evaluation"
+            voter.env["RINGRIFT_WORKER_SLOTS"] = "1"
         first = self.voters[0]
         self.command("init")
         first.start(RINGRIFT, "node", "--profile", "voter")
-        self._socket = data_directory(first) / "node.sock"
-        wait_for("the first voter starts", lambda: self._is_listening() and self.member(first))
+        wait_for("the first voter starts", lambda: is_listening(first) and self.member(first))
         for voter in self.voters[1:]:
             (voter.home / "token").write_text(self.command("token", "create", "--role", "voter"))
             voter.start(RINGRIFT, "node", "--profile", "voter", "--join-file", "token")
@@ -54,10 +82,7 @@ class Cluster:
         self.command("config", "set", *(f"pipeline.{k}={v}" for k, v in pipeline.items()))
 
     def state(self) -> ClusterState:
-        path = self.network.directory / "snapshot"
-        with Client(self._socket) as client:
-            path.write_bytes(b"".join(client.snapshot()))
-        return load(path).state
+        return read_state(self.voters[0])
 
     def member(self, host: Host) -> Member | None:
         """Return the host's member record, if it has started and not left."""
@@ -79,9 +104,9 @@ class Cluster:
             if not any(has_intact_file(voters[node], sha256) for node in holders if node in voters)
         ]
 
-    def start_worker(self, host: Host) -> None:
+    def start_worker(self, host: Host, profile: str = "h100") -> None:
         (host.home / "token").write_text(self.token)
-        host.start(RINGRIFT, "node", "--profile", "h100", "--join-file", "token")
+        host.start(RINGRIFT, "node", "--profile", profile, "--join-file", "token")
 
     def add_rented_host(self, name: str, proxy_scheme: str | None = None) -> Host:
         """Add a host that drops inbound connections. With a proxy, it can reach nothing else."""
@@ -103,7 +128,3 @@ class Cluster:
         url = f"{proxy_scheme}://renter:{PROXY_PASSWORD}@{proxy.address}:1055"
         host.env["RINGRIFT_PEERS_PROXY"] = url
         return host
-
-    def _is_listening(self) -> bool:
-        with socket.socket(socket.AF_UNIX) as probe:
-            return probe.connect_ex(str(self._socket)) == 0

@@ -3,9 +3,7 @@
 import json
 import shutil
 import signal
-import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -25,11 +23,8 @@ TRAINING_TIMEOUT_S = 1800.0
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    print(f"Logs are in {tmp_path}")
-    # Data directories need a short path, because they contain a Unix socket.
-    with tempfile.TemporaryDirectory(prefix="rr-") as directory, ExitStack() as stack:
-        yield Cluster(Network(Path(directory), tmp_path, stack))
+def cluster(network: Network, tmp_path: Path) -> Iterator[Cluster]:
+    yield Cluster(network)
     for log in tmp_path.glob("*.log"):
         if "proxy" not in log.name:
             assert PROXY_PASSWORD not in log.read_text()

@@ -21,7 +21,13 @@ from cluster_support import (
 )
 from msgspec import UNSET
 from msgspec.structs import replace
-from scenarios import dropped_games, reusable_tokens_and_departures, rollback, transfers
+from scenarios import (
+    dropped_games,
+    reusable_tokens_and_departures,
+    rollback,
+    training_tracks,
+    transfers,
+)
 from transcript import Transcript
 
 from ringrift.node.raft.ready import HardState, Ready
@@ -226,6 +232,14 @@ def build_format_12() -> list[Entry]:
     return log.entries
 
 
+def build_format_13() -> list[Entry]:
+    """Format 13: training tracks, a self-play model for CPUs and measured speeds."""
+    log = Transcript(13)
+    log.set_voters("n")
+    training_tracks(log)
+    return log.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
@@ -277,5 +291,6 @@ if __name__ == "__main__":
         "format-10": build_format_10,
         "format-11": build_format_11,
         "format-12": build_format_12,
+        "format-13": build_format_13,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

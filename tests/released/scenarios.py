@@ -483,6 +483,28 @@ def skipped_configurations(log: Transcript) -> None:
         log.do(c.ClaimWork(node="n", boot=1, kinds=("selfplay",), slots=1, skip=skip))
 
 
+@since(13)
+def training_tracks(log: Transcript) -> None:
+    publish(log, A)
+    main = training((sha(1),), parent=A)
+    log.twice(add_work(main))
+    log.do(c.CancelWork(item=next(log.state.work.pending()).id, by="n"))
+    abilities = log.state.members.rows["n"].life.abilities
+    life = replace(log.state.members.rows["n"].life, abilities=replace(abilities, core_gflops=1))
+    log.do(c.JoinMember(node="n", name="n", life=life))
+    log.twice(
+        replace(add_work(main.with_track("v4")), needs=Needs(gflop=10**9, gpu_memory_bytes=1))
+    )
+    log.do(add_work(main.with_track("gpu")))
+    claimed = log.claim()
+    outcome = replace(log.state.models.rows[A].training, model=B, state=None)
+    log.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
+    log.twice(c.SetGenerator(config=CONFIG, model=B, reason="newest", cpu_model=A))
+    log.do(c.SetGenerator(config=CONFIG, model=B, reason="newest", cpu_model=C))
+    log.do(add_work())
+    log.claim()
+
+
 @since(1)
 def repeated_format_and_revoked_id(log: Transcript) -> None:
     log.do(c.RaiseFormat(format=log.format, by="n"))

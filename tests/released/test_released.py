@@ -233,6 +233,18 @@ def test_format_12_log_keeps_transfers_and_job_options(tmp_path: Path) -> None:
     assert state.digest() == "7562140c6e55258a70ae11295ccfb21b8d0c8989140a83b5a5cd222e068d02e8"
 
 
+def test_format_13_log_keeps_tracks_and_both_selfplay_models(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-13", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    small, large = state.models.for_config("hex8_2p")
+    row = state.configs.rows["hex8_2p"]
+    assert (large.track, row.generator, row.cpu_generator) == ("gpu", large.sha256, small.sha256)
+    assert state.digest() == "f356f252c4e2c7efdd1dbbf5fe3e57766a91e7a92df4d63aafbcc8bec66428c0"
+
+
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
     recovered = recover_fixture("log", tmp_path)
     assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(

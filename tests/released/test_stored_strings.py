@@ -36,6 +36,9 @@ UNSTORED_STRINGS = {
     # Encoding options.
     "big",
     "deterministic",
+    # A default that is stored only inside a work item, and a rejection code.
+    "uniform",
+    "gpu_memory",
     # Used only in events.
     "{} restarted",
     "another voter",

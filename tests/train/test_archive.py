@@ -31,9 +31,10 @@ from ringrift.train.data.archive.errors import RejectedGameError, SourceError, U
 from ringrift.train.data.archive.matching import MoveMatcher
 from ringrift.train.data.archive.records import Record, decode, parse_notation, parse_record
 from ringrift.train.data.archive.sources import detect_format, read_entries
-from ringrift.train.data.dataset import build_dataset, load_training_window
+from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.replay import Referee
 from ringrift.train.data.shards import read_shard, unpack_rows
+from ringrift.train.data.window import load_training_window
 from ringrift.wire.job import Weights
 
 

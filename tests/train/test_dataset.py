@@ -9,21 +9,17 @@ import pytest
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import COLLAPSED, STACK, TURN, tables_for
+from ringrift.train.data import sample_cache
 from ringrift.train.data.dataset import (
     FIELDS,
     Dataset,
     DatasetError,
-    TrainingWindow,
     concatenate_datasets,
-    export_path,
     is_validation_game,
-    load_or_export,
-    load_training_window,
-    prune_exports,
-    read_export,
     take_newest_games,
 )
 from ringrift.train.data.replay import Replayer
+from ringrift.train.data.sample_cache import export_path, load_or_export, prune_exports, read_export
 from ringrift.train.data.shards import (
     DecisionRow,
     RecordError,
@@ -31,6 +27,7 @@ from ringrift.train.data.shards import (
     read_shard,
     write_shard,
 )
+from ringrift.train.data.window import TrainingWindow, load_training_window
 from ringrift.wire.job import Weights
 
 MakeShard = Callable[..., ShardFile]
@@ -142,7 +139,7 @@ def test_damaged_export_is_logged_and_rebuilt(shards: list[ShardFile], tmp_path:
     assert path.read_bytes() == good
 
 
-def test_stale_or_modified_export_is_rejected(shards: list[ShardFile], tmp_path: Path):
+def test_stale_export_is_rejected(shards: list[ShardFile], tmp_path: Path, monkeypatch):
     shard = as_local_file(shards[0])
     load_or_export(tmp_path, HEX8, shard, note=pytest.fail)
     path = export_path(tmp_path, shard)
@@ -150,13 +147,8 @@ def test_stale_or_modified_export_is_rejected(shards: list[ShardFile], tmp_path:
         read_export(path, HEX8, "0" * 64)
     with pytest.raises(DatasetError, match="has config hex8_2p, expected square8_2p"):
         read_export(path, Config.parse("square8_2p"), shard.sha256)
-    with np.load(path) as arrays:
-        fields = dict(arrays)
-    np.savez(path, **(fields | {"turns": fields["turns"] + 1}))
-    with pytest.raises(DatasetError, match="checksum mismatch"):
-        read_export(path, HEX8, shard.sha256)
-    np.savez(path, **(fields | {"about": np.array('{"version": 9}')}))
-    with pytest.raises(DatasetError, match="has version 9, expected"):
+    monkeypatch.setattr(sample_cache, "VERSION", 9)
+    with pytest.raises(DatasetError, match=r"has version \d+, expected 9"):
         read_export(path, HEX8, shard.sha256)
 
 

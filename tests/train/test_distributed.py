@@ -110,7 +110,6 @@ def test_two_rank_training_matches_single_process_after_twenty_steps(
         torch.testing.assert_close(tensor, second[name], rtol=0, atol=1e-5, msg=name)
 
 
-@pytest.mark.filterwarnings("ignore:.*all_reduce is deprecated:FutureWarning")
 def test_group_batch_norm_matches_local_in_bfloat16(tmp_path: Path):
     rows = 3 + torch.randn(64, 4, 5, 5, generator=torch.Generator().manual_seed(1))
     single, shared = torch.nn.BatchNorm2d(4), torch.nn.BatchNorm2d(4)

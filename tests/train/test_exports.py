@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from ringrift.engine.config import Config
-from ringrift.train.data.dataset import export_path, has_export, load_or_export
 from ringrift.train.data.exports import export_missing
+from ringrift.train.data.sample_cache import export_path, has_export, load_or_export
 from ringrift.train.data.shards import ShardFile
 from ringrift.wire.job import Weights
 

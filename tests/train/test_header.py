@@ -10,7 +10,7 @@ from ringrift.train.base.header import read_architecture
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.job import Preset
-from ringrift.wire.presets import TRUNKS
+from ringrift.wire.presets import LOOKAHEAD_TRUNKS, PARAMETERS, TRUNKS
 
 
 def test_every_preset_has_a_description():
@@ -20,7 +20,7 @@ def test_every_preset_has_a_description():
 @pytest.mark.parametrize(
     ("preset", "scalars", "expected"),
     [
-        *((name, 0, expected) for name, expected in TRUNKS.items()),
+        *((name, 0, expected) for name, expected in TRUNKS.items() if name != "v5-heavy"),
         ("tiny", 21, "4 × 48, 21 scalars"),
     ],
 )
@@ -49,3 +49,12 @@ def test_invalid_file_has_no_architecture(tmp_path: Path, content: bytes):
     assert read_architecture(path) is None
     path.write_bytes(content)
     assert read_architecture(path) is None
+
+
+@pytest.mark.parametrize("preset", LOOKAHEAD_TRUNKS)
+def test_large_preset_with_lookahead_has_its_listed_name_and_size(tmp_path: Path, preset: str):
+    net = initial_network(Config.parse("hex8_2p"), 1, preset, outlook=True)
+    info = WeightsInfo(config="hex8_2p", architecture=net.architecture, parent=None, run_id="")
+    assert read_architecture(save_weights(tmp_path, net, info).path) == LOOKAHEAD_TRUNKS[preset]
+    parameters = sum(parameter.numel() for parameter in net.parameters())
+    assert parameters == pytest.approx(PARAMETERS[preset], rel=0.1)

@@ -18,7 +18,7 @@ from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.gpus import OUT_OF_MEMORY_MESSAGE, GpuError, format_cuda_unavailable
 from ringrift.train.data.batches import Batch
-from ringrift.train.data.dataset import load_training_window
+from ringrift.train.data.sample_cache import export_shard
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 from ringrift.train.training import trainer
@@ -162,7 +162,7 @@ def test_stop_during_startup_returns_partial_result(job: TrainingJob) -> None:
     assert end == Finished(None, partial=True)
 
 
-def test_rank_zero_shares_training_window(
+def test_local_ranks_share_the_sample_cache(
     make_shard: MakeShard, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, instead: ObjectPatcher
 ) -> None:
     shard = make_shard(tmp_path, games=4)
@@ -170,7 +170,7 @@ def test_rank_zero_shares_training_window(
     spec = TrainingJob("hex8_2p", "7" * 32, str(tmp_path), (local_shard,), new_rows=1)
     device = torch.device("cpu")
     monkeypatch.setattr(ProcessGroup, "any", lambda _group, flag: flag)
-    monkeypatch.setattr(ProcessGroup, "barrier", lambda _group: None)
+    monkeypatch.setattr(ProcessGroup, "broadcast", lambda _group, value: value)
 
     def window(rank: int):
         group = ProcessGroup(rank, 2, device, tmp_path)
@@ -178,11 +178,10 @@ def test_rank_zero_shares_training_window(
         return trainer._load_window(spec, HEX8, context)
 
     first = window(0)
-    instead(load_training_window, lambda *_, **__: pytest.fail("the window was loaded twice"))
+    instead(export_shard, lambda *_: pytest.fail("the shard was replayed twice"))
     second = window(1)
     assert first.sha256 == second.sha256
-    assert first.dataset.games == second.dataset.games == 4
-    assert (first.dataset.states == second.dataset.states).all()
+    assert first.read().games == second.read().games == 4
 
 
 @pytest.mark.parametrize(("parts", "rows"), [(1, [16]), (4, [4] * 4), (64, [1] * 16)])
@@ -196,7 +195,7 @@ def test_rank_reports_out_of_memory(
         "hex8_2p", "7" * 32, str(tmp_path), (local_shard,), new_rows=80, batch_size=32
     )
     monkeypatch.setattr(ProcessGroup, "any", lambda _group, flag: flag)
-    monkeypatch.setattr(ProcessGroup, "barrier", lambda _group: None)
+    monkeypatch.setattr(ProcessGroup, "broadcast", lambda _group, value: value)
 
     def raise_out_of_memory(_learner: Learner, batches: list[Batch], _learning: bool) -> None:
         assert [len(batch.planes) for batch in batches] == rows
@@ -214,7 +213,7 @@ def test_rank_reports_out_of_memory(
 
 
 async def run_job_process(spec: TrainingJob, directory: Path, *, stops: bool) -> Finished | Failed:
-    """Run a two-GPU job process. If `stops` is set, stop it once it has loaded its games."""
+    """Run a two-GPU job process. If `stops` is set, stop it after its first report."""
     directory.mkdir()
     job = (sys.executable, fake_gpu_job.__file__)
     process = JobProcess(job, spec, directory, LIMITS, SystemClock())
@@ -224,7 +223,7 @@ async def run_job_process(spec: TrainingJob, directory: Path, *, stops: bool) ->
         pids.append(pid)
 
     async def on_line(line: JobLine) -> None:
-        if isinstance(line, Progress) and line.unit == "rows replayed":
+        if isinstance(line, Progress) and line.unit == "rows":
             pids.extend(rank.pid for rank in psutil.Process(pids[0]).children())
             if stops:
                 process.stop()
@@ -262,4 +261,4 @@ async def test_two_rank_job_resumes_from_checkpoint(make_shard: MakeShard, tmp_p
     assert end.result.rows_drawn == 320  # the last batch had fewer samples than ranks
     load_weights(Path(end.result.path), HEX8, end.result.sha256)
     suffixes = sorted(path.suffix for path in (tmp_path / "out").iterdir())
-    assert suffixes == [".npz", ".safetensors", ".state"]
+    assert suffixes == [".safetensors", ".samples", ".state"]

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from replacing import ObjectPatcher
-from search_support import ConstantEvaluator
+from search_support import ConstantEvaluator, HashEvaluator
 from selfplay_support import (
     RUN,
     comparable_fields,
@@ -22,10 +22,19 @@ from selfplay_support import (
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import REASON_NAMES, tables_for
+from ringrift.train.base.context import JobContext
+from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.shards import GameRecord, RecordError, read_metrics, read_shard
 from ringrift.train.games.batch import CarryError, Opponent, read_carry, write_carry
-from ringrift.train.games.selfplay import ShardBuffer
-from ringrift.wire.job import VICTORY_TYPES, Progress, SelfplayDone, ShardWritten, Weights
+from ringrift.train.games.selfplay import ShardBuffer, run_selfplay
+from ringrift.wire.job import (
+    VICTORY_TYPES,
+    ModelLoaded,
+    Progress,
+    SelfplayDone,
+    ShardWritten,
+    Weights,
+)
 
 NEW = Weights("f" * 64, "/nowhere")
 
@@ -307,3 +316,27 @@ def test_shard_statistics_count_seat_wins_only_in_standard_selfplay(tmp_path, op
 
 def test_victory_types_match_the_engine():
     assert REASON_NAMES[1:] == VICTORY_TYPES
+
+
+def test_reloadable_job_switches_models_without_losing_games(tmp_path: Path):
+    old, lines = Weights("e" * 64, "/nowhere"), []
+    job = make_job(tmp_path, weights=old, reloadable=True, games=6, games_per_shard=4)
+    tables = tables_for(Config.parse(job.config))
+
+    def request_model() -> Weights | None:
+        return NEW if any(isinstance(line, ShardWritten) for line in lines) else None
+
+    context = JobContext(lambda: 0.0, lines.append, lambda: False, request_model)
+    run_selfplay(job, HashEvaluator(tables), context, lambda _: HashEvaluator(tables))
+    assert [line.sha256 for line in lines if isinstance(line, ModelLoaded)] == [
+        old.sha256,
+        NEW.sha256,
+    ]
+    shards = [read_shard(Path(line.path)) for line in lines if isinstance(line, ShardWritten)]
+    assert [(header.source, header.games) for header, _ in shards] == [
+        (old.sha256, 4),
+        (NEW.sha256, 2),
+    ]
+    assert (old.sha256, NEW.sha256) in [game.models for game in shards[1][1]]
+    for header, games in shards:
+        build_dataset(Config.parse(job.config), header, games)  # The games replay.

@@ -37,6 +37,7 @@ from ringrift.train.inference.serving.memory import Hello, bytes_needed, create_
 from ringrift.train.inference.serving.server import InferenceServer
 from ringrift.train.job import run_job
 from ringrift.train.network import initial_network
+from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluator
 from ringrift.wire.job import EvaluationDone, EvaluationJob, JobLine, Weights
 
@@ -232,7 +233,10 @@ def test_gpu_selfplay_uses_server_or_falls_back(
     job_dir.mkdir()
     monkeypatch.chdir(job_dir)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "3")
-    spec = make_job(job_dir, games=1)
+    network = initial_network(Config.parse("hex8_2p"), 1, blocks=1, channels=16)
+    info = WeightsInfo(config="hex8_2p", architecture=network.architecture, parent=None, run_id="")
+    saved = save_weights(tmp_path, network, info)
+    spec = make_job(job_dir, games=1, weights=Weights(saved.sha256, str(saved.path)))
     with running_server(tmp_path / socket_name("3")):
         run_job(spec, context)
     [actual] = read_games(lines)

@@ -6,6 +6,7 @@ import msgspec
 
 from ringrift.node.api.references import resolve_config, resolve_member, resolve_model
 from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.costs import size_match
 from ringrift.node.pipeline.evaluation import build_evaluation_item, choose_match_simulations
 from ringrift.node.pipeline.selfplay import build_selfplay_item
 from ringrift.node.pipeline.tournament import build_rating_match
@@ -51,7 +52,7 @@ def build_manual_work(
                 raise RequestError(409, f"No reachable node has the games and models of {config}")
             (work,) = possible
         case AddEvaluation():
-            work = _build_evaluation(state, request, settings)
+            work = size_match(state, _build_evaluation(state, request, settings), unreachable)
     if request.node is not None:
         # The operator's choice of node overrides the hardware requirements.
         target = _resolve_capable_node(state, request.node, work)

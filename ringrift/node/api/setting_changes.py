@@ -17,6 +17,12 @@ from ringrift.wire.presets import LOOKAHEAD_PRESETS
 from ringrift.wire.setting_names import DuplicateSettingError, display_name, with_stored_names
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
+_GPU_MODEL_SETTINGS = (
+    "pipeline.gpu_network",
+    "pipeline.extra_networks",
+    "pipeline.scale_with_throughput",
+    "pipeline.deep_search_samples",
+)
 _LEARNING_CONTROL_SETTINGS = (
     "pipeline.temperature",
     "pipeline.opponent",
@@ -89,9 +95,12 @@ def _validate(state: ClusterState, current: Settings, values: dict[str, str]) ->
         if wanted.pipeline.feedback_growth
         else 1,
         **dict.fromkeys(_LEARNING_CONTROL_SETTINGS, formats.LEARNING_CONTROLS),
+        **dict.fromkeys(_GPU_MODEL_SETTINGS, formats.GPU_MODELS),
         "pipeline.undo_grace_s": formats.SAFE_OPERATIONS,
         "pipeline.ephemeral_timeout_s": formats.SAFE_OPERATIONS,
     }
+    if wanted.pipeline.network == "v5-heavy":
+        required_format["pipeline.network"] = formats.GPU_MODELS
     for name in values:
         if state.charter.current.format < required_format.get(name, 1):
             raise RequestError(

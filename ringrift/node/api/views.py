@@ -26,6 +26,7 @@ from ringrift.node.health.stages import (
 )
 from ringrift.node.health.throughput import measure_throughput
 from ringrift.node.health.waiting import QueueExplainer, count_reasons
+from ringrift.node.pipeline.idle_gpus import explain_idle_gpu
 from ringrift.node.pipeline.seeding import find_waiting_configs
 from ringrift.node.pipeline.training import count_new_samples
 from ringrift.node.state import formats
@@ -388,7 +389,14 @@ def _build_node_view(
         signer=None if row.life is None else _unset_to_none(row.life.signs),
     )
     received = observed.get_report(row.id)
-    return view if received is None else _add_report(view, received)
+    view = view if received is None else _add_report(view, received)
+    settings = observed.shares.settings
+    knows_jobs = received is not None or row.id == observed.me
+    if settings is None or not knows_jobs or all(gpu.work for gpu in view.cards):
+        return view
+    reason = explain_idle_gpu(state, settings, row)
+    gpus = (g if g.work else msgspec.structs.replace(g, idle_reason=reason) for g in view.cards)
+    return msgspec.structs.replace(view, cards=tuple(gpus))
 
 
 def _add_report(view: NodeView, received: ReceivedReport) -> NodeView:

@@ -116,7 +116,7 @@ def summarize_work(item: Item) -> str:
             return f"{games} games with the current self-play model"  # Chosen at claim time.
         case SelfplayWork(games=games, weights=weights):
             player = "an untrained model" if weights is None else weights[:8]
-            return f"{games} games with {player}"
+            return f"{games} games, starting with {player}"
         case TrainingWork(shards=shards, parent=parent, new_rows=new_rows, preset=preset):
             kind = f"{preset} model" if preset else "model"
             origin = f"a new {kind}" if parent is None else parent[:8]

@@ -20,6 +20,7 @@ class BlockCode(StrEnum):
     DRAINING = "draining"
     DISK = "disk"
     MEMORY = "memory"
+    SELF_TEST = "self-test"
 
 
 @dataclass(frozen=True, slots=True)

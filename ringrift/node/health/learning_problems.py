@@ -7,6 +7,7 @@ import msgspec
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.allocation import Shares
+from ringrift.node.pipeline.tracks import find_track
 from ringrift.node.runtime.settings import FACTOR_RANGE, get_config_factor
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ShareSettings
@@ -35,7 +36,9 @@ def _detect_plateau(
     rejected = [
         model
         for model in state.models.with_verdict(config, "rejected")
-        if model.verdict is not None and model.verdict.against == champion.sha256
+        if model.verdict is not None
+        and model.verdict.against == champion.sha256
+        and find_track(state, model) == find_track(state, champion)
     ]
     age_s = observed.age_s(rejected[0].at_ms) if rejected else None
     if age_s is not None and age_s >= PLATEAU_S and len(rejected) >= PLATEAU_REJECTIONS:

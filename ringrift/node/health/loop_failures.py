@@ -16,6 +16,7 @@ CONSENSUS_LOOPS = frozenset({"replica", "credentials", "door", "standing"})
 """Loops whose failure can be the reason that a node has no leader."""
 REMOTE_CAUSES = {
     "host": "a GPU is missing or unhealthy, or too many files are open",
+    "gpu-check": "a GPU or a GPU feature failed",
     "profile": "its profile was edited or is invalid",
     "installation": "its installed code changed",
     "settings-check": "its settings conflict",

@@ -48,6 +48,8 @@ INELIGIBILITY_TEXT: dict[str, tuple[str, str]] = {
     "unable": ("does not run this kind of work", "do not run this kind of work"),
     "gpu": ("has no GPU", "have no GPU"),
     "memory": ("has insufficient memory", "have insufficient memory"),
+    "gpu_memory": ("has insufficient GPU memory", "have insufficient GPU memory"),
+    "slow": ("is too slow for its time limit", "are too slow for its time limit"),
     "excluded": ("already failed it", "already failed it"),
     "target": ("is not its target node", "are not its target node"),
 }
@@ -200,8 +202,10 @@ def _suggest_capacity_fix(
         return (FixStep(text="Cancel the item", command=("work", "cancel", str(item.id))),)
     if reasons.keys() - INELIGIBILITY_TEXT.keys():
         return (FixStep(text="Fix the cause on those nodes; work then resumes automatically"),)
-    if "gpu" in reasons or "memory" in reasons:
-        text = f"Add a worker with {'a GPU' if 'gpu' in reasons else 'more memory'}"
+    if reasons.keys() & {"gpu", "gpu_memory", "slow"}:
+        text = f"Add a worker with a {'larger ' if 'gpu_memory' in reasons else ''}GPU"
+    elif "memory" in reasons:
+        text = "Add a worker with more memory"
     else:
         text = f"Start a node whose worker.kinds setting includes {item.kind}"
     if state.members.is_open:  # A standalone node cannot create tokens.

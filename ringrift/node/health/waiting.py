@@ -52,21 +52,22 @@ class Obstacle(IntEnum):
     NO_NODE = 1
     NO_GPU = 2
     NO_MEMORY = 3
-    UNREACHABLE = 4
-    DRAINED = 5
-    NODE_FAULT = 6
-    DISK_PRESSURE = 7
-    MEMORY_PRESSURE = 8
-    CIRCUIT_BREAKER = 9
-    FAILED_ON_NODE = 10
-    RESTARTING = 11
-    RETRY_DELAY = 12
-    ONE_PER_NODE = 13
-    ITEM_NOT_READY = 14
-    NO_SLOT = 15
-    PREEMPTING = 16
-    UNKNOWN = 17
-    STARTING = 18
+    TOO_SLOW = 4
+    UNREACHABLE = 5
+    DRAINED = 6
+    NODE_FAULT = 7
+    DISK_PRESSURE = 8
+    MEMORY_PRESSURE = 9
+    CIRCUIT_BREAKER = 10
+    FAILED_ON_NODE = 11
+    RESTARTING = 12
+    RETRY_DELAY = 13
+    ONE_PER_NODE = 14
+    ITEM_NOT_READY = 15
+    NO_SLOT = 16
+    PREEMPTING = 17
+    UNKNOWN = 18
+    STARTING = 19
 
 
 class _Description(NamedTuple):
@@ -91,6 +92,7 @@ _DESCRIPTIONS = {
     Obstacle.NO_NODE: _Description("kind", "never", "no node runs {kind}", True),
     Obstacle.NO_GPU: _Description("hardware", "never", "no worker has a GPU", True),
     Obstacle.NO_MEMORY: _Description("hardware", "never", "no worker has enough memory", True),
+    Obstacle.TOO_SLOW: _Description("hardware", "never", "no worker is fast enough", True),
     Obstacle.UNREACHABLE: _Description("reachable", "unknown", "workers are unreachable", True),
     Obstacle.DRAINED: _Description("active", "never", "workers are drained", True),
     Obstacle.NODE_FAULT: _Description("resources", "unknown", "worker is not claiming work", True),
@@ -115,6 +117,8 @@ _REJECTIONS: dict[Rejection | None, tuple[Obstacle, str]] = {
     "unable": (Obstacle.NO_NODE, "does not run {kind}"),
     "gpu": (Obstacle.NO_GPU, "has no GPU"),
     "memory": (Obstacle.NO_MEMORY, "has less than {memory_gb:.1f} GB of memory"),
+    "gpu_memory": (Obstacle.NO_MEMORY, "has less than {gpu_memory_gb:.1f} GB of GPU memory"),
+    "slow": (Obstacle.TOO_SLOW, "is too slow to finish it within the time limit"),
     "excluded": (Obstacle.FAILED_ON_NODE, "already failed this item"),
     "same": (Obstacle.ONE_PER_NODE, "already runs {kind} for {config}"),
 }
@@ -298,10 +302,13 @@ class QueueExplainer:
         if rejection is None or rejection[0] > verdict.obstacle:
             return verdict
         obstacle, template = rejection
-        memory_gb = item.needs.memory_bytes / 1e9
-        return _Verdict(
-            obstacle, template.format(kind=item.kind, config=item.config, memory_gb=memory_gb)
+        detail = template.format(
+            kind=item.kind,
+            config=item.config,
+            memory_gb=item.needs.memory_bytes / 1e9,
+            gpu_memory_gb=(item.needs.gpu_memory_bytes or 0) / 1e9,
         )
+        return _Verdict(obstacle, detail)
 
     def _build_reason(self, item: Item, best: _Verdict, worker: _Worker | None) -> WaitReasonView:
         description = _DESCRIPTIONS[best.obstacle]
@@ -376,6 +383,8 @@ class QueueExplainer:
             blocker = BlockReason.decode(gate.admission)
             if blocker.code in _PRESSURES:
                 return _Verdict(_PRESSURES[blocker.code], gate.admission)
+            if blocker.code == BlockCode.SELF_TEST:
+                return _Verdict(Obstacle.RESTARTING, "is testing its GPUs")
             if blocker.code != BlockCode.DRAINING:  # The state shows that the drain has ended.
                 return _Verdict(Obstacle.NODE_FAULT, gate.admission)
         if gate is not None and gate.circuit:

@@ -21,11 +21,12 @@ from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.runtime.profile import sanitize_name
-from ringrift.node.runtime.settings import Settings, WorkerSettings
+from ringrift.node.runtime.settings import GpuSettings, Settings, WorkerSettings
+from ringrift.node.runtime.speed import measure_core_gflops
 from ringrift.node.state import formats
 from ringrift.node.state.charter import Timing
 from ringrift.node.state.commands import Command, CommandError, JoinMember, LeaveCluster, SetTiming
-from ringrift.node.state.formats import EXIT_REASONS, REPLICA_TRACKING, SAFE_OPERATIONS
+from ringrift.node.state.formats import EXIT_REASONS, GPU_MODELS, REPLICA_TRACKING, SAFE_OPERATIONS
 from ringrift.node.state.members import Abilities, Boot, Reach
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots, plan_slots
@@ -63,10 +64,20 @@ def find_gpu_model(
     return next(device.name for device in gpus if device.matches(names[0])), ""
 
 
-def detect_devices(boot: Boot) -> GpuAllocator:
+def detect_devices(boot: Boot, settings: GpuSettings | None = None) -> GpuAllocator:
     """Return an allocator for the visible GPUs, enabled only if `boot` advertises a GPU."""
     devices = select_visible_gpus(query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE))
-    return GpuAllocator(devices, cuda_available=boot.abilities.gpu is not None)
+    return GpuAllocator(devices, cuda_available=boot.abilities.gpu is not None, settings=settings)
+
+
+def add_measurements(abilities: Abilities, devices: GpuAllocator) -> Abilities:
+    """Return `abilities` with the speeds and GPU memory that have been measured so far."""
+    return msgspec.structs.replace(
+        abilities,
+        core_gflops=measure_core_gflops(),
+        gpu_gflops=devices.gflops or UNSET,
+        gpu_memory_bytes=devices.memory_bytes or UNSET,
+    )
 
 
 def node_name(settings: Settings, node_id: str | None = None) -> str:
@@ -118,6 +129,7 @@ class Membership:
         can_sign: Returns whether the node can sign certificates.
         on_reset: Resets the named circuit breaker, or all breakers for None.
         has_gpu: Returns whether at least one GPU still works.
+        measure: Returns the node's abilities with its measured speeds added.
     """
 
     join: JoinMember
@@ -131,6 +143,7 @@ class Membership:
     on_reset: Callable[[str | None], None]
     clock: Clock
     has_gpu: Callable[[], bool] = lambda: True
+    measure: Callable[[Abilities], Abilities] = lambda abilities: abilities
     _initial_generation: int | None = None
     _resets: int = 0
     _draining_since: float | None = None
@@ -197,6 +210,8 @@ class Membership:
         row = self.replica.state.members.rows.get(self.join.node)
         if row is not None and row.ephemeral and row.role == "node":
             record = msgspec.structs.replace(record, ephemeral=True)
+        if self.replica.state.charter.current.format >= GPU_MODELS:
+            record = msgspec.structs.replace(record, abilities=self.measure(record.abilities))
         if not self.has_gpu():
             without_gpu = msgspec.structs.replace(record.abilities, gpu=None)
             record = msgspec.structs.replace(record, abilities=without_gpu)

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
+from ringrift.node.pipeline.tracks import iter_track, list_training_items
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import TrainingOutcome, TrainingWork
+from ringrift.node.state.work import MAIN_TRACK, TrainingOutcome, TrainingWork
 from ringrift.train.feedback.boosts import (
     LOSS_BASELINE_JOBS,
     accumulate_anomalies,
@@ -60,14 +61,14 @@ class LossHistory:
         return 1.0 if self.jobs and self.jobs[-1].failed else self.boost
 
 
-def read_loss_history(state: ClusterState, config: str) -> LossHistory:
-    """Return a configuration's recent training jobs and their anomalies."""
-    jobs = [*_check_completed_jobs(state, config), *_list_failed_jobs(state, config)]
+def read_loss_history(state: ClusterState, config: str, track: str = MAIN_TRACK) -> LossHistory:
+    """Return a track's recent training jobs and their anomalies."""
+    jobs = [*_check_completed_jobs(state, config, track), *_list_failed_jobs(state, config, track)]
     return LossHistory(tuple(sorted(jobs, key=lambda job: job.item)[-RECENT_JOBS:]))
 
 
-def _check_completed_jobs(state: ClusterState, config: str) -> list[TrainingResult]:
-    models = list(islice(state.models.newest_first(config), RECENT_JOBS + LOSS_BASELINE_JOBS))
+def _check_completed_jobs(state: ClusterState, config: str, track: str) -> list[TrainingResult]:
+    models = list(islice(iter_track(state, config, track), RECENT_JOBS + LOSS_BASELINE_JOBS))
     results: list[TrainingResult] = []
     losses: list[float] = []
     architecture = None
@@ -100,9 +101,9 @@ def _sum_validation_losses(outcome: TrainingOutcome) -> float | None:
     return None if policy is None or value is None else policy + value
 
 
-def _list_failed_jobs(state: ClusterState, config: str) -> list[TrainingResult]:
+def _list_failed_jobs(state: ClusterState, config: str, track: str) -> list[TrainingResult]:
     return [
         TrainingResult(item.id, item.ended_at_ms or 0, f"training #{item.id} failed", failed=True)
-        for item in state.work.matching(config, "training")
+        for item in list_training_items(state, config, track)
         if item.state == "failed" and isinstance(item.payload, TrainingWork)
     ]

@@ -1,5 +1,6 @@
 """Summarize resource usage and strength per network architecture."""
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
@@ -24,21 +25,21 @@ def summarize_architectures(
 ) -> tuple[ArchitectureView, ...]:
     """Return a summary per configuration and architecture, in order of first use.
 
-    Each model is credited with the games played since the previous model. Imported models are
-    excluded because they were trained elsewhere.
+    Each model is credited with the games played since its track's previous model. Imported
+    models are excluded because they were trained elsewhere.
     """
     views: list[ArchitectureView] = []
     for config in configs:
-        sums, seen = dict[str | None, _Usage](), 0
+        sums, seen = dict[str | None, _Usage](), Counter[str]()
         for model in state.models.for_config(config):
             if model.training is None:
                 continue
             usage = sums.setdefault(architecture_name(model), _Usage())
             usage.networks += 1
-            usage.games += max(0, model.games_seen - seen)
+            usage.games += max(0, model.games_seen - seen[model.track])
             usage.seconds += model.training.seconds
             usage.seconds += sum(match.seconds for match in model.matches.values())
-            seen = max(seen, model.games_seen)
+            seen[model.track] = max(seen[model.track], model.games_seen)
             rating = ratings.get(model.sha256)
             if rating is not None and rating.elo is not None:
                 usage.rating = rating

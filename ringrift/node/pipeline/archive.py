@@ -14,9 +14,10 @@ from collections.abc import Callable, Sequence
 from itertools import takewhile
 from typing import Final, NamedTuple
 
+from ringrift.node.pipeline.tracks import iter_track, list_training_items
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import MAX_TRAINING_SHARDS
+from ringrift.node.state.work import MAIN_TRACK, MAX_TRAINING_SHARDS
 from ringrift.wire.archive import is_archive_run
 
 PART_SIZE_FACTOR: Final = 10
@@ -141,9 +142,9 @@ def _take_part(
 def count_recent_selfplay_samples(state: ClusterState, config: str, shards: Sequence[Shard]) -> int:
     """Count the self-play samples in `shards` that were registered after the last training job."""
     # An item's ID is its log index. Once the item is archived, its model approximates the time.
-    model = next(iter(state.models.newest_first(config)), None)
+    model = next(iter_track(state, config, MAIN_TRACK), None)
     last_index = max(
-        (item.id for item in state.work.matching(config, "training")),
+        (item.id for item in list_training_items(state, config)),
         default=0 if model is None else model.index,
     )
     recent = takewhile(lambda shard: shard.index > last_index, reversed(shards))

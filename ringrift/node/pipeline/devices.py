@@ -4,16 +4,23 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ringrift.engine.config import Config
-from ringrift.node.state.formats import CPU_FALLBACK, LEARNING_CONTROLS, LOOKAHEAD_MODELS
+from ringrift.node.state.formats import (
+    CPU_FALLBACK,
+    GPU_MODELS,
+    LEARNING_CONTROLS,
+    LOOKAHEAD_MODELS,
+)
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Kind, Needs, TrainingWork
+from ringrift.node.state.work import GPU_TRACK, Kind, Needs, TrainingWork
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import LOOKAHEAD_BOARDS, LOOKAHEAD_PRESETS
 
 LARGE_MODEL_BYTES: Final = 2_000_000
 """Model size at which CPU training becomes slow. `tiny` is 0.6 to 0.9 MB; `v2` is over 3 MB."""
-GPU_ONLY_PRESETS: Final[frozenset[Preset]] = frozenset({"v3", "v4", "v5", "v5-heavy-large"})
+GPU_ONLY_PRESETS: Final[frozenset[Preset]] = frozenset(
+    {"v3", "v4", "v5", "v5-heavy", "v5-heavy-large"}
+)
 """Presets whose first training job requires a GPU, because it covers the whole window."""
 CORE_FLOPS: Final = 1e11
 """Assumed training FLOPS per CPU core: half the rate measured for `v3` inference."""
@@ -22,10 +29,14 @@ CORE_FLOPS: Final = 1e11
 def can_start_preset(
     state: ClusterState, config: str, preset: Preset, unreachable: AbstractSet[str]
 ) -> bool:
-    """Return whether a preset supports the board and can be trained on the reachable nodes."""
+    """Return whether the main track can switch to a preset with the reachable nodes."""
     if preset in LOOKAHEAD_PRESETS:
         return state.charter.current.format >= find_lookahead_format(config)
-    return preset not in GPU_ONLY_PRESETS or has_gpu_node(state, "training", unreachable)
+    if preset not in GPU_ONLY_PRESETS:
+        return True
+    if state.charter.current.format >= GPU_MODELS or preset == "v5-heavy":
+        return False  # These presets are trained on the GPU track.
+    return has_gpu_node(state, "training", unreachable)
 
 
 def find_lookahead_format(config: str) -> int:
@@ -35,19 +46,25 @@ def find_lookahead_format(config: str) -> int:
 
 
 def build_training_requirements(
-    state: ClusterState, parent: Model | None, unreachable: AbstractSet[str]
+    state: ClusterState,
+    parent: Model | None,
+    unreachable: AbstractSet[str],
+    preset: Preset | None = None,
 ) -> Needs:
-    """Require a GPU if `parent` is large and a reachable training node has one.
+    """Require a GPU if `parent` or `preset` is large and a reachable training node has one.
 
     State formats without CPU fallback never require a GPU, because the job could wait forever.
     """
     large = parent is not None and parent.provenance.bytes >= LARGE_MODEL_BYTES
+    large |= preset in GPU_ONLY_PRESETS
     can_fall_back = state.charter.current.format >= CPU_FALLBACK
     return Needs(gpu=large and can_fall_back and has_gpu_node(state, "training", unreachable))
 
 
 def is_gpu_only(state: ClusterState, config: str, work: TrainingWork, timeout_s: float) -> bool:
-    """Return whether a job would time out on one core and must not fall back to the CPU."""
+    """Return whether a job must not fall back to the CPU, where it would time out."""
+    if state.charter.current.format >= GPU_MODELS:
+        return work.track == GPU_TRACK  # Other jobs are limited by their measured cost.
     if work.preset in GPU_ONLY_PRESETS:
         return True
     parent = state.models.rows.get(work.parent or "")

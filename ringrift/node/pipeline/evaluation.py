@@ -1,6 +1,6 @@
-"""Evaluate candidates, promote or reject them, and choose the self-play model.
+"""Evaluate candidates, and promote or reject them.
 
-Each configuration evaluates one candidate at a time. The candidate plays the champion in chunks
+Each track evaluates one candidate at a time. The candidate plays the champion in chunks
 until the sequential test ends, and then plays the baselines unless it lost. Without a champion it
 plays only the baselines. A candidate that beats the heuristic baseline skips the random baseline.
 Between chunks, a newer candidate can supersede an unpromising one so that evaluation keeps up with
@@ -19,8 +19,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
+from ringrift.node.pipeline.costs import place_matches
 from ringrift.node.pipeline.deadlines import compute_evaluation_deadline_s
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.tracks import find_track
 from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state.commands import (
@@ -29,11 +31,10 @@ from ringrift.node.state.commands import (
     Command,
     Promote,
     Reject,
-    SetGenerator,
     truncate_reason,
 )
 from ringrift.node.state.formats import LEARNING_CONTROLS, PARTIAL_MATCHES
-from ringrift.node.state.models import Check, ConfigRow, Model, Verdict, list_eligible_models
+from ringrift.node.state.models import Check, Model, Verdict
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     EVALUATION_PRIORITY,
@@ -64,14 +65,18 @@ LARGE_BOARD_SIMULATION_DIVISOR, MIN_LARGE_BOARD_SIMULATIONS = 4, 8
 """Matches on large boards use fewer simulations, because their games cost over ten times more."""
 
 
-def schedule_evaluations(state: ClusterState, settings: PipelineSettings) -> list[Command]:
+def schedule_evaluations(
+    state: ClusterState, settings: PipelineSettings, unreachable: AbstractSet[str] = frozenset()
+) -> list[Command]:
     """Return commands that queue the next matches and mark superseded candidates undecided."""
     commands: list[Command] = []
-    for config in settings.configs:
-        candidates = state.models.with_verdict(config, None)
-        if candidates and state.configs.is_active(config):
+    for config in filter(state.configs.is_active, settings.configs):
+        tracks: dict[str, list[Model]] = {}
+        for candidate in state.models.with_verdict(config, None):
+            tracks.setdefault(find_track(state, candidate), []).append(candidate)
+        for candidates in tracks.values():
             commands += _schedule_candidates(state, candidates, settings)
-    return commands
+    return place_matches(state, commands, unreachable)
 
 
 def _schedule_candidates(
@@ -114,7 +119,9 @@ def _count_superseded(state: ClusterState, model: Model) -> int:
     tested = [
         other.verdict is not None and other.verdict.decision == "undecided"
         for other in state.models.for_config(model.config)
-        if other.generation < model.generation and champion in other.matches
+        if other.generation < model.generation
+        and champion in other.matches
+        and other.track == model.track
     ]
     return sum(takewhile(bool, reversed(tested)))
 
@@ -440,33 +447,3 @@ def _summarize_checks(assessment: rules.Verdict) -> str:
     return "; ".join(
         f"{check.name}: {check.actual} (required: {check.required})" for check in checks
     )
-
-
-def choose_selfplay_models(
-    state: ClusterState, unreachable: AbstractSet[str] = frozenset()
-) -> list[Command]:
-    """Select each configuration's newest model that is not significantly worse for self-play.
-
-    The reference is the champion, or the random baseline before the first promotion. A model that
-    has not played the reference qualifies. If no candidate qualifies, the champion is used; without
-    a champion the selection is unchanged. Models stored only on unreachable nodes are skipped.
-    """
-    commands: list[Command] = []
-    available = state.available_models(unreachable)
-    for config in sorted(state.configs.rows):
-        row = state.configs.rows[config]
-        models = [model for model in state.models.for_config(config) if model.sha256 in available]
-        chosen = _find_newest_eligible_model(row, list_eligible_models(models, row))
-        if chosen is not None and chosen.sha256 != row.generator:
-            reason = f"generation {chosen.generation} is the newest eligible model"
-            commands.append(SetGenerator(config=config, model=chosen.sha256, reason=reason))
-    return commands
-
-
-def _find_newest_eligible_model(row: ConfigRow, models: list[Model]) -> Model | None:
-    # The champion has no match against itself, so it is always eligible.
-    reference = row.champion or RANDOM
-    for model in reversed(models):
-        if rules.is_eligible_for_selfplay(_to_score(model.matches.get(reference))):
-            return model
-    return None

@@ -10,8 +10,10 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from typing import Literal, TypeVar
 
+from ringrift.node.pipeline.costs import has_capable_node
 from ringrift.node.pipeline.devices import has_gpu_node, is_gpu_only
 from ringrift.node.state.commands import (
+    CancelWork,
     Command,
     EvictWork,
     ExpireClaim,
@@ -22,7 +24,7 @@ from ringrift.node.state.commands import (
     SetChampion,
 )
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, Kind, TrainingWork
+from ringrift.node.state.work import GPU_TRACK, Item, Kind, TrainingWork, training_track
 from ringrift.wire.work_kinds import WORK_KINDS
 
 Board = Literal["hex8", "square8", "square19", "hexagonal"]
@@ -43,6 +45,7 @@ def compute_work_timeout_s(kind: Kind, config: str, factor: float) -> int:
 
 LOST_CHAMPION_TIMEOUT_S = 600.0
 """How long a champion's file may be unavailable before the champion is replaced."""
+PLACEMENT = "placement"
 BUSY_GPU_TIMEOUT_S = 3600.0
 """How long an item waits for a reachable GPU node before it falls back to the CPU."""
 
@@ -127,7 +130,8 @@ class LeaseTable:
 
         Targets and exclusions are dropped after `unclaimed_s`. So is a GPU requirement if no GPU
         node is reachable; otherwise it lasts `BUSY_GPU_TIMEOUT_S`. Training jobs that would time
-        out on a CPU keep their GPU requirement.
+        out on a CPU keep their GPU requirement. An item that depends on a node's speed or GPU is
+        cancelled if no reachable node has been able to run it for `unclaimed_s`.
         """
         self._observe_term(term)
         ready = [item for item in state.work.pending() if not item.waits_for]
@@ -141,7 +145,12 @@ class LeaseTable:
             for i in ready
             if _can_fall_back_to_cpu(state, i)
         }
+        stranded = {i.id: unclaimed_s for i in ready if _is_stranded(state, i, unreachable)}
         return [
+            *(
+                CancelWork(item=item, by=PLACEMENT)
+                for item in self._stranded.overdue(stranded, now)
+            ),
             *(ReleaseWork(item=item) for item in self._constrained.overdue(constrained, now)),
             *(
                 ReleaseWork(item=item, card=True)
@@ -186,6 +195,7 @@ class LeaseTable:
         self._leases, self._running = TimeoutTracker[ClaimKey](), TimeoutTracker[ClaimKey]()
         self._constrained, self._waiting_for_gpu = TimeoutTracker[int](), TimeoutTracker[int]()
         self._idle_sessions = TimeoutTracker[tuple[int, int]]()
+        self._stranded = TimeoutTracker[int]()
         self._lost = TimeoutTracker[str]()
 
 
@@ -195,6 +205,15 @@ def _can_fall_back_to_cpu(state: ClusterState, item: Item) -> bool:
     return item.needs.gpu and not (
         isinstance(work, TrainingWork) and is_gpu_only(state, item.config, work, item.timeout_s)
     )
+
+
+def _is_stranded(state: ClusterState, item: Item, unreachable: AbstractSet[str]) -> bool:
+    """Return whether an item is waiting for hardware that has left the cluster."""
+    if _can_fall_back_to_cpu(state, item) or not (
+        item.needs.gflop or training_track(item.payload) == GPU_TRACK
+    ):
+        return False
+    return not has_capable_node(state, item.kind, item.needs, item.timeout_s, unreachable)
 
 
 def _choose_successor(state: ClusterState, config: str, available: AbstractSet[str]) -> SetChampion:

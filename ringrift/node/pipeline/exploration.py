@@ -10,6 +10,7 @@ from typing import Final
 
 from ringrift.node.pipeline.anomalies import LossHistory
 from ringrift.node.pipeline.quality import QualityEstimate
+from ringrift.node.pipeline.tracks import find_champion_track, iter_track
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.train.feedback.boosts import SEVERITY_BOOSTS, decay_boost
@@ -80,7 +81,7 @@ def _find_stall(state: ClusterState, config: str) -> Trigger | None:
     champion = state.models.rows.get(state.configs.rows[config].champion or "")
     if champion is None:
         return None
-    recent = islice(state.models.newest_first(config), MAX_STALL_MODELS)
+    recent = islice(iter_track(state, config, find_champion_track(state, config)), MAX_STALL_MODELS)
     unsuccessful = [
         model
         for model in takewhile(lambda model: model.generation > champion.generation, recent)

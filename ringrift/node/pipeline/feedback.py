@@ -18,8 +18,9 @@ from ringrift.node.pipeline.anomalies import read_loss_history
 from ringrift.node.pipeline.exploration import Trigger, find_regression, find_triggers
 from ringrift.node.pipeline.growth import measure_plateau
 from ringrift.node.pipeline.intensity import list_intensity_factors
+from ringrift.node.pipeline.parents import check_regression
 from ringrift.node.pipeline.quality import MIN_INTENSITY, QualityEstimate
-from ringrift.node.pipeline.training import check_regression
+from ringrift.node.pipeline.tracks import find_champion_track, find_track, iter_track
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import Model
@@ -252,12 +253,18 @@ def _seconds_since_evaluation(state: ClusterState, model: Model, now_ms: int) ->
 
 def _measure_velocity(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
     """Measure Elo gain per slot-hour, which is independent of share size and idle time."""
-    seconds = inputs.seconds_per_game.get(config)
+    seconds, track = inputs.seconds_per_game.get(config), find_champion_track(state, config)
     known_elo = (
         (model, Snapshot(model.games_seen * seconds / 3600, elo, error))
         for model in reversed(inputs.models.get(config, []))
         for elo, error in [(model.rating.elo, model.rating.standard_error)]
-        if seconds is not None and model.origin is None and elo is not None and error
+        if seconds is not None
+        and model.origin is None
+        and elo is not None
+        and error
+        and (
+            (row := state.models.rows.get(model.sha256)) is None or find_track(state, row) == track
+        )
     )
     rated = list(islice(known_elo, VELOCITY_MODELS))
     estimate = velocity([snapshot for _, snapshot in rated])
@@ -284,7 +291,7 @@ def _measure_velocity(state: ClusterState, config: str, inputs: FeedbackInputs) 
 
 def _list_recently_decided_models(state: ClusterState, config: str, now_ms: int) -> list[Model]:
     """Return the last day's promoted and rejected models, oldest first."""
-    newest = islice(state.models.newest_first(config), MAX_VERDICTS)
+    newest = islice(iter_track(state, config, find_champion_track(state, config)), MAX_VERDICTS)
     return [
         model
         for model in newest

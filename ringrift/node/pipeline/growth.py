@@ -13,11 +13,12 @@ from typing import Final
 from msgspec import UNSET
 
 from ringrift.node.pipeline.devices import can_start_preset
+from ringrift.node.pipeline.tracks import find_track, iter_track
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import TrainingWork
+from ringrift.node.state.work import MAIN_TRACK, TrainingWork
 from ringrift.wire.job import Preset
-from ringrift.wire.presets import TRUNKS
+from ringrift.wire.presets import find_preset
 
 NEXT_LARGER_PRESET: Final[dict[Preset, Preset]] = {
     "scout": "scout64",
@@ -54,11 +55,6 @@ def architectures_differ(one: Model, other: Model) -> bool:
     return len({architecture_name(one), architecture_name(other)} - {None}) > 1
 
 
-def _find_preset(model: Model) -> Preset | None:
-    """Return the preset that matches a model's architecture, if any."""
-    return next((name for name, trunk in TRUNKS.items() if trunk == architecture_name(model)), None)
-
-
 def measure_plateau(
     state: ClusterState, config: str, unreachable: AbstractSet[str]
 ) -> Plateau | None:
@@ -67,10 +63,10 @@ def measure_plateau(
     Return None if no candidate has failed yet, or if another architecture is being trained.
     """
     champion = state.models.rows.get(state.configs.rows[config].champion or "")
-    if champion is None or not champion.games_seen:
+    if champion is None or not champion.games_seen or find_track(state, champion) != MAIN_TRACK:
         return None
     since = takewhile(
-        lambda candidate: candidate.sha256 != champion.sha256, state.models.newest_first(config)
+        lambda candidate: candidate.sha256 != champion.sha256, iter_track(state, config, MAIN_TRACK)
     )
     later = [model for model in since if model.imported is UNSET]
     challengers = [
@@ -83,7 +79,10 @@ def measure_plateau(
     ]
     if not unsuccessful or architectures_differ(later[0], champion):
         return None
-    ratio, preset = unsuccessful[0].games_seen / champion.games_seen, _find_preset(champion)
+    ratio, preset = (
+        unsuccessful[0].games_seen / champion.games_seen,
+        find_preset(architecture_name(champion)),
+    )
     plateaued = ratio >= PLATEAU_GAMES_RATIO and len(unsuccessful) >= MIN_CHALLENGERS
     larger = NEXT_LARGER_PRESET.get(preset) if plateaued and preset else None
     if larger and (

@@ -12,7 +12,7 @@ from ringrift.node.pipeline.source_ratings import estimate_source_elos
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import TrainingWork
+from ringrift.node.state.work import TrainingWork, training_track
 from ringrift.wire.views.learning import Adjustment
 
 MIN_BATCH_SIZE: Final = 16
@@ -47,7 +47,14 @@ def adjust_training_job(
         kept = exclude_poor_shards(ShardScorer(state, config, settings), window)
         job = replace(job, shards=tuple(shard.facts.sha256 for shard in kept))
     if settings.feedback_exploration:
-        job = _scale(job, {"learning_rate": read_loss_history(state, config).learning_rate_factor})
+        job = _scale(
+            job,
+            {
+                "learning_rate": read_loss_history(
+                    state, config, training_track(job)
+                ).learning_rate_factor
+            },
+        )
     if settings.weighting != "uniform":
         job = job.with_weighting(settings.weighting)
     if settings.weighting in ELO_WEIGHTINGS:

@@ -15,9 +15,11 @@ from msgspec import UNSET
 
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.shared import scale_search_budget
+from ringrift.node.pipeline.tracks import find_champion_track
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import GPU_TRACK
 from ringrift.train.feedback import clamp
 from ringrift.train.feedback.boosts import QUALITY_BOOST, decay_boost
 from ringrift.train.feedback.curriculum import select_intensity
@@ -96,6 +98,12 @@ class ShardScorer:
         """
         player = self._state.models.rows.get(source)
         champion = self._state.configs.rows[self._config].champion
+        if (
+            player is not None
+            and player.track != GPU_TRACK
+            and find_champion_track(self._state, self._config) == GPU_TRACK
+        ):
+            return 0.0  # CPU nodes cannot play a stronger model.
         outcome = None if player is None or champion is None else player.matches.get(champion)
         if outcome is None:
             return 0.0

@@ -122,4 +122,6 @@ def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
     surplus = [model for model in older if not model.promoted][1::2]
     if len(champions) >= share // 2:
         surplus += champions[1::2]
-    return [model.sha256 for model in surplus]
+    # A track that is waiting for a GPU continues from its newest model.
+    newest = {model.track: model.sha256 for model in models}.values()
+    return [model.sha256 for model in surplus if model.sha256 not in newest]

@@ -10,12 +10,13 @@ from collections.abc import Set as AbstractSet
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.growth import architecture_name
+from ringrift.node.pipeline.tracks import allows_gpu_track, find_track, has_tracks, iter_track
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import MAX_MODELS, Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import TRAINING_PRIORITY, TransferWork
+from ringrift.node.state.work import MAIN_TRACK, TRAINING_PRIORITY, TransferWork, training_track
 from ringrift.wire.presets import LOOKAHEAD_PRESETS, TRUNKS
 
 NAME = "seeding"
@@ -100,7 +101,8 @@ def _list_unseeded_configs(state: ClusterState, settings: PipelineSettings) -> l
 
     A configuration whose transfer failed or was cancelled starts from random weights instead.
     """
-    pins_other_network = settings.network and settings.network not in LOOKAHEAD_PRESETS
+    pins_main_track = settings.network and not (has_tracks(state) and allows_gpu_track(settings))
+    pins_other_network = pins_main_track and settings.network not in LOOKAHEAD_PRESETS
     if not settings.transfer or settings.warm_start or pins_other_network:
         return []
     return [
@@ -117,7 +119,9 @@ def _list_ready_champions(
 ) -> list[Model]:
     """Return the transferable champions that have been trained long enough, paused or not."""
     champions = [
-        state.models.rows[row.champion] for row in state.configs.rows.values() if row.champion
+        champion
+        for config, row in state.configs.rows.items()
+        if row.champion and (champion := _find_source(state, config, row.champion)) is not None
     ]
     return [
         model
@@ -131,6 +135,14 @@ def _list_ready_champions(
     ]
 
 
+def _find_source(state: ClusterState, config: str, champion: str) -> Model | None:
+    """Return the champion or, if it belongs to another track, the main track's newest model."""
+    model = state.models.rows[champion]
+    if find_track(state, model) == MAIN_TRACK:
+        return model
+    return next((m for m in iter_track(state, config, MAIN_TRACK) if not m.rolled_back), None)
+
+
 def _has_reached_wait_limit(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
     return state.shards.totals_for(config).full_rows >= MAX_WAIT_FACTOR * settings.transfer_samples
 
@@ -139,7 +151,7 @@ def _choose_first_config(state: ClusterState, settings: PipelineSettings) -> str
     """Return the cheapest configuration that can still produce a source for transfers."""
 
     def can_become_source(config: str) -> bool:
-        newest = next(state.models.newest_first(config), None)
+        newest = next(iter_track(state, config, MAIN_TRACK), None)
         return (
             state.configs.is_active(config)
             and (newest is None or is_transferable(newest))
@@ -156,7 +168,7 @@ def _is_failing(state: ClusterState, config: str) -> bool:
         ended = [
             item.state
             for item in state.work.matching(config, kind)
-            if item.state in ("completed", "failed")
+            if item.state in ("completed", "failed") and training_track(item.payload) == MAIN_TRACK
         ]
         if ended[-1:] == ["failed"]:
             return True

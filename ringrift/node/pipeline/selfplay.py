@@ -9,6 +9,7 @@ from ringrift.node.pipeline.allocation import FairShareScheduler, Shares
 from ringrift.node.pipeline.containment import compute_queue_allowances
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.feedback import compute_temperature_boost
+from ringrift.node.pipeline.scaling import scale_settings
 from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.pipeline.training import count_selfplay_samples, needs_warm_start
 from ringrift.node.runtime.settings import MAX_TEMPERATURE, PipelineSettings
@@ -79,7 +80,9 @@ class SelfplayScheduler:
         missing = _count_missing_items(state, shares.views.keys() - blocked_slots.keys(), wanted)
         if missing <= 0 or not shares.views:
             return commands
-        turns = FairShareScheduler(state, shares, settings.selfplay_games_per_item)
+        scaled = {config: scale_settings(state, config, settings) for config in shares.views}
+        max_games = max(each.selfplay_games_per_item for each in scaled.values())
+        turns = FairShareScheduler(state, shares, max_games)
         allowances = compute_queue_allowances(state, shares.views, slots, blocked_slots)
         for _ in range(missing):
             exhausted = {config for config, allowance in allowances.items() if allowance == 0}
@@ -88,7 +91,7 @@ class SelfplayScheduler:
             config, games = turns.next(exhausted)
             if config in allowances:
                 allowances[config] -= 1
-            commands.append(_build_next_item(state, config, games, settings, shares))
+            commands.append(_build_next_item(state, config, games, scaled[config], shares))
         return commands
 
     def _update_backpressure(self, state: ClusterState) -> bool:

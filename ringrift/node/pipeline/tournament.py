@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
+from ringrift.node.pipeline.costs import place_matches
 from ringrift.node.pipeline.evaluation import (
     build_evaluation_item,
     choose_match_simulations,
@@ -93,8 +94,9 @@ def schedule_rating_matches(
             continue
         available = [state.models.rows[sha256] for sha256 in state.available_models(unreachable)]
         frozen = [m for m in available if m.config == config and m.verdict is not None]
-        if planned := _plan_match(state, config, frozen, ratings, settings):
-            return [planned]
+        planned = _plan_match(state, config, frozen, ratings, settings)
+        if planned and (placed := place_matches(state, [planned], unreachable)):
+            return placed
     return []
 
 

@@ -1,6 +1,7 @@
 """Detect this machine's hardware to choose a default profile."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -44,17 +45,32 @@ def get_free_disk_bytes(path: Path) -> int:
 
 def detect_gpus() -> tuple[GpuInfo, ...]:
     """Return the NVIDIA GPUs, or none if nvidia-smi fails or CUDA_VISIBLE_DEVICES hides them."""
-    program, visible = shutil.which("nvidia-smi"), os.environ.get("CUDA_VISIBLE_DEVICES")
-    if program is None or (visible is not None and not visible.strip(" ,-1")):
+    visible = os.environ.get("CUDA_VISIBLE_DEVICES")
+    # As in CUDA, the list ends at the first invalid entry, such as -1.
+    if visible is not None and not re.match(r"\s*(\d|GPU-|MIG-)", visible):
         return ()
-    command = [program, "--query-gpu=name,memory.total", "--format=csv,noheader,nounits"]
+    lines = _query_nvidia_smi("name,memory.total")
+    return tuple(gpu for gpu in map(_parse_gpu, lines) if gpu is not None)
+
+
+def detect_driver_version() -> int | None:
+    """Return the NVIDIA driver's major version, or None if there is no working driver."""
+    major = next(iter(_query_nvidia_smi("driver_version")), "").partition(".")[0].strip()
+    return int(major) if major.isdecimal() else None
+
+
+def _query_nvidia_smi(fields: str) -> list[str]:
+    """Return one line per GPU, or no lines if nvidia-smi is missing or fails."""
+    program = shutil.which("nvidia-smi")
+    if program is None:
+        return []
+    command = [program, f"--query-gpu={fields}", "--format=csv,noheader,nounits"]
     try:
-        output = subprocess.run(
+        return subprocess.run(
             command, capture_output=True, text=True, check=False, timeout=NVIDIA_SMI_TIMEOUT_S
-        ).stdout
+        ).stdout.splitlines()
     except (OSError, subprocess.TimeoutExpired):
-        return ()
-    return tuple(gpu for gpu in map(_parse_gpu, output.splitlines()) if gpu is not None)
+        return []
 
 
 def _parse_gpu(line: str) -> GpuInfo | None:

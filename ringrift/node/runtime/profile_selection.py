@@ -16,6 +16,7 @@ GPU_PROFILES: Final = {
 }
 """Profile names by NVIDIA GPU model."""
 DEFAULT_GPU_PROFILE: Final = "cuda"
+SMALL_DISK_GPU_PROFILE: Final = "gpu-container"
 SERVER_DISK_BYTES: Final = 30 * GB
 """The free disk space required to select a server profile, which keeps 10 GB in reserve."""
 SERVER_CORES, SERVER_MEMORY_BYTES = 32, 64 * GB
@@ -60,7 +61,8 @@ def select_profile(machine: Machine) -> ProfileChoice:
     specs += f" and {_describe_gpus(machine.gpus, best)}" if best else " and no NVIDIA GPU"
     if machine.disk_free_bytes < SERVER_DISK_BYTES:
         free = f"{machine.disk_free_bytes / GB:.0f} GB of free disk"
-        return ProfileChoice("laptop", f"this machine has only {free}, {specs}")
+        profile = "laptop" if best is None else SMALL_DISK_GPU_PROFILE
+        return ProfileChoice(profile, f"this machine has only {free}, {specs}")
     if best is not None:
         return ProfileChoice(_select_gpu_profile(best), f"this machine has {specs}")
     server = machine.cores >= SERVER_CORES and machine.memory_bytes >= SERVER_MEMORY_BYTES

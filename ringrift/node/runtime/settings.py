@@ -198,6 +198,23 @@ class WorkerSettings(Section, frozen=True):
     ] = ()
 
 
+class GpuSettings(Section, frozen=True):
+    """Optional features of this node's GPUs. A feature that fails the self-test is not used."""
+
+    self_test: Annotated[
+        bool, Meta(description="compare each GPU's results with the CPU's before claiming work")
+    ] = True
+    graphs: Annotated[
+        bool, Meta(description="run inference with CUDA graphs instead of in eager mode")
+    ] = True
+    bfloat16: Annotated[
+        bool, Meta(description="use bfloat16 instead of float32 where it is supported")
+    ] = True
+    multi_gpu: Annotated[
+        bool, Meta(description="run large training jobs on several GPUs instead of one")
+    ] = True
+
+
 class PipelineSettings(Section, frozen=True):
     """Self-play, training, evaluation and scheduling.
 
@@ -271,10 +288,32 @@ class PipelineSettings(Section, frozen=True):
     network: Annotated[
         Preset | Literal[""],
         Meta(
-            description="architecture to train; v3 and later wait for a GPU training node; empty "
-            "keeps the current architecture (initially scout)"
+            description="architecture to train; a CPU-sized one disables the larger GPU model, and "
+            "v3 or later replaces gpu_network; empty keeps the current one (initially scout)"
         ),
     ] = ""
+    gpu_network: Annotated[
+        Preset | Literal[""],
+        Meta(
+            description="larger architecture that is also trained while a GPU node is available; "
+            "empty keeps the current one (initially v3)"
+        ),
+    ] = ""
+    extra_networks: Annotated[
+        tuple[Preset, ...],
+        Meta(
+            max_length=8,
+            description="further architectures to train on the same games, on any node that is "
+            "fast enough",
+        ),
+    ] = ()
+    scale_with_throughput: Annotated[
+        bool,
+        Meta(
+            description="increase the training interval, window, item size and search budget with "
+            "self-play throughput, and adapt the learning rate to batch and network size"
+        ),
+    ] = True
     transfer: Annotated[
         bool,
         Meta(
@@ -318,7 +357,7 @@ class PipelineSettings(Section, frozen=True):
         Count,
         Meta(
             description="number of full-search samples beyond which the training window grows "
-            "sublinearly; use 250,000 with GPUs"
+            "sublinearly"
         ),
     ] = 20_000
     batch_size: Annotated[Count, Meta(description="samples per training step")] = 64
@@ -614,6 +653,7 @@ class Settings(Section, frozen=True):
     profile: str
     node: NodeSettings = NodeSettings()
     worker: WorkerSettings = WorkerSettings()
+    gpu: GpuSettings = GpuSettings()
     pipeline: PipelineSettings = PipelineSettings()
     promotion: PromotionSettings = PromotionSettings()
     http: HttpSettings = HttpSettings()

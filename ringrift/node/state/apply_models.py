@@ -25,9 +25,13 @@ MAX_FORMER_CHAMPIONS = 32
 
 def set_generator(tables: Tables, command: c.SetGenerator, position: LogPosition) -> Effect:
     refused = validate_usable_model(tables, command.config, command.model)
+    if refused is None and command.cpu_model is not UNSET:
+        refused = validate_usable_model(tables, command.config, command.cpu_model)
     if refused is not None:
         return Effect(refused)
     row = tables.configs.rows[command.config]
+    if row.cpu_generator != command.cpu_model:
+        row = tables.configs.rows[command.config] = replace(row, cpu_generator=command.cpu_model)
     if row.generator == command.model:
         return Effect(
             Done.of("selfplay_model_unchanged", config=command.config, model=command.model[:12])
@@ -139,6 +143,7 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
         row,
         champion=restored,
         generator=None if row.generator in rejected else row.generator,
+        cpu_generator=UNSET if row.cpu_generator in rejected else row.cpu_generator,
         former_champions=tuple(former),
         rolled_back=(*(row.rolled_back or ()), champion)[-FORMER_CHAMPIONS:],
         training_reset=position.index,

@@ -8,6 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
+from ringrift.node.state.capacity import MissingCapability, find_missing_capability
 from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.members import Member
 from ringrift.node.state.messages import Message
@@ -30,6 +31,7 @@ from ringrift.node.state.work import (
     TransferOutcome,
     TransferWork,
     live_item_limit,
+    training_track,
 )
 from ringrift.wire.events import TrainingRolledBack, WorkClaimed
 
@@ -42,6 +44,8 @@ Rejection = Literal[
     "unable",
     "gpu",
     "memory",
+    "gpu_memory",
+    "slow",
     "same",
     "excluded",
     "target",
@@ -51,17 +55,19 @@ Rejection = Literal[
 ]
 """The reason that a claim skips a pending item.
 
-    kind      The claim did not request this kind of work.
-    skipped   The claim skips this kind of work for the item's configuration.
-    unable    The node does not support this kind of work.
-    gpu       The item requires a GPU and the node has none.
-    memory    The node has too little memory.
-    same      The node already runs an item of this kind and configuration.
-    excluded  The item failed on this node, and another node can run it.
-    target    The item targets another node.
-    paused    The configuration is paused.
-    waiting   A dependency has not completed.
-    slots     The item is eligible, but all requested slots are filled.
+    kind        The claim did not request this kind of work.
+    skipped     The claim skips this kind of work for the item's configuration.
+    unable      The node does not support this kind of work.
+    gpu         The item requires a GPU and the node has none.
+    memory      The node has too little memory.
+    gpu_memory  The node's GPUs have too little memory.
+    slow        The node would not finish the item within its timeout.
+    same        The node already runs an item of this kind and configuration.
+    excluded    The item failed on this node, and another node can run it.
+    target      The item targets another node.
+    paused      The configuration is paused.
+    waiting     A dependency has not completed.
+    slots       The item is eligible, but all requested slots are filled.
 """
 
 
@@ -114,7 +120,7 @@ def claim_work(tables: Tables, command: c.ClaimWork, position: LogPosition) -> E
         if reason is not None:
             rejections[reason] = rejections.get(reason, 0) + 1
             continue
-        claimant.record_claim(_grant(tables, item, claim))
+        claimant.record_claim(_grant(tables, item, claim, member))
         granted.append(item.id)
         event = WorkClaimed(
             item=item.id, kind=item.kind, config=item.config, node=node, claim=position.index
@@ -123,9 +129,9 @@ def claim_work(tables: Tables, command: c.ClaimWork, position: LogPosition) -> E
     return Effect(Claimed(position.index, tuple(granted), rejections), tuple(events))
 
 
-def _grant(tables: Tables, item: Item, claim: Claim) -> Item:
+def _grant(tables: Tables, item: Item, claim: Claim, member: Member) -> Item:
     if isinstance(item.payload, SelfplayWork):
-        generator = tables.configs.rows[item.config].generator
+        generator = tables.configs.rows[item.config].get_selfplay_model(has_gpu=member.has_gpu)
         item = replace(item, payload=replace(item.payload, weights=generator))
     return tables.work.grant(item, claim)
 
@@ -151,16 +157,9 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
     return "waiting" if item.waits_for else None
 
 
-def _find_missing_capability(
-    member: Member, item: Item
-) -> Literal["unable", "gpu", "memory"] | None:
+def _find_missing_capability(member: Member, item: Item) -> MissingCapability | None:
     assert member.life is not None, member
-    abilities = member.life.abilities
-    if item.kind not in abilities.kinds:
-        return "unable"
-    if item.needs.gpu and abilities.gpu is None:
-        return "gpu"
-    return "memory" if item.needs.memory_bytes > abilities.memory_bytes else None
+    return find_missing_capability(member.life.abilities, item.kind, item.needs, item.timeout_s)
 
 
 def _has_alternative_node(tables: Tables, item: Item) -> bool:
@@ -259,20 +258,20 @@ def retry_work(tables: Tables, command: c.RetryWork, position: LogPosition) -> E
 
 def _validate_payload(tables: Tables, config: str, payload: Payload) -> Refused | None:
     """Return a refusal if the payload has invalid references or duplicates other work."""
+    if isinstance(payload, TrainingWork | TransferWork):
+        for open_item in tables.work.live(config, "training"):
+            if training_track(open_item.payload) == training_track(payload):
+                return Refused.of("training_in_progress", config=config, item=open_item.id)
     match payload:
         case SelfplayWork(weights=weights):
             return None if weights is None else validate_model(tables, config, weights)
         case TrainingWork(shards=shards, parent=parent):
-            for open_item in tables.work.live(config, "training"):
-                return Refused.of("training_in_progress", config=config, item=open_item.id)
             for shard in shards:
                 row = tables.shards.rows.get(shard)
                 if row is None or row.dropped or row.facts.config != config:
                     return Refused.of("unknown_shard", config=config, shard=shard[:12])
             return None if parent is None else validate_usable_model(tables, config, parent)
         case TransferWork(source=source, source_config=source_config):
-            for open_item in tables.work.live(config, "training"):
-                return Refused.of("training_in_progress", config=config, item=open_item.id)
             return validate_usable_model(tables, source_config, source)
         case EvaluationWork(candidate=candidate, opponent=opponent) as work:
             refused = validate_model(tables, config, candidate)
@@ -368,38 +367,28 @@ def _publish_model(
     assert item.claim is not None, item
     if len(tables.models.rows) >= MAX_MODELS:
         return Effect(Refused.of("too_many_models", limit=MAX_MODELS))
-    totals = tables.shards.totals_for(item.config)
-    row = replace(
-        tables.configs.rows[item.config],
+    totals, row = tables.shards.totals_for(item.config), tables.configs.rows[item.config]
+    if work.track is UNSET:
         # Shards may have been lost since the job was queued.
-        games_fitted=min(work.games_seen, totals.games),
-        rows_fitted=min(work.rows_seen, totals.full_rows),
+        games, rows = min(work.games_seen, totals.games), min(work.rows_seen, totals.full_rows)
+        tables.configs.rows[item.config] = replace(row, games_fitted=games, rows_fitted=rows)
+    else:
+        architecture, spikes = outcome.architecture or None, outcome.loss_spikes or 0
+        outcome = replace(outcome, architecture=architecture, loss_spikes=spikes)
+    model = Model(
+        sha256=outcome.model,
+        config=item.config,
+        generation=row.generation + 1,
+        parent=work.parent,
+        index=position.index,
+        at_ms=position.at_ms,
+        item=item.id,
+        maker=item.claim.node,
+        games_seen=work.games_seen,
+        rows_seen=work.rows_seen,
+        training=replace(outcome, track=work.track),
     )
-    events = tables.work.complete(item, position.at_ms, None).events
-    if outcome.model in tables.models.rows:
-        tables.configs.rows[item.config] = row
-        return Effect(Done.of("model_unchanged", model=outcome.model[:12]), events)
-    row = replace(row, generation=row.generation + 1)
-    tables.configs.rows[item.config] = row
-    published = tables.models.publish(
-        Model(
-            sha256=outcome.model,
-            config=item.config,
-            generation=row.generation,
-            parent=work.parent,
-            index=position.index,
-            at_ms=position.at_ms,
-            item=item.id,
-            maker=item.claim.node,
-            games_seen=work.games_seen,
-            rows_seen=work.rows_seen,
-            training=outcome,
-        )
-    )
-    return Effect(
-        Done.of("model_published", config=item.config, generation=row.generation),
-        events + published,
-    )
+    return _complete_with_model(tables, item, model)
 
 
 def _publish_transferred_model(
@@ -408,34 +397,35 @@ def _publish_transferred_model(
     assert item.claim is not None, item
     if len(tables.models.rows) >= MAX_MODELS:
         return Effect(Refused.of("too_many_models", limit=MAX_MODELS))
-    events = tables.work.complete(item, position.at_ms, None).events
-    if outcome.model in tables.models.rows:
-        return Effect(Done.of("model_unchanged", model=outcome.model[:12]), events)
-    row = tables.configs.rows[item.config]
-    row = tables.configs.rows[item.config] = replace(row, generation=row.generation + 1)
-    published = tables.models.publish(
-        Model(
-            sha256=outcome.model,
-            config=item.config,
-            generation=row.generation,
-            parent=work.source,
-            index=position.index,
-            at_ms=position.at_ms,
-            item=item.id,
-            maker=item.claim.node,
-            games_seen=0,
-            rows_seen=0,
-            training=None,
-            copies=(item.claim.node,),
-            state_copies=(),
-            imported=Imported(
-                work.source_config, work.by, outcome.bytes, None, outcome.architecture
-            ),
-        )
+    model = Model(
+        sha256=outcome.model,
+        config=item.config,
+        generation=tables.configs.rows[item.config].generation + 1,
+        parent=work.source,
+        index=position.index,
+        at_ms=position.at_ms,
+        item=item.id,
+        maker=item.claim.node,
+        games_seen=0,
+        rows_seen=0,
+        training=None,
+        copies=(item.claim.node,),
+        state_copies=(),
+        imported=Imported(work.source_config, work.by, outcome.bytes, None, outcome.architecture),
     )
+    return _complete_with_model(tables, item, model)
+
+
+def _complete_with_model(tables: Tables, item: Item, model: Model) -> Effect:
+    """Complete an item and publish its model, unless an identical model exists."""
+    events = tables.work.complete(item, model.at_ms, None).events
+    if model.sha256 in tables.models.rows:
+        return Effect(Done.of("model_unchanged", model=model.sha256[:12]), events)
+    row = tables.configs.rows[item.config]
+    tables.configs.rows[item.config] = replace(row, generation=model.generation)
     return Effect(
-        Done.of("model_published", config=item.config, generation=row.generation),
-        events + published,
+        Done.of("model_published", config=item.config, generation=model.generation),
+        events + tables.models.publish(model),
     )
 
 

@@ -329,7 +329,7 @@ class AddWork(CommandBase, frozen=True, tag="add_work"):
     Once `depends_on` has completed, any node that meets `needs` can claim the item, or only
     `target` if set. `by` is the requesting operator, or None for a controller.
 
-    Refused for a second open training job in a configuration; a duplicate match; an unknown model,
+    Refused for a second open training job on the same track; a duplicate match; an unknown model,
     shard or dependency; a full queue; or too many pending items of this kind.
     """
 
@@ -480,11 +480,15 @@ class ReportFiles(CommandBase, frozen=True, tag="report_files"):
 
 
 class SetGenerator(CommandBase, frozen=True, tag="set_generator"):
-    """Set the self-play model for future claims."""
+    """Set the self-play model for future claims.
+
+    Nodes without a GPU play `cpu_model` instead, if it is set (format 13).
+    """
 
     config: ConfigName
     model: Sha256
     reason: Reason
+    cpu_model: Sha256 | UnsetType = UNSET
 
 
 class Promote(CommandBase, frozen=True, tag="promote"):

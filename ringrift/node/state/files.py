@@ -4,12 +4,13 @@ These are the indexed shards, the models used for self-play, matches or rollback
 optimizer states that training may resume from. All other files can be deleted.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
 from typing import Literal, NamedTuple
 
-from ringrift.node.state.formats import LEARNING_CONTROLS
-from ringrift.node.state.models import Model, is_trusted
+from ringrift.node.state.formats import GPU_MODELS, LEARNING_CONTROLS
+from ringrift.node.state.models import ConfigRow, Model, is_trusted
 from ringrift.node.state.tables import Tables
 from ringrift.node.state.work import EvaluationWork, TrainingWork, TransferWork
 
@@ -47,14 +48,11 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
     for name, row in tables.configs.rows.items():
         champions = tables.models.with_verdict(name, "promoted")
         undecided = tables.models.with_verdict(name, None)
-        newest = (m for m in tables.models.newest_first(name) if is_trusted(m, row.champion))
-        spare = (
-            list(islice(newest, SPARE_PARENTS)) or tables.models.for_config(name)[-SPARE_PARENTS:]
-        )
+        spare = _list_spare_parents(tables, row) or tables.models.for_config(name)[-SPARE_PARENTS:]
         kept = [*undecided, *spare, *champions[-1:]]
         resumable |= dict.fromkeys(model.sha256 for model in kept)
         resumable |= {} if row.champion is None else {row.champion: None}
-        weights |= {} if row.generator is None else {row.generator: None}
+        weights |= dict.fromkeys(filter(None, (row.generator, row.cpu_generator or None)))
         weights |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
         if tables.charter.current.format >= LEARNING_CONTROLS:
             opponents = champions[-1 - RATING_OPPONENTS :]
@@ -78,3 +76,18 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         [rows[sha256] for sha256 in weights | resumable if sha256 in rows],
         [rows[sha256] for sha256 in resumable if sha256 in rows],
     )
+
+
+def _list_spare_parents(tables: Tables, row: ConfigRow) -> list[Model]:
+    """Return the newest trusted models of each track, so that a paused track can continue."""
+    newest = (m for m in tables.models.newest_first(row.name) if is_trusted(m, row.champion))
+    if tables.charter.current.format < GPU_MODELS:
+        return list(islice(newest, SPARE_PARENTS))
+    tracks, spare, counts = len(tables.models.list_tracks(row.name)), list[Model](), Counter[str]()
+    for model in newest:
+        counts[model.track] += 1
+        if counts[model.track] <= SPARE_PARENTS:
+            spare.append(model)
+            if len(spare) == tracks * SPARE_PARENTS:
+                break
+    return spare

@@ -101,7 +101,10 @@ RESULT_CODES = 11
 LEARNING_CONTROLS = 12
 """Adds model transfer, large-board lookahead, job options, game statistics and rating matches."""
 
-NEWEST = 12
+GPU_MODELS = 13
+"""Adds concurrent training tracks, a separate self-play model for CPUs, and placement by cost."""
+
+NEWEST = 13
 """The newest format that this version supports."""
 
 SINCE: dict[str, int] = {
@@ -153,6 +156,14 @@ SINCE: dict[str, int] = {
     "TrainingWork.weighting": LEARNING_CONTROLS,
     "TransferOutcome": LEARNING_CONTROLS,
     "TransferWork": LEARNING_CONTROLS,
+    "Abilities.core_gflops": GPU_MODELS,
+    "Abilities.gpu_gflops": GPU_MODELS,
+    "Abilities.gpu_memory_bytes": GPU_MODELS,
+    "Needs.gflop": GPU_MODELS,
+    "Needs.gpu_memory_bytes": GPU_MODELS,
+    "SetGenerator.cpu_model": GPU_MODELS,
+    "TrainingOutcome.track": GPU_MODELS,
+    "TrainingWork.track": GPU_MODELS,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

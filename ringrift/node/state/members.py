@@ -55,14 +55,26 @@ class Reach(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False):
 NO_REACH = Reach(inbound=False)
 
 
+_Measurement = Annotated[int, msgspec.Meta(ge=1, le=2**53)]
+
+
 class Abilities(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False):
-    """A node's supported work kinds, concurrent slots and hardware. `gpu` is the GPU's name."""
+    """A node's supported work kinds, concurrent slots and hardware.
+
+    Attributes:
+        gpu: The GPU's name.
+        core_gflops, gpu_gflops: Measured speeds of one core and of the slowest GPU (format 13).
+        gpu_memory_bytes: The memory of the smallest GPU (format 13).
+    """
 
     kinds: Annotated[tuple[Kind, ...], msgspec.Meta(max_length=8)]
     slots: Annotated[int, msgspec.Meta(ge=1, le=1_024)]
     cores: Annotated[int, msgspec.Meta(ge=1, le=65_536)]
     memory_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**53)]
     gpu: Annotated[str, msgspec.Meta(min_length=1, max_length=64)] | None = None
+    core_gflops: _Measurement | UnsetType = UNSET
+    gpu_gflops: _Measurement | UnsetType = UNSET
+    gpu_memory_bytes: _Measurement | UnsetType = UNSET
 
 
 class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, gc=False):
@@ -126,6 +138,10 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     circuit: str | UnsetType = UNSET
     ephemeral: bool = False
     left: int | None = None
+
+    @property
+    def has_gpu(self) -> bool:
+        return self.life is not None and self.life.abilities.gpu is not None
 
     @property
     def boot(self) -> int:

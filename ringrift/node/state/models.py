@@ -7,6 +7,7 @@ openings; ratings are computed from them and never stored.
 
 from bisect import insort
 from collections.abc import Iterator
+from collections.abc import Set as AbstractSet
 from typing import Annotated, Literal
 
 import msgspec
@@ -16,7 +17,13 @@ from msgspec.structs import replace
 from ringrift.node.state.messages import Message
 from ringrift.node.state.results import Done, Effect
 from ringrift.node.state.table import Table
-from ringrift.node.state.work import RATING_PREFIX, Count, EvaluationOutcome, TrainingOutcome
+from ringrift.node.state.work import (
+    MAIN_TRACK,
+    RATING_PREFIX,
+    Count,
+    EvaluationOutcome,
+    TrainingOutcome,
+)
 from ringrift.wire.events import (
     AnyEvent,
     ConfigModeChanged,
@@ -116,6 +123,11 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         return self.training
 
     @property
+    def track(self) -> str:
+        """The track of the job that trained this model."""
+        return MAIN_TRACK if self.training is None else self.training.track or MAIN_TRACK
+
+    @property
     def transferred_from(self) -> str | None:
         """The configuration that `parent` belongs to, if this model was transferred."""
         return self.imported.source if self.imported is not UNSET and self.item else None
@@ -166,6 +178,11 @@ class Models:
         self._by_config: dict[str, list[tuple[int, str]]] = {}
         self._by_verdict: dict[tuple[str, Decision | None], list[tuple[int, str]]] = {}
         self._by_optimizer_state: dict[str, str] = {}
+        self._tracks: dict[str, set[str]] = {}
+
+    def list_tracks(self, config: str) -> AbstractSet[str]:
+        """Return the tracks of a configuration's models, and possibly of removed models."""
+        return self._tracks.get(config, frozenset())
 
     def for_config(self, config: str) -> list[Model]:
         """Return a configuration's models, oldest first."""
@@ -203,6 +220,7 @@ class Models:
         """Add a newly inserted row to the secondary indexes."""
         for order in self._indexes_for(model):
             insort(order, (model.generation, model.sha256))
+        self._tracks.setdefault(model.config, set()).add(model.track)
         if model.provenance.state is not None:
             self._by_optimizer_state[model.provenance.state] = model.sha256
 
@@ -295,7 +313,7 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         generation: Number of models published.
         generator: The self-play model, or None for an untrained network.
         champion: The model that was promoted last.
-        games_fitted, rows_fitted: Game and sample totals covered by the latest training job.
+        games_fitted, rows_fitted: Game and sample totals covered by the main track's latest job.
         teacher: The baseline that played the warm-start games.
 
     Added in format 10:
@@ -304,6 +322,9 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         superseded_through: The newest generation when the lineage last restarted at a champion.
         training_reset: Log index at which the training parent or data was last changed manually.
         retirement: The shards that are waiting for their grace period to end.
+
+    Added in format 13:
+        cpu_generator: The self-play model of nodes without a GPU, if `generator` needs a GPU.
     """
 
     name: ConfigName
@@ -319,6 +340,11 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     superseded_through: int | UnsetType = UNSET
     training_reset: int | UnsetType = UNSET
     retirement: Retirement | UnsetType = UNSET
+    cpu_generator: Sha256 | UnsetType = UNSET
+
+    def get_selfplay_model(self, *, has_gpu: bool) -> str | None:
+        """Return the model that a node plays, or None for an untrained network."""
+        return self.generator if has_gpu else self.cpu_generator or self.generator
 
     def supersedes(self, model: Model) -> bool:
         """Whether the lineage restarted at another model after this model was published."""

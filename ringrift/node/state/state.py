@@ -341,7 +341,7 @@ class ClusterState:
         row = self.configs.rows[model.config]
         if row.champion == model.sha256:
             return "champion"
-        if row.generator == model.sha256:
+        if model.sha256 in (row.generator, row.cpu_generator):
             return "generator"
         if model.verdict is None:
             return "candidate"

@@ -65,6 +65,10 @@ def live_item_limit(state_format: int) -> int:
     return MAX_LIVE_ITEMS if state_format < REPLICA_TRACKING else MAX_LIVE_ITEMS_V3
 
 
+Track = Annotated[str, msgspec.Meta(min_length=1, max_length=32)]
+MAIN_TRACK, GPU_TRACK = "", "gpu"
+"""Names of the built-in training tracks. See `pipeline.tracks`."""
+
 TRAINING_PRIORITY = 100
 EVALUATION_PRIORITY = 80
 RATING_PRIORITY = 60
@@ -140,6 +144,7 @@ class TrainingWork(
         weighting: The sample weighting strategy (format 12). The default is uniform.
         source_elos: The Elo of each self-play model in the window, by the first 12 characters of
             its hash, if `weighting` needs it (format 12).
+        track: The job's track, unless it is the main track (format 13).
     """
 
     shards: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=1_500)]
@@ -158,6 +163,12 @@ class TrainingWork(
     source_elos: Annotated[tuple[SourceElo, ...], msgspec.Meta(max_length=1_500)] | UnsetType = (
         UNSET
     )
+    track: Track | UnsetType = UNSET
+
+    def with_track(self, track: str) -> "TrainingWork":
+        """Return a copy with `track` set, which requires state format 13."""
+        weighted = self.with_weighting(self.weighting or "uniform")
+        return replace(weighted, source_elos=self.source_elos or (), track=track)
 
     def with_weighting(self, weighting: str) -> "TrainingWork":
         """Return a copy with `weighting` set, which requires state format 12."""
@@ -250,7 +261,7 @@ class TrainingOutcome(
 
     `state` is the hash of the optimizer state. `architecture` is the description produced by
     `train.base.header` (format 6). `loss_spikes` counts the steps with an anomalous loss (format
-    12).
+    12). The state machine copies `track` from the work item (format 13).
     """
 
     model: Sha256
@@ -269,6 +280,7 @@ class TrainingOutcome(
     state: Sha256 | None = None
     architecture: ArchitectureName | UnsetType | None = UNSET
     loss_spikes: Count | UnsetType = UNSET
+    track: Track | UnsetType = UNSET
 
     @staticmethod
     def from_result(done: TrainingDone) -> "TrainingOutcome":
@@ -344,10 +356,22 @@ Outcome = SelfplayOutcome | TrainingOutcome | TransferOutcome | EvaluationOutcom
 
 
 class Needs(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False, array_like=True):
-    """The hardware that an item requires."""
+    """The hardware that an item requires.
+
+    Attributes:
+        gflop: Its estimated arithmetic, which a node must finish within the timeout (format 13).
+        gpu_memory_bytes: The GPU memory that it needs on a node with a GPU (format 13).
+    """
 
     gpu: bool = False
     memory_bytes: Count = 0
+    gflop: Count | UnsetType = UNSET
+    gpu_memory_bytes: Count | UnsetType = UNSET
+
+    def __repr__(self) -> str:
+        # The audit log stores this text, so unset fields must not appear in it.
+        values = ((name, getattr(self, name)) for name in self.__struct_fields__)
+        return f"Needs({', '.join(f'{name}={v}' for name, v in values if v is not UNSET)})"
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -414,3 +438,8 @@ _KINDS: dict[type[Payload], Kind] = {
 def payload_kind(payload: Payload) -> Kind:
     """Return the work kind of a payload."""
     return _KINDS[type(payload)]
+
+
+def training_track(payload: Payload) -> str:
+    """Return the track of a training or transfer payload."""
+    return (payload.track or MAIN_TRACK) if isinstance(payload, TrainingWork) else MAIN_TRACK

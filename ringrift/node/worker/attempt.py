@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import structlog
+import trio
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
@@ -19,6 +20,7 @@ from ringrift.node.health.stages import FETCH_UNIT
 from ringrift.node.pipeline.expiry import EVICTION_BATCH_SIZE
 from ringrift.node.raft.replica import CommitResult, Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.hardware import get_free_disk_bytes
 from ringrift.node.runtime.limits import detect_usable_memory
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import (
@@ -39,11 +41,12 @@ from ringrift.node.state.formats import (
     SHARD_QUALITY,
 )
 from ringrift.node.state.results import Refused
-from ringrift.node.state.work import Item, Payload
+from ringrift.node.state.work import Item, Payload, SelfplayWork
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.job_log import JobLog, format_fields
 from ringrift.node.worker.kinds import get_handler, list_input_files
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
+from ringrift.node.worker.model_switch import ModelSwitch
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.node.worker.workspace import (
     BlobLostError,
@@ -57,8 +60,10 @@ from ringrift.train.data.shards import read_metrics
 from ringrift.wire.job import (
     Failed,
     Finished,
+    GpuFallback,
     JobLine,
     JobSpec,
+    ModelLoaded,
     Progress,
     ShardWritten,
 )
@@ -129,6 +134,9 @@ class Attempt:
         self._has_unregistered_shards = False
         self._preempted = False
         self._timed_out = False
+        self._models = (
+            ModelSwitch(item.payload.weights) if isinstance(item.payload, SelfplayWork) else None
+        )
 
     @property
     def is_preemptible(self) -> bool:
@@ -159,6 +167,15 @@ class Attempt:
         if self.stop_reason is None:
             self._preempted = True
         self.stop(reason)
+
+    def follow_selfplay_model(self) -> None:
+        """Switch a self-play job to the current model, or preempt it if it cannot switch."""
+        state = self._context.replica.state
+        member = state.members.rows.get(self._workspace.node_id)
+        has_gpu = member is not None and member.has_gpu
+        wanted = state.configs.rows[self.item.config].get_selfplay_model(has_gpu=has_gpu)
+        if self._models is not None and not self._models.request(wanted, state):
+            self.preempt("the self-play model changed")
 
     def stop_at_time_limit(self) -> None:
         """Stop the job. Unless it submits a partial result, the attempt fails."""
@@ -254,13 +271,14 @@ class Attempt:
                 sha256 for sha256 in list_input_files(self.item) if sha256 not in unavailable
             )
             job = await self._blocking(partial(self._build_job, payload, run_id))
+            gpus = await self._blocking(partial(self.handler.count_useful_gpus, job))
         except (BlobError, JobError) as error:
             return self._build_failure(str(error))
         await self._blocking(self.claim_dir.create)
         # Wait for preempted jobs to free the slots that this job reserved.
         while self._context.slots.free < 0 and self.stop_reason is None:
             await self._context.clock.sleep(SLOT_POLL_INTERVAL_S)
-        final_line = await self._run_process(job)
+        final_line = await self._run_process(job, gpus)
         if self._has_unregistered_shards:
             self._registered_games += await self._context.recovery.recover(self.claim_dir)
         return await self._finish(job, final_line)
@@ -306,6 +324,7 @@ class Attempt:
                 await self._context.propose(ForgetShards(shards=batch))
 
     def _build_job(self, payload: Payload, run_id: str) -> JobSpec:
+        devices = self._workspace.devices
         context = BuildContext(
             config=self.item.config,
             run_id=run_id,
@@ -315,10 +334,13 @@ class Attempt:
             threads=min(self.slots * self._context.slots.threads, MAX_THREADS),
             memory_bytes=detect_usable_memory().free_bytes,
             checkpoint=None if self.item.left is UNSET else self.item.left,
+            disk_bytes=get_free_disk_bytes(self._workspace.directory),
+            state_format=self._state_format,
+            bfloat16=not devices.available or "bfloat16" not in devices.disabled_features,
         )
         return self.handler.build_job(payload, context)
 
-    async def _run_process(self, job: JobSpec) -> Finished | Failed:
+    async def _run_process(self, job: JobSpec, max_gpus: int) -> Finished | Failed:
         workspace, context = self._workspace, self._context
         limits = ProcessLimits(
             silence_s=context.settings.heartbeat_timeout_s,
@@ -338,22 +360,48 @@ class Attempt:
             await self._blocking(partial(self.claim_dir.record_process, pid))
 
         async def on_line(line: JobLine) -> None:
+            nonlocal job
             try:
                 workspace.on_job_line(self.item, line)
                 if isinstance(line, Progress):
                     self._record_progress(line)
                 elif isinstance(line, ShardWritten):
                     await self._register_shard(job, line)
+                elif isinstance(line, ModelLoaded) and self._models is not None:
+                    job = self._models.confirm(job, line.sha256)
+                elif isinstance(line, GpuFallback):
+                    workspace.devices.record_fallback(line.feature, line.reason)
             except (BlobError, JobError) as error:
                 process.abort(str(error))
 
-        with workspace.devices.allocate(job) as gpus:
+        final_line = None
+        with workspace.devices.allocate(job, max_gpus) as gpus:
             self._log.write_start(job, gpus)
-            final_line = await process.run(on_start, on_line, gpus)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._send_models, process)
+                final_line = await process.run(on_start, on_line, gpus)
+                nursery.cancel_scope.cancel()
+            assert final_line is not None
             self._log.end_output()
             workspace.devices.record_result(gpus, final_line)
         workspace.on_job_exit()
         return final_line
+
+    async def _send_models(self, process: JobProcess) -> None:
+        """Fetch each requested self-play model and send it to the running job."""
+        blobs = self._workspace.blobs
+        while self._models is not None:
+            sha256 = await self._models.wait_for_request()
+            try:
+                if missing := await self._blocking(partial(blobs.scrub, [sha256])):
+                    await InputDownload(
+                        self._context.fetch, missing, lambda _done, _total: None
+                    ).run()
+            except BlobError as error:
+                self.preempt(f"the new self-play model is unavailable: {error}")
+                return
+            self._log.write(f"switching to model {sha256[:12]}")
+            await process.send_model(self._models.record_sent(sha256, blobs.path(sha256)))
 
     def _record_progress(self, progress: Progress) -> None:
         self.progress, self.progress_at = progress, self._context.clock.now()

@@ -7,11 +7,16 @@ from contextlib import contextmanager
 from itertools import takewhile
 
 from ringrift.node.health.machine import GpuReading
+from ringrift.node.runtime.gpu_features import GpuCheckReport, list_disabled_features
+from ringrift.node.runtime.settings import GpuSettings
 from ringrift.node.worker.kinds import get_job_handler, job_kind
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE as VISIBLE_DEVICES_VARIABLE
 from ringrift.train.base.gpus import format_cuda_unavailable
-from ringrift.wire.job import Failed, Finished, JobSpec
+from ringrift.wire.job import Failed, Finished, GpuFeature, JobSpec
+from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.views import GpuView
+
+MAX_REASON_CHARS = 200
 
 
 def select_visible_gpus(
@@ -46,13 +51,30 @@ def choose_training_gpus(
 
 
 class GpuAllocator:
-    """GPU assignments: training reserves all free GPUs, and other jobs share the least loaded GPU.
+    """GPU assignments: training reserves free GPUs, and other jobs share the least loaded GPU.
 
-    An unresponsive GPU is skipped until it responds. A GPU that a job could not use is skipped
-    until the node restarts, as are all GPUs if `cuda_available` is false.
+    An unresponsive GPU is skipped until it responds. A GPU that failed its self-test or that a job
+    could not use is skipped until the node restarts, as are all GPUs if `cuda_available` is false.
+
+    Attributes:
+        awaits_self_test: Whether the self-test must finish before the node claims work.
+        rejected: The error of each GPU that failed its self-test.
+        fallbacks: The error of each feature that failed and is disabled until the node restarts.
+        gflops: The measured speed of the slowest GPU.
     """
 
-    def __init__(self, names: Sequence[str], *, cuda_available: bool = True) -> None:
+    def __init__(
+        self,
+        names: Sequence[str],
+        *,
+        cuda_available: bool = True,
+        settings: GpuSettings | None = None,
+    ) -> None:
+        self._settings = settings or GpuSettings(self_test=False)
+        self.awaits_self_test = self._settings.self_test and cuda_available and bool(names)
+        self.rejected: Mapping[str, str] = {}
+        self.fallbacks: dict[GpuFeature, str] = {}
+        self.gflops: int | None = None
         self._job_counts = Counter(dict.fromkeys(names, 0))
         self._reserved = Counter[str]()
         self._work: dict[str, Counter[str]] = {name: Counter() for name in names}
@@ -68,9 +90,30 @@ class GpuAllocator:
     @property
     def available(self) -> tuple[str, ...]:
         """The GPUs that can currently be assigned to jobs."""
-        return tuple(
-            gpu for gpu in self._job_counts if gpu not in (*self._unresponsive, *self._failed)
-        )
+        unusable = {*self._unresponsive, *self._failed, *self.rejected}
+        return tuple(gpu for gpu in self._job_counts if gpu not in unusable)
+
+    @property
+    def disabled_features(self) -> tuple[GpuFeature, ...]:
+        """The features that the settings turn off or that have failed."""
+        return (*list_disabled_features(self._settings), *self.fallbacks)
+
+    @property
+    def memory_bytes(self) -> int | None:
+        """The memory of the smallest available GPU, if it is known."""
+        usable = (gpu for gpu in self._detected if any(map(gpu.matches, self.available)))
+        return min((gpu.memory_bytes for gpu in usable if gpu.memory_bytes), default=None)
+
+    def apply_self_test(self, report: GpuCheckReport) -> None:
+        """Stop using the GPUs and features that failed, and allow work to start."""
+        self.rejected, self.awaits_self_test = report.unusable, False
+        self.fallbacks.update(report.fallbacks)
+        self.gflops = max(1, round(min(report.flops.values()) / 1e9)) if report.flops else None
+
+    def record_fallback(self, feature: GpuFeature, reason: str) -> None:
+        """Disable a feature that failed in a job or inference server."""
+        if feature not in self.disabled_features:
+            self.fallbacks[feature] = REDACTOR.redact(reason)[:MAX_REASON_CHARS]
 
     def update(self, detected: Sequence[GpuReading]) -> str:
         """Record which GPUs respond. Return a summary of any unusable GPUs, or an empty string."""
@@ -115,19 +158,20 @@ class GpuAllocator:
         )
 
     @contextmanager
-    def allocate(self, job: JobSpec) -> Generator[str]:
-        """Assign GPUs to a job for the duration of the block.
+    def allocate(self, job: JobSpec, limit: int = 1) -> Generator[str]:
+        """Assign up to `limit` GPUs to a job for the duration of the block.
 
         Yields:
             The job's `CUDA_VISIBLE_DEVICES`. It is empty if no GPU is available, because leaving
             the variable unset would put every job on the first GPU.
         """
         job_counts = {gpu: self._job_counts[gpu] for gpu in self.available}
-        if not job_counts:
+        if not job_counts or not limit:
             yield ""
             return
         kind = job_kind(job)
-        if limit := get_job_handler(job).max_reserved_gpus(job):
+        if get_job_handler(job).reserves_gpus:
+            limit = 1 if "multi_gpu" in self.disabled_features else limit
             gpus = reserved = choose_training_gpus(job_counts, (+self._reserved).keys(), limit)
         else:
             gpus, reserved = (min(job_counts, key=job_counts.__getitem__),), ()

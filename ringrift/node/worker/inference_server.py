@@ -4,6 +4,7 @@ The node owns the listening socket and passes it to the server, so clients queue
 starts or restarts. The server exits after an idle period.
 """
 
+import signal
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -15,13 +16,14 @@ import trio
 from ringrift.node.net.server import bind_unix
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
-from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
+from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE, GpuAllocator
 from ringrift.node.worker.helpers import open_helper, wait_for_exit
 from ringrift.processes import PYTHON
 from ringrift.train.inference.serving import socket_name
 
 COMMAND: Final = (*PYTHON, "-m", "ringrift.train.inference.serving", "cuda")
-"""The server's command line. The listening socket's file descriptor is appended."""
+"""The server's command line. The listening socket's file descriptor and the disabled GPU features
+are appended."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("evaluator")
 
@@ -33,8 +35,15 @@ class InferenceServerExitError(RuntimeError):
 class InferenceServerLauncher:
     """The launcher of one GPU's inference server, which serves the jobs under `directory`."""
 
-    def __init__(self, directory: Path, gpu: str, command: Sequence[str] = COMMAND) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        gpu: str,
+        command: Sequence[str] = COMMAND,
+        devices: GpuAllocator | None = None,
+    ) -> None:
         self._directory, self._gpu, self._command = directory, gpu, command
+        self._devices = devices or GpuAllocator(())
 
     async def run(self, reporter: LoopReporter) -> None:
         """Start the server whenever a client connects, until cancelled."""
@@ -65,7 +74,7 @@ class InferenceServerLauncher:
 
     async def _serve(self, listener: int, reporter: LoopReporter) -> None:
         async with open_helper(
-            (*self._command, str(listener)),
+            (*self._command, str(listener), *self._devices.disabled_features),
             self._directory,
             files=[listener],
             variables={VISIBLE_DEVICES_VARIABLE: self._gpu},
@@ -73,4 +82,6 @@ class InferenceServerLauncher:
             reporter.report({"pid": process.pid}, "serving inference for self-play")
             reason = await wait_for_exit(process, lambda line: log.warning(line, card=self._gpu))
         if process.returncode:
+            if -process.returncode not in (signal.SIGKILL, signal.SIGTERM):
+                self._devices.record_fallback("graphs", f"the inference server crashed: {reason}")
             raise InferenceServerExitError(reason)

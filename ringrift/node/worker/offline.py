@@ -84,7 +84,14 @@ def plan_offline_work(
         samples, _ = count_selfplay_samples(state, name, settings)
         work = build_selfplay_item(name, settings, samples=samples).payload
         if config.mode == "active" and isinstance(work, SelfplayWork):
-            planned.append((name, msgspec.structs.replace(work, weights=config.generator)))
+            planned.append(
+                (
+                    name,
+                    msgspec.structs.replace(
+                        work, weights=config.get_selfplay_model(has_gpu=row.has_gpu)
+                    ),
+                )
+            )
     return planned or "no configuration is active"
 
 
@@ -229,6 +236,7 @@ class OfflineSelfplay:
             if work.weights is not None:  # Discard corrupt weights; `build_job` then reports them.
                 await self._blocking(partial(context.blobs.scrub, [work.weights]))
             job = await self._blocking(partial(SelfplayHandler().build_job, work, context))
+            gpus = await self._blocking(partial(SelfplayHandler().count_useful_gpus, job))
             await self._blocking(claim_dir.create)
             process = JobProcess(
                 self._workspace.command, job, claim_dir.directory, limits, AwakeClock()
@@ -236,7 +244,7 @@ class OfflineSelfplay:
             self._processes[number] = process
             process.on_stderr = job_log.feed_output
             async with job_log.writing():
-                with self._workspace.devices.allocate(job) as device:
+                with self._workspace.devices.allocate(job, gpus) as device:
                     job_log.write_start(job, device)
                     result = await process.run(on_start, on_line, device)
                 job_log.end_output()

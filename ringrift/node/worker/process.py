@@ -26,7 +26,7 @@ from ringrift.node.runtime.reporting import signal_name
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
 from ringrift.node.worker.stall import StallDetector, measure_cpu_usage
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.job import Failed, Finished, JobLine, JobSpec, Progress
+from ringrift.wire.job import Failed, Finished, JobLine, JobSpec, Progress, Weights
 from ringrift.wire.redaction import REDACTOR
 
 MAX_LINE_BYTES = 2 << 20
@@ -125,6 +125,12 @@ class JobProcess:
         """Stop the job and fail it with `reason`, even if it reports success."""
         self._error = self._error or reason
         self._stop.set()
+
+    async def send_model(self, weights: Weights) -> None:
+        """Request that a job that has reported `ModelLoaded` switch to another model."""
+        assert self._process is not None and self._process.stdin is not None
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+            await self._process.stdin.send_all(msgspec.json.encode(weights) + b"\n")
 
     def send_signal(self, number: signal.Signals) -> None:
         """Send a signal to the job's process group, if it is running."""

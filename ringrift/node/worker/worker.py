@@ -289,18 +289,12 @@ class Worker:
                 attempt.stop("the claim is no longer valid")
             elif drain_reason is not None:
                 attempt.stop(drain_reason)
-            elif attempt.is_preemptible and (reason := self._find_preemption_reason(attempt)):
-                attempt.preempt(reason)
+            elif attempt.is_preemptible and self._is_near_timeout(attempt):
+                attempt.preempt("time limit reached")
+            elif attempt.is_preemptible:
+                attempt.follow_selfplay_model()
             elif attempt.is_resumable and self._is_near_timeout(attempt):
                 attempt.stop_at_time_limit()
-
-    def _find_preemption_reason(self, attempt: Attempt) -> str | None:
-        item = attempt.item
-        if reason := attempt.handler.get_outdated_reason(
-            item.payload, item.config, self._replica.state
-        ):
-            return reason
-        return "time limit reached" if self._is_near_timeout(attempt) else None
 
     def _is_near_timeout(self, attempt: Attempt) -> bool:
         elapsed_s = self._awake_clock.now() - attempt.started_at

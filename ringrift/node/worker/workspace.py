@@ -194,7 +194,10 @@ class Workspace:
         """Return one background loop per GPU to manage its inference server."""
         # Name the loops by index, because some GPU UUIDs are too long for gossip.
         return [
-            Loop(f"evaluator-{number}", InferenceServerLauncher(self.directory, gpu).run)
+            Loop(
+                f"evaluator-{number}",
+                InferenceServerLauncher(self.directory, gpu, devices=self.devices).run,
+            )
             for number, gpu in enumerate(self.devices.names)
         ]
 

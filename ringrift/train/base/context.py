@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from ringrift.wire.job import JobLine, Progress
+from ringrift.wire.job import JobLine, Progress, Weights
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,11 +15,13 @@ class JobContext:
         clock: Returns monotonic time in seconds.
         emit: Sends a message to the parent process.
         stopping: Returns True once the job should stop.
+        requested_model: Returns the model that the parent last sent to a reloadable job.
     """
 
     clock: Callable[[], float]
     emit: Callable[[JobLine], None]
     stopping: Callable[[], bool]
+    requested_model: Callable[[], Weights | None] = lambda: None
 
 
 class StopFlag:

@@ -3,12 +3,18 @@
 For small networks, launching kernels layer by layer takes longer than running them. A CUDA graph
 needs only one launch but has a fixed shape, so batches are padded to the next captured size.
 
-This module follows the PyTorch documentation and has never run on a CUDA device. Its callers are
-tested with fakes.
+All graphs share one memory pool. Destroying any graph releases the cuBLAS workspace that the others
+still use (pytorch/pytorch#193402), so the pool must never be returned to the driver. Sharing is
+safe because graphs replay one at a time and their outputs are copied immediately.
+
+This module has run only on a simulated CUDA device. `train.gpu_check` tests it on real hardware.
 """
 
+import gc
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache
 from typing import Any, cast
 
 import numpy as np
@@ -40,6 +46,34 @@ def is_gpu_usable() -> bool:
     return True
 
 
+def upload(tensor: Tensor, device: torch.device) -> Tensor:
+    """Move a tensor to a device. A copy to a GPU goes through pinned memory and does not block."""
+    if device.type != "cuda" or tensor.device.type == "cuda":
+        return tensor.to(device)
+    return tensor.pin_memory().to(device, non_blocking=True)
+
+
+@cache
+def _create_graph_pool() -> tuple[Any, torch.cuda.CUDAGraph]:
+    """Return the process's graph memory pool, and the permanent graph that keeps it alive."""
+    pool, keeper = torch.cuda.graph_pool_handle(), torch.cuda.CUDAGraph()
+    with _pause_garbage_collection(), torch.cuda.graph(keeper, pool=pool):
+        torch.zeros(1, device="cuda")
+    return pool, keeper
+
+
+@contextmanager
+def _pause_garbage_collection() -> Generator[None]:
+    """Prevent collections, which would abort a capture by destroying other CUDA objects."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
 def capture_graph(forward: Forward, given: Tensor) -> Replay:
     """Capture `forward(given)` as a CUDA graph."""
     side_stream = torch.cuda.Stream()
@@ -48,8 +82,8 @@ def capture_graph(forward: Forward, given: Tensor) -> Replay:
         for _ in range(_WARMUP_RUNS):
             forward(given)
     torch.cuda.current_stream().wait_stream(side_stream)
-    graph = torch.cuda.CUDAGraph()
-    with torch.cuda.graph(graph):
+    (pool, _), graph = _create_graph_pool(), torch.cuda.CUDAGraph()
+    with _pause_garbage_collection(), torch.cuda.graph(graph, pool=pool):
         outputs = forward(given)
 
     def replay() -> tuple[Tensor, Tensor]:
@@ -67,6 +101,9 @@ def pin_memory(memory: NDArray[np.float32]) -> Callable[[], None]:
     runtime = cast(Any, torch.cuda.cudart())
     address = memory.ctypes.data
     if int(runtime.cudaHostRegister(address, memory.nbytes, 0)) != 0:
+        # The error stays pending until a kernel launch raises it, and PyTorch cannot clear it.
+        with suppress(RuntimeError):
+            torch.empty(1, device="cuda").zero_()
         _LOG.warning("Cannot pin shared memory for this GPU. Inference will be slower.")
         return lambda: None
 
@@ -96,7 +133,8 @@ class GraphedForward:
             return self._forward(planes)
         if size not in self._graphs:
             inputs = planes.new_zeros((size, *planes.shape[1:]))
-            inputs = inputs.contiguous(memory_format=torch.channels_last)
+            if inputs.dim() == 4:
+                inputs = inputs.contiguous(memory_format=torch.channels_last)
             self._graphs[size] = inputs, self._capture(self._forward, inputs)
         inputs, replay = self._graphs[size]
         inputs[:rows] = planes

@@ -1,10 +1,15 @@
 """GPU assignment and GPU errors of a job."""
 
 import os
+import socket
+from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 VISIBLE_DEVICES_VARIABLE: Final = "CUDA_VISIBLE_DEVICES"
 """Environment variable that selects the GPUs available to a process."""
+PROCESS_GROUP_VARIABLE: Final = "RINGRIFT_TEAM"
+"""Environment variable holding the rank, world size, micro-batch count and shared directory."""
 OUT_OF_MEMORY_MESSAGE: Final = "GPU out of memory"
 
 
@@ -30,6 +35,19 @@ class GpuOutOfMemoryError(GpuError):
 def assigned_gpus() -> tuple[str, ...]:
     """Return the GPUs assigned to this process."""
     return tuple(filter(None, os.environ.get(VISIBLE_DEVICES_VARIABLE, "").split(",")))
+
+
+def build_rank_environment(
+    gpus: Sequence[str], rank: int, folder: Path, micro_batches: int = 1
+) -> dict[str, str]:
+    """Return one local rank's variables, which bind Gloo and NCCL to the loopback interface."""
+    loopback = next(name for _, name in socket.if_nameindex() if name.startswith("lo"))
+    return {
+        "GLOO_SOCKET_IFNAME": loopback,
+        "NCCL_SOCKET_IFNAME": f"={loopback}",
+        VISIBLE_DEVICES_VARIABLE: gpus[rank],
+        PROCESS_GROUP_VARIABLE: f"{rank} {len(gpus)} {micro_batches} {folder.absolute()}",
+    }
 
 
 def format_cuda_unavailable(card: str) -> str:

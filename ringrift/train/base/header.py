@@ -9,6 +9,7 @@ from typing import Any, BinaryIO, Final, cast
 import msgspec
 
 from ringrift.wire.decoding import convert
+from ringrift.wire.presets import is_cpu_sized
 
 _LENGTH_BYTES: Final = 8
 MAX_HEADER_BYTES: Final = 1 << 20
@@ -104,6 +105,12 @@ def has_lookahead(path: Path) -> bool:
     """Return whether the model at `path` uses lookahead features."""
     trunk = _read_trunk_spec(path)
     return trunk is not None and trunk.outlook
+
+
+def benefits_from_gpu(path: Path) -> bool:
+    """Return whether inference for the model at `path` should run on a GPU if there is one."""
+    t = _read_trunk_spec(path)
+    return t is None or not is_cpu_sized(t.blocks + t.attention, t.channels, lookahead=t.outlook)
 
 
 def _read_trunk_spec(path: Path) -> _TrunkSpec | None:

@@ -1,28 +1,20 @@
-"""Convert shards into training samples and load the training window.
-
-Each shard is replayed once, and its samples are cached in a deterministic NPZ file (an *export*).
-An export records its format, engine and shard, and a hash of its arrays. Stale or damaged exports
-are logged and rebuilt.
+"""Convert games into training samples.
 
 Positions are stored as engine states and encoded per batch. This is an order of magnitude smaller
 than input planes and keeps the cache independent of the encoding and symmetries. Seats are absolute
 throughout.
 """
 
-import json
-import zipfile
-import zlib
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from hashlib import sha256
-from pathlib import Path
-from typing import Any, cast
+from itertools import compress
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
-from ringrift.engine.jit import ENGINE_FOLDER, sources_digest
 from ringrift.engine.state import (
     CELLS,
     COLLAPSED,
@@ -35,11 +27,9 @@ from ringrift.engine.state import (
     Tables,
     tables_for,
 )
-from ringrift.train.base.artifacts import write_file
 from ringrift.train.data.replay import Decisions, Replayer
-from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader, read_shard
+from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader
 from ringrift.train.search.tree import WIN_SHARE
-from ringrift.wire.job import Weights as LocalFile
 
 # Horizon of the n-step value target, in turns per player.
 HORIZON_TURNS = 2
@@ -138,6 +128,8 @@ class Dataset:
         turns: int32[G], final turn number.
         holdout: bool[G], whether the game is in the validation set.
         source: bytes[G], hash or name of the model that played the game.
+        actions: int32[M], the policy index of each entry in `policy`. If None, batches take longer
+            to build, because the legal choices have to be generated.
     """
 
     config: str
@@ -155,6 +147,7 @@ class Dataset:
     turns: NDArray[np.int32]
     holdout: NDArray[np.bool_]
     source: NDArray[np.bytes_]
+    actions: NDArray[np.int32] | None = None
 
     @property
     def rows(self) -> int:
@@ -210,6 +203,7 @@ def take_newest_games(data: Dataset, games: int) -> Dataset:
         config=data.config,
         offsets=data.offsets[row:] - choice,
         policy=data.policy[choice:],
+        actions=None if data.actions is None else data.actions[choice:],
         starts=data.starts[first:] - row,
         **fields,
     )
@@ -223,8 +217,10 @@ def concatenate_datasets(parts: Sequence[Dataset]) -> Dataset:
         name: np.concatenate([getattr(part, name) for part in parts])
         for name in (*ROW_FIELDS, *GAME_FIELDS, "policy")
     }
+    actions = [part.actions for part in parts if part.actions is not None]
     return Dataset(
         config=parts[0].config,
+        actions=np.concatenate(actions) if len(actions) == len(parts) else None,
         offsets=_concatenate_offsets([part.offsets for part in parts], choices),
         starts=_concatenate_offsets([part.starts for part in parts], rows),
         **joined,
@@ -238,71 +234,7 @@ def _concatenate_offsets(
     return np.concatenate([*inner, firsts[-1:]]).astype(np.int64)
 
 
-VERSION = 4
 _POLICY_TOLERANCE = 0.05  # float16 has a relative error of up to 0.0005
-
-
-_UNREADABLE = (OSError, ValueError, KeyError, EOFError, zipfile.BadZipFile, zlib.error)
-
-
-def export_path(directory: Path, shard: LocalFile) -> Path:
-    return directory / f"{shard.sha256}.rows.npz"
-
-
-def load_or_export(
-    directory: Path, config: Config, shard: LocalFile, note: Callable[[str], None]
-) -> tuple[Dataset, str]:
-    """Return a shard's samples and their SHA-256, building the cache file if necessary.
-
-    A damaged or stale cache file is reported through `note` and replaced.
-
-    Raises:
-        RecordError: The shard is damaged.
-        DatasetError: The shard is for another game configuration.
-    """
-    path = export_path(directory, shard)
-    if path.exists():
-        try:
-            return read_export(path, config, shard.sha256)
-        except DatasetError as error:
-            note(f"{error} Rebuilding it.")
-    header, games = read_shard(Path(shard.path), shard.sha256)
-    if header.config != config.name:
-        raise DatasetError(f"{shard.path} contains {header.config} games, expected {config.name}.")
-    rows = build_dataset(config, header, games)
-    digest = _digest(rows)
-    metadata = json.dumps(_cache_key(config, shard.sha256) | {"rows": rows.rows, "sha256": digest})
-    arrays = {name: getattr(rows, name) for name in FIELDS}
-    write_file(path, lambda out: np.savez_compressed(out, about=np.array(metadata), **arrays))
-    return rows, digest
-
-
-def has_export(directory: Path, config: Config, shard: LocalFile) -> bool:
-    """Return whether a shard has an up-to-date cache file, without verifying its arrays."""
-    path = export_path(directory, shard)
-    try:
-        with path.open("rb") as file, np.load(file, allow_pickle=False) as arrays:
-            metadata = cast(dict[str, Any], json.loads(str(arrays["about"])))
-    except _UNREADABLE:
-        return False
-    return _cache_key(config, shard.sha256).items() <= metadata.items()
-
-
-def read_export(path: Path, config: Config, shard_sha256: str) -> tuple[Dataset, str]:
-    """Return cached samples and their SHA-256. Raise DatasetError if stale or damaged."""
-    try:
-        with path.open("rb") as file, np.load(file, allow_pickle=False) as arrays:
-            metadata = cast(dict[str, Any], json.loads(str(arrays["about"])))
-            fields = {name: arrays[name] for name in FIELDS}
-    except _UNREADABLE as error:
-        raise DatasetError(f"{path} is not a readable sample cache ({error}).") from error
-    for name, expected in _cache_key(config, shard_sha256).items():
-        if metadata.get(name) != expected:
-            raise DatasetError(f"{path} has {name} {metadata.get(name)}, expected {expected}.")
-    rows = Dataset(config=config.name, **fields)
-    if _digest(rows) != metadata.get("sha256"):
-        raise DatasetError(f"{path} is damaged: checksum mismatch.")
-    return rows, metadata["sha256"]
 
 
 def build_dataset(config: Config, header: ShardHeader, games: Sequence[GameRecord]) -> Dataset:
@@ -329,21 +261,6 @@ def build_dataset(config: Config, header: ShardHeader, games: Sequence[GameRecor
     return concatenate_datasets(parts)
 
 
-def _cache_key(config: Config, shard_sha256: str) -> dict[str, Any]:
-    # The state layout depends on the engine's source, so any change to it invalidates the cache.
-    engine = sources_digest(ENGINE_FOLDER)
-    return {"version": VERSION, "config": config.name, "shard": shard_sha256, "engine": engine}
-
-
-def _digest(rows: Dataset) -> str:
-    digest = sha256()
-    for name in FIELDS:
-        array = cast(NDArray[Any], getattr(rows, name))
-        digest.update(f"{name} {array.dtype.str} {array.shape}\n".encode())
-        digest.update(np.ascontiguousarray(array).data)
-    return digest.hexdigest()
-
-
 def _extract_samples(
     tables: Tables, header: ShardHeader, game: GameRecord, decisions: Decisions
 ) -> Dataset:
@@ -360,6 +277,7 @@ def _extract_samples(
         states=states,
         offsets=np.concatenate([[0], np.cumsum(sizes)]).astype(np.int64),
         policy=np.concatenate([np.zeros(0, np.float16), *policies]),
+        actions=np.concatenate([np.zeros(0, np.int32), *compress(decisions.actions, full)]),
         full=full,
         later=n_step_value_targets(states[:, TURN].astype(np.int64), searched, outcome),
         surprise=np.array([row.surprise for row in game.rows], dtype=np.float32),
@@ -395,142 +313,3 @@ def _cell_owners(tables: Tables, final: Row) -> NDArray[np.int8]:
     content = final[CELLS : CELLS + tables.cells].astype(np.int64)
     owner = np.where(content >= STACK, content - STACK, content - COLLAPSED) + 1
     return np.where((content == EMPTY) | (content < COLLAPSED), 0, owner).astype(np.int8)
-
-
-CAPACITY_FACTOR = 1.25
-"""Spare buffer capacity, in case older games are longer than the newest ones."""
-MIN_EXPECTED_FULL_SHARE = 0.2
-"""Lower bound on the share of full-search samples that is assumed when allocating buffers."""
-
-
-@dataclass(frozen=True, slots=True)
-class TrainingWindow:
-    """A dataset and a deterministic hash that identifies its games."""
-
-    dataset: Dataset
-    sha256: str
-
-
-def load_training_window(
-    directory: Path,
-    config: Config,
-    shards: Sequence[LocalFile],
-    *,
-    window_rows: int,
-    most_bytes: int = 4 << 30,
-    progress: Callable[[int, int], None],
-    stop: Callable[[], bool],
-    note: Callable[[str], None],
-) -> TrainingWindow | None:
-    """Load the newest complete games that fit the window, and always at least one.
-
-    Args:
-        directory: The sample cache directory.
-        config: The game configuration.
-        shards: Available shards, oldest first.
-        window_rows: Maximum number of full-search samples.
-        most_bytes: Memory limit. Reaching it truncates the window and logs a message.
-        progress: Called with (full-search samples loaded, `window_rows`) after each shard.
-        stop: Polled before each shard.
-        note: Logs a message.
-
-    Returns:
-        The window, or None if `stop` returned True.
-
-    Raises:
-        RecordError: A shard is damaged.
-        DatasetError: A shard is for another configuration, or there are no full-search samples.
-    """
-    window: _WindowBuffer | None = None
-    name = sha256(config.name.encode())
-    rows = size = 0
-    for shard in reversed(shards):
-        if stop():
-            return None
-        shard_data, digest = load_or_export(directory, config, shard, note)
-        games = _count_games_that_fit(shard_data, window_rows - rows, at_least=0 if window else 1)
-        size += shard_data.states.nbytes + shard_data.policy.nbytes
-        if window and size > most_bytes:
-            note(f"Training window truncated to {rows} full-search samples to fit in memory.")
-            break
-        if games:
-            part = take_newest_games(shard_data, games)
-            window = window or _WindowBuffer(part, window_rows)
-            window.prepend(part)
-            name.update(f"\n{digest} {games}".encode())
-            rows += part.full_rows
-        progress(min(rows, window_rows), window_rows)
-        if games < shard_data.games:
-            break
-    if window is None or not rows:
-        raise DatasetError("The shards contain no full-search samples. Play more games.")
-    return TrainingWindow(window.dataset(), name.hexdigest())
-
-
-class _WindowBuffer:
-    """Preallocated arrays for about `rows` full-search samples, filled from newest to oldest.
-
-    The OS commits only the pages that are written, so this needs half the peak memory of
-    concatenating at the end.
-    """
-
-    def __init__(self, template: Dataset, rows: int) -> None:
-        # Imported games may have few policy targets or none, which would inflate the estimate.
-        full_rows = max(1, template.full_rows, MIN_EXPECTED_FULL_SHARE * template.rows)
-        scale = 1 + CAPACITY_FACTOR * rows / full_rows
-        self._config = template.config
-        self._arrays: dict[str, NDArray[Any]] = {}
-        self._begin: dict[str, int] = {}
-        for name in (*ROW_FIELDS, *GAME_FIELDS, "policy"):
-            array: NDArray[Any] = getattr(template, name)
-            self._begin[name] = int(scale * len(array))
-            self._arrays[name] = np.empty((self._begin[name], *array.shape[1:]), array.dtype)
-        self._sizes: dict[str, list[NDArray[np.int64]]] = {"offsets": [], "starts": []}
-
-    def prepend(self, part: Dataset) -> None:
-        """Copy `part` in front of the existing samples."""
-        for name in self._arrays:
-            taken: NDArray[Any] = getattr(part, name)
-            if len(taken) > self._begin[name]:
-                self._grow(name, len(taken))
-            end = self._begin[name]
-            self._begin[name] = end - len(taken)
-            self._arrays[name][end - len(taken) : end] = taken
-        self._sizes["offsets"].append(np.diff(part.offsets))
-        self._sizes["starts"].append(np.diff(part.starts))
-
-    def _grow(self, name: str, min_extra: int) -> None:
-        """Reallocate an array with more free space at the front."""
-        old, begin = self._arrays[name], self._begin[name]
-        more = max(min_extra, len(old) // 2)
-        larger = np.empty((more + len(old), *old.shape[1:]), old.dtype)
-        larger[more + begin :] = old[begin:]
-        self._arrays[name], self._begin[name] = larger, more + begin
-
-    def dataset(self) -> Dataset:
-        """Return the samples added so far."""
-        fields: dict[str, Any] = {
-            name: array[self._begin[name] :] for name, array in self._arrays.items()
-        }
-        for name, sizes in self._sizes.items():
-            fields[name] = np.concatenate([[0], *sizes[::-1]]).cumsum().astype(np.int64)
-        return Dataset(config=self._config, **fields)
-
-
-def prune_exports(directory: Path, shards: Sequence[LocalFile]) -> None:
-    """Delete the cache files in `directory` that do not belong to `shards`."""
-    kept = {export_path(directory, shard) for shard in shards}
-    for path in directory.glob("*.rows.npz"):
-        if path not in kept:
-            path.unlink(missing_ok=True)
-
-
-def _count_games_that_fit(data: Dataset, capacity: int, at_least: int) -> int:
-    """Count the newest games that together have at most `capacity` full-search samples.
-
-    The result is no smaller than `at_least`, provided that the dataset has that many games.
-    """
-    before = np.concatenate([[0], np.cumsum(data.full)])
-    full = np.diff(before[data.starts])
-    within = int((np.cumsum(full[::-1]) <= capacity).sum())
-    return max(within, min(at_least, data.games))

@@ -16,7 +16,7 @@ from multiprocessing.sharedctypes import RawArray
 from pathlib import Path
 
 from ringrift.engine.config import Config
-from ringrift.train.data.dataset import has_export, load_or_export
+from ringrift.train.data.sample_cache import has_export, open_export
 from ringrift.wire.job import Weights as LocalFile
 
 _POLL_INTERVAL_S = 0.5
@@ -33,9 +33,11 @@ def export_missing(
     """Build the missing cache files in `directory` with up to `processes` processes.
 
     This is only an optimization, and does nothing with fewer than two processes or missing files.
-    `dataset.load_or_export` later handles any skipped shards and reports damaged ones.
+    `sample_cache.open_export` later handles any skipped shards and reports damaged ones.
     `progress(done, missing)` is called at least twice per second.
     """
+    if processes < 2:
+        return
     missing = [shard for shard in shards if not has_export(directory, config, shard)]
     processes = min(processes, len(missing))
     if processes < 2:
@@ -80,7 +82,5 @@ def _export_shards(
             return
         # The error is raised again when the training window is loaded.
         with suppress(ValueError, OSError):
-            load_or_export(
-                directory, config, shard, lambda message: print(message, file=sys.stderr)
-            )
+            open_export(directory, config, shard, lambda message: print(message, file=sys.stderr))
         done[index] += 1

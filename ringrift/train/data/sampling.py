@@ -17,6 +17,7 @@ from ringrift.train.data.game_quality import score_games
 
 # Relative sampling weight of cheap-search samples, which have no policy target.
 CHEAP_ROW_WEIGHT = 0.1
+NO_FULL_SAMPLES = "The shards contain no full-search samples. Play more games."
 
 
 def row_weights(data: Dataset, strategy: NDArray[np.float32]) -> NDArray[np.float64]:
@@ -30,7 +31,7 @@ def row_weights(data: Dataset, strategy: NDArray[np.float32]) -> NDArray[np.floa
     is_training = ~data.held_out
     full = data.full & is_training
     if not full.any():
-        raise DatasetError("The shards contain no full-search samples. Play more games.")
+        raise DatasetError(NO_FULL_SAMPLES)
     weights = np.where(data.full, 1.0, CHEAP_ROW_WEIGHT)
     return np.where(is_training, weights * strategy / strategy[is_training].mean(), 0.0)
 
@@ -47,6 +48,29 @@ def draw_rows(weights: NDArray[np.float64], budget: int, *, seed: int) -> NDArra
         one_pass = rng.permutation(np.repeat(np.arange(len(weights)), times))
         drawn = np.concatenate([drawn, one_pass])
     return drawn[:budget]
+
+
+def draw_uniformly(full: int, cheap: int, budget: int, *, seed: int) -> NDArray[np.int64]:
+    """Like `draw_rows` for `full` full-search samples followed by `cheap` others, with no strategy.
+
+    Time and memory depend on `budget` instead of the number of samples.
+
+    Raises:
+        DatasetError: `full` is 0.
+    """
+    if not full:
+        raise DatasetError(NO_FULL_SAMPLES)
+    rng, drawn = np.random.default_rng(seed), np.empty(budget, np.int64)
+    cheap_share = CHEAP_ROW_WEIGHT * cheap / (full + CHEAP_ROW_WEIGHT * cheap)
+    is_cheap = rng.permutation(budget) < int(cheap_share * budget + rng.random())
+    for mask, first, count in ((~is_cheap, 0, full), (is_cheap, full, cheap)):
+        wanted = int(mask.sum())
+        passes = [
+            rng.choice(count, min(count, wanted - done), replace=False)
+            for done in range(0, wanted, max(1, count))
+        ]
+        drawn[mask] = first + np.concatenate([np.zeros(0, np.int64), *passes])
+    return drawn
 
 
 Array = NDArray[np.float32]

@@ -17,6 +17,7 @@ ones.
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -262,15 +263,15 @@ class GameBatch:
         if variety.opponent is not None:
             self._baselines[variety.opponent] = baseline(variety.opponent, tables)
         self._carried: deque[_Game] = deque()
-        max_simulations = max(budgets.full.simulations, budgets.cheap.simulations)
-        self._search = Search(
+        self._create_search = partial(
+            Search,
             tables,
-            evaluator,
             slots=min(slots, games),
-            simulations=max_simulations,
+            simulations=max(budgets.full.simulations, budgets.cheap.simulations),
             symmetric=True,
             threads=threads,
         )
+        self._search = self._create_search(evaluator)
         self._running: list[_Game | None] = [None] * self._search.slots
         self.decisions = 0
 
@@ -310,6 +311,15 @@ class GameBatch:
                 if step := self._focus.choose_branch_step(game.rows, game.rng):
                     self._branches.append(game.moves[:step])
         return finished
+
+    def replace_model(self, evaluator: SearchEvaluator, source: str) -> None:
+        """Continue all games with another model, restarting the searches in progress."""
+        evaluations, self._source = self._search.evaluations, source
+        self._search = self._create_search(evaluator)
+        self._search.evaluations = evaluations
+        for slot, game in enumerate(self._running):
+            if game is not None:
+                self._begin_search(slot, game)
 
     def resume_games(self, games: Sequence[UnfinishedGame]) -> None:
         """Queue saved games ahead of new ones.

@@ -2,7 +2,8 @@
 
 A shard is written every `games_per_shard` games, or earlier if an ongoing job's games are slow.
 When the job stops, the remaining finished games go into a final shard and unfinished games go into
-the carry file. A later run can resume them, even with a different model.
+the carry file. A later run can resume them, even with a different model. A reloadable job
+changes its model without stopping, and starts a new shard when it does.
 """
 
 import logging
@@ -11,6 +12,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
+
+from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
@@ -29,14 +32,17 @@ from ringrift.train.games.focus import FocusSettings
 from ringrift.train.games.sampler import GameSampler
 from ringrift.train.games.warm_start import WarmStartGames
 from ringrift.train.inference.serving.client import ServerLostError
+from ringrift.train.network.weights import WeightsError
 from ringrift.train.search.search import Budget, SearchEvaluator
 from ringrift.wire.job import (
     ENDLESS_GAMES,
     GAMES_UNIT,
     Finished,
+    ModelLoaded,
     SelfplayDone,
     SelfplayJob,
     ShardWritten,
+    Weights,
 )
 
 _LOG = logging.getLogger(__name__)
@@ -79,15 +85,21 @@ class ShardTimer:
         self.started_at, self.interval_s = now, min(2 * self.interval_s, MAX_SHARD_S)
 
 
-def run_selfplay(job: SelfplayJob, evaluator: SearchEvaluator, world: JobContext) -> Finished:
+def run_selfplay(
+    job: SelfplayJob,
+    evaluator: SearchEvaluator,
+    world: JobContext,
+    load: Callable[[Weights], SearchEvaluator] | None = None,
+) -> Finished:
     """Play the job's games, emitting a `ShardWritten` message for each shard.
 
     A game is determined by the run that started it, its start index, the job's settings and the
-    evaluator.
+    evaluator. A reloadable job calls `load` for each new model.
 
     Raises:
         ValueError: The opponent is invalid, or a file cannot be written.
         ServerLostError: The inference server failed. Games are saved before this is raised.
+        WeightsError: A new model is invalid. Games are saved first.
     """
     tables, games = (
         tables_for(Config.parse(job.config)),
@@ -119,7 +131,13 @@ def run_selfplay(job: SelfplayJob, evaluator: SearchEvaluator, world: JobContext
         # Once all slots are full, leave the remaining carry files for other jobs.
         if not job.ongoing or batch.carried < job.parallel_games:
             _resume_from_carry(Path(carried), job.config, batch)
-    return _play_and_write(job, batch, world, lambda: _save_unfinished(job, batch))
+
+    def switch_model(weights: Weights) -> None:
+        assert load is not None
+        batch.replace_model(load(weights), weights.sha256)
+
+    switch = switch_model if job.reloadable and load is not None else None
+    return _play_and_write(job, batch, world, lambda: _save_unfinished(job, batch), switch)
 
 
 class _GameSource(Protocol):
@@ -135,7 +153,11 @@ class _GameSource(Protocol):
 
 
 def _play_and_write(
-    job: SelfplayJob, batch: _GameSource, context: JobContext, save_unfinished: Callable[[], int]
+    job: SelfplayJob,
+    batch: _GameSource,
+    context: JobContext,
+    save_unfinished: Callable[[], int],
+    switch_model: Callable[[Weights], None] | None = None,
 ) -> Finished:
     """Play games and write them to shards until the job completes or is stopped.
 
@@ -147,12 +169,23 @@ def _play_and_write(
     sampler = GameSampler(job, tables_for(Config.parse(job.config)), context.clock, time.time)
     done, decisions = 0, 0
     timer = ShardTimer(started)
-    server_error = None
+    failure = None
+    if switch_model is not None and job.weights is not None:
+        context.emit(ModelLoaded(job.weights.sha256))
     while not (complete := batch.is_finished or done >= job.games) and not context.stopping():
         try:
+            weights = context.requested_model()
+            if switch_model is not None and weights not in (None, job.weights):
+                assert weights is not None
+                if shard := buffer.flush():
+                    context.emit(_write_shard(job, shard))
+                    timer.restart(context.clock())
+                switch_model(weights)
+                job = replace(job, weights=weights)
+                context.emit(ModelLoaded(weights.sha256))
             finished = batch.step()
-        except ServerLostError as error:
-            server_error = error
+        except (ServerLostError, WeightsError) as error:
+            failure = error
             break
         for game in finished:
             done += 1
@@ -171,8 +204,8 @@ def _play_and_write(
     if rest:
         context.emit(_write_shard(job, rest))
     carried = save_unfinished()
-    if server_error is not None:
-        raise server_error
+    if failure is not None:
+        raise failure
     result = SelfplayDone(
         games=done, decisions=decisions, seconds=context.clock() - started, carried=carried
     )

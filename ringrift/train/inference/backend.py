@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.train.base.cuda import is_gpu_usable
-from ringrift.train.base.gpus import GpuUnavailableError
-from ringrift.train.base.header import has_lookahead
+from ringrift.train.base.gpus import GpuUnavailableError, assigned_gpus
+from ringrift.train.base.header import benefits_from_gpu, has_lookahead
 from ringrift.train.inference.evaluator import Evaluator, load_evaluator
 from ringrift.train.inference.serving import socket_name
 from ringrift.train.inference.serving.client import ServerUnavailableError, SharedEvaluator
@@ -33,9 +33,19 @@ def open_inference_backend(config: str) -> Generator[EvaluatorFactory]:
             shared = _connect_to_server(config, weights, seed, games)
             if shared is not None:
                 return stack.enter_context(closing(shared))
-            path, sha256 = (None, None) if weights is None else (weights.path, weights.sha256)
-            file = None if path is None else Path(path)
-            return load_evaluator(Config.parse(config), file, seed=seed, sha256=sha256)
+            parsed = Config.parse(config)
+            if weights is None:
+                return load_evaluator(parsed, None, seed=seed, device="cpu")
+            # Only the server knows which optional GPU features have passed the self-test.
+            on_gpu = bool(assigned_gpus()) and benefits_from_gpu(Path(weights.path))
+            return load_evaluator(
+                parsed,
+                Path(weights.path),
+                seed=seed,
+                sha256=weights.sha256,
+                precision="float32" if on_gpu else "auto",
+                graphs=False,
+            )
 
         yield make_evaluator
 
@@ -49,15 +59,13 @@ def _connect_to_server(
         GpuUnavailableError: The server is unavailable and PyTorch cannot use the GPU either.
     """
     gpu = os.environ.get("CUDA_VISIBLE_DEVICES")
-    # Lookahead features run on the CPU, so a single server process would be a bottleneck.
-    if not gpu or (weights is not None and has_lookahead(Path(weights.path))):
+    # Each job's untrained model has its own seed, so the server could not batch across jobs.
+    if not gpu or weights is None or not benefits_from_gpu(path := Path(weights.path)):
         return None
-    if weights is not None:
-        weights = replace(weights, path=str(Path(weights.path).absolute()))
+    weights = replace(weights, path=str(path.absolute()))
+    hello = Hello(config, -(-games // GROUPS), weights, seed, packed=has_lookahead(path))
     try:
-        return SharedEvaluator(
-            Path("..", socket_name(gpu)), Hello(config, -(-games // GROUPS), weights, seed)
-        )
+        return SharedEvaluator(Path("..", socket_name(gpu)), hello)
     except ServerUnavailableError as error:
         if not is_gpu_usable():
             raise GpuUnavailableError(gpu) from error

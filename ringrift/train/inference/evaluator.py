@@ -1,12 +1,12 @@
 """Fast inference for search, from NumPy input planes to policy logits and utilities.
 
 Small networks on one CPU thread use fused kernels, unless a startup benchmark finds PyTorch much
-faster. bfloat16 is used if it is both faster on the device and accurate for the model. Only the CPU
-is tested. The CUDA (bfloat16, pinned memory, graphs) and MPS (float32) paths follow the PyTorch
-documentation but have not run on real hardware.
+faster. bfloat16 is used if it is both faster on the device and accurate for the model. The CUDA
+path has run only on a simulated device. MPS is untested and is used only on request.
 """
 
 import logging
+import math
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -19,12 +19,17 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from ringrift.engine.config import Config
-from ringrift.train.base.cuda import GraphedForward
+from ringrift.engine.state import tables_for
+from ringrift.train.base.cuda import GraphedForward, upload
 from ringrift.train.network import Network, Outputs, initial_network
+from ringrift.train.network.features import new_lookahead_scratch
 from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.network.fused import FusedNetwork, can_fuse
+from ringrift.train.network.inputs import pack_inputs, packed_size
+from ringrift.train.network.scalars import needs_external_scalars
 from ringrift.train.network.weights import load_weights
 from ringrift.train.search.tree import WIN_SHARE
+from ringrift.wire.presets import is_cpu_sized
 
 Device = Literal["auto", "cpu", "cuda", "mps"]
 Precision = Literal["auto", "float32", "bfloat16"]
@@ -50,14 +55,14 @@ class DeviceError(ValueError):
 
 
 def resolve_device(name: Device) -> torch.device:
-    """Return the named device. "auto" prefers CUDA, then MPS, then the CPU.
+    """Return the named device. "auto" is CUDA if it is available, and otherwise the CPU.
 
     Raises:
         DeviceError: The device is unavailable. An explicit GPU request never falls back to the CPU.
     """
     available = {"cuda": torch.cuda.is_available(), "mps": torch.backends.mps.is_available()}
     if name == "auto":
-        name = "cuda" if available["cuda"] else "mps" if available["mps"] else "cpu"
+        name = "cuda" if available["cuda"] else "cpu"
     if not available.get(name, True):
         raise DeviceError(f"Device {name!r} is not available to PyTorch. Use 'cpu'.")
     return torch.device(name)
@@ -132,7 +137,12 @@ class Evaluator:
     """
 
     def __init__(
-        self, network: Network, precision: Precision = "auto", device: Device = "auto"
+        self,
+        network: Network,
+        precision: Precision = "auto",
+        device: Device = "auto",
+        *,
+        graphs: bool = True,
     ) -> None:
         """Copy `network` and fold its batch normalization layers.
 
@@ -140,24 +150,23 @@ class Evaluator:
             network: The model. It is not modified.
             precision: "float32", "bfloat16", or "auto" to use bfloat16 if a short benchmark finds
                 it faster and accurate enough.
-            device: "cpu", "cuda", "mps" or "auto". With "auto", models with lookahead features use
-                the CPU and other models prefer a GPU.
+            device: "cpu", "cuda", "mps" or "auto". With "auto", `scout`-sized models use the CPU
+                and other models prefer a GPU.
+            graphs: Use CUDA graphs on a GPU.
 
         Raises:
-            EvaluatorError: The model needs scalar inputs.
+            EvaluatorError: The model needs scalar inputs that it cannot derive.
             DeviceError: The device is unavailable.
         """
-        self.architecture = network.architecture
-        if network.architecture.scalars:
+        a = self.architecture = network.architecture
+        if needs_external_scalars(a):
             raise EvaluatorError(
-                f"The model needs {network.architecture.scalars} scalar inputs, which search does "
-                "not provide. Use a model with scalars=0."
+                f"The model needs {a.scalars} scalar inputs, which search does not provide. Use a "
+                "model with lookahead features or with scalars=0."
             )
-        # Lookahead features are computed on the CPU and cost more than a GPU could save.
-        resolved = resolve_device(
-            "cpu" if device == "auto" and network.architecture.outlook else device
-        )
-        self._backend = _select_backend(network, resolved, precision)
+        prefers_cpu = is_cpu_sized(a.blocks + a.attention, a.channels, lookahead=a.outlook)
+        resolved = resolve_device("cpu" if device == "auto" and prefers_cpu else device)
+        self._backend = _select_backend(network, resolved, precision, graphs)
         self._splitter = BatchSplitter(self._backend)
 
     @property
@@ -213,7 +222,8 @@ class Evaluator:
         """Start evaluating several inputs as one batch. This is asynchronous only on CUDA.
 
         Args:
-            given: Tensors of encoded positions. Do not modify them until the result is ready.
+            given: Tensors of encoded positions, either all as planes or all from `pack_inputs`.
+                Do not modify them until the result is ready.
             wanted: Indices into the flattened [B, actions] logits, ordered by position.
 
         Returns:
@@ -228,7 +238,7 @@ class Evaluator:
             if len(logits) < rows:
                 first, last = part.start * logits.shape[1], part.stop * logits.shape[1]
                 places = wanted[(wanted >= first) & (wanted < last)] - first
-            return logits.take(places.to(logits.device, non_blocking=True)), values
+            return logits.take(upload(places, logits.device)), values
 
         return _copy_to_host(*self._splitter.run_in_chunks(rows, forward))
 
@@ -261,36 +271,46 @@ def _copy_to_host(logits: Tensor, values: Tensor) -> Callable[[], tuple[Tensor, 
 
 
 class _TorchBackend:
-    """PyTorch inference from float32 planes [B, P, H, W] to float32 (logits, utilities)."""
+    """PyTorch inference from float32 planes or packed positions to float32 (logits, utilities)."""
 
-    def __init__(self, network: Network, dtype: torch.dtype, device: torch.device) -> None:
+    def __init__(
+        self, network: Network, dtype: torch.dtype, device: torch.device, graphs: bool = True
+    ) -> None:
         self.dtype = dtype
         self.device = device
-        self._network = network.to(device)
-        # Lookahead features run on the CPU and cannot be captured in a CUDA graph.
-        use_graphs = device.type == "cuda" and network.outlook is None
-        self._forward = (
-            GraphedForward(self._compute_outputs) if use_graphs else self._compute_outputs
-        )
+        outlook = network.outlook
+        self._lookahead_config = None if outlook is None else outlook.config
+        # A bound method would form a reference cycle that keeps an evicted model on the GPU.
+        forward = partial(_compute_outputs, network.to(device))
+        self._forward = GraphedForward(forward) if graphs and device.type == "cuda" else forward
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
-        if self.device.type == "cuda":
-            planes = planes.pin_memory()
-        logits, values = self.on_device([planes])
+        logits, values = self.on_device([upload(self._add_features(planes), self.device)])
         return logits.cpu(), values.cpu()
 
     def on_device(self, inputs: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
         """Evaluate the concatenated inputs and leave the outputs on the device."""
         with torch.inference_mode():
-            tensors = [planes.to(self.device, non_blocking=True) for planes in inputs]
-            planes = tensors[0] if len(tensors) == 1 else torch.cat(tensors)
+            tensors = [
+                self._add_features(each).to(self.device, non_blocking=True) for each in inputs
+            ]
+            planes = (tensors[0] if len(tensors) == 1 else torch.cat(tensors)).to(self.dtype)
             # Casting before changing the layout is twice as fast as doing both in one call.
-            planes = planes.to(self.dtype).contiguous(memory_format=torch.channels_last)
+            if planes.dim() == 4:
+                planes = planes.contiguous(memory_format=torch.channels_last)
             return self._forward(planes)
 
-    def _compute_outputs(self, planes: Tensor) -> tuple[Tensor, Tensor]:
-        outputs = self._network(planes)
-        return outputs.policy.float(), utilities(outputs)
+    def _add_features(self, planes: Tensor) -> Tensor:
+        """Pack planes with their lookahead features, if the model needs them."""
+        if self._lookahead_config is None or planes.dim() == 2:
+            return planes
+        scratch = new_lookahead_scratch(self._lookahead_config)
+        return torch.as_tensor(pack_inputs(scratch, planes.numpy()))
+
+
+def _compute_outputs(network: Network, planes: Tensor) -> tuple[Tensor, Tensor]:
+    outputs = network(planes)
+    return outputs.policy.float(), utilities(outputs)
 
 
 class _FusedBackend:
@@ -300,11 +320,14 @@ class _FusedBackend:
     device = torch.device("cpu")
 
     def __init__(self, network: Network) -> None:
-        self._network = FusedNetwork(network)
+        self._network, a = FusedNetwork(network), network.architecture
+        self._shape = (a.planes, a.height, a.width)
 
     def __call__(
         self, planes: Tensor, wanted: NDArray[np.int64] | None = None
     ) -> tuple[Tensor, Tensor]:
+        if planes.dim() == 2:  # The kernels compute their own features from the packed planes.
+            planes = planes[:, : math.prod(self._shape)].reshape(-1, *self._shape)
         outputs = self._network(planes, wanted)
         return outputs.policy, utilities(outputs)
 
@@ -336,6 +359,7 @@ def load_evaluator(
     sha256: str | None = None,
     precision: Precision = "auto",
     device: Device = "auto",
+    graphs: bool = True,
 ) -> Evaluator:
     """Load a model for inference.
 
@@ -346,6 +370,7 @@ def load_evaluator(
         sha256: Expected hash of the file, if known.
         precision: "float32", "bfloat16" or "auto"; see `Evaluator`.
         device: "cpu", "cuda", "mps" or "auto"; see `Evaluator`.
+        graphs: Use CUDA graphs on a GPU.
 
     Returns:
         An evaluator for the model.
@@ -356,18 +381,18 @@ def load_evaluator(
         DeviceError: The device is unavailable.
     """
     if weights is None:
-        return Evaluator(initial_network(config, seed), precision, device)
-    return Evaluator(load_weights(weights, config, sha256)[1], precision, device)
+        return Evaluator(initial_network(config, seed), precision, device, graphs=graphs)
+    return Evaluator(load_weights(weights, config, sha256)[1], precision, device, graphs=graphs)
 
 
 def _select_backend(
-    network: Network, device: torch.device, precision: Precision
+    network: Network, device: torch.device, precision: Precision, graphs: bool = True
 ) -> _TorchBackend | _FusedBackend:
     """Return the fastest backend for the device and requested precision."""
     fuses = device.type == "cpu" and precision != "bfloat16" and can_fuse(network.architecture)
     if fuses and network.architecture.outlook:  # random inputs cannot benchmark lookahead
         return _FusedBackend(fold_batch_norm(network))
-    backend = _create_torch_backend(network, device, precision)
+    backend = _create_torch_backend(network, device, precision, graphs)
     if not fuses or torch.get_num_threads() > 1:
         return backend
     fused = _FusedBackend(fold_batch_norm(network))
@@ -380,16 +405,16 @@ def _select_backend(
 
 
 def _create_torch_backend(
-    network: Network, device: torch.device, precision: Precision
+    network: Network, device: torch.device, precision: Precision, graphs: bool = True
 ) -> _TorchBackend:
     """Create a PyTorch backend, using bfloat16 if it is requested or beneficial."""
-    exact = _TorchBackend(fold_batch_norm(network), torch.float32, device)
+    exact = _TorchBackend(fold_batch_norm(network), torch.float32, device, graphs)
     if precision == "float32" or (precision == "auto" and not has_native_bfloat16(device)):
         return exact
     rounded = fold_batch_norm(network, torch.bfloat16)
     if device.type == "cpu" and can_pack():
         rounded = pack_weights(rounded)
-    backend = _TorchBackend(rounded, torch.bfloat16, device)
+    backend = _TorchBackend(rounded, torch.bfloat16, device, graphs)
     return (
         backend
         if precision == "bfloat16" or _should_use_bfloat16(network, exact, backend)
@@ -400,7 +425,10 @@ def _create_torch_backend(
 def _random_planes(network: Network, batch: int = _CHECK_BATCH) -> Tensor:
     """Return synthetic inputs for benchmarking."""
     a = network.architecture
-    noise = np.random.default_rng(0).random((batch, a.planes, a.height, a.width))
+    shape = (a.planes, a.height, a.width)
+    if network.outlook is not None:
+        shape = (packed_size(tables_for(network.outlook.config)),)
+    noise = np.random.default_rng(0).random((batch, *shape))
     return torch.as_tensor((noise < 0.2).astype(np.float32))
 
 

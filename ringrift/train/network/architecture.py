@@ -85,7 +85,8 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         pooling_every: Add KataGo-style global pooling to every nth block.
         attention: Number of transformer blocks at the end of the trunk.
         attention_heads: Heads per transformer block. Must divide `channels`.
-        scalars: Length of the vector that conditions the trunk through FiLM.
+        scalars: Length of the vector that conditions the trunk through FiLM. With `outlook`, the
+            network derives up to 49 scalars from its input.
         dropout: Dropout probability in the transformer blocks.
         value_channels: Channels in the value head's convolution.
         value_hidden: Size of the value head's hidden layer.

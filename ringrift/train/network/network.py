@@ -14,6 +14,7 @@ from ringrift.train.network.architecture import (
     ArchitectureError,
     architecture_for,
 )
+from ringrift.train.network.inputs import unpack_inputs
 from ringrift.train.network.layers import (
     AttentionBlock,
     AuxiliaryHeads,
@@ -27,6 +28,7 @@ from ringrift.train.network.layers import (
     is_plain_float32,
 )
 from ringrift.train.network.lookahead import Lookahead
+from ringrift.train.network.scalars import DerivedScalars, needs_external_scalars
 
 _OUTPUT_INIT_SCALE = 0.1
 
@@ -75,6 +77,8 @@ class Network(nn.Module):
         self.outlook = (
             Lookahead(Config(LOOKAHEAD_BOARD_BY_SIDE[a.height], a.players)) if a.outlook else None
         )
+        derives_scalars = a.scalars and not needs_external_scalars(a)
+        self.derived_scalars = DerivedScalars(a) if derives_scalars else None
         outputs = a.policy_planes if self.outlook is None else self.outlook.outputs
         self.policy = nn.Linear(a.channels, outputs)
         self.value = ValueHead(a, board)
@@ -91,8 +95,10 @@ class Network(nn.Module):
         """Evaluate a batch of positions.
 
         Args:
-            planes: Input planes of shape [B, P, H, W].
-            scalars: Conditioning features [B, S]. Pass them only if the architecture uses them.
+            planes: Input planes of shape [B, P, H, W]. A network with lookahead features also
+                accepts the result of `inputs.pack_inputs`, which it can evaluate entirely on a GPU.
+            scalars: Conditioning features [B, S], if the architecture uses them. A network with
+                lookahead features derives them by default.
             auxiliary: Also compute the auxiliary heads.
             wanted: Positions int64[R] and their actions int64[R, K]. If given, the policy output
                 has shape [R, K] and holds only these logits.
@@ -105,7 +111,8 @@ class Network(nn.Module):
                 silently weaken play.
         """
         expected = self.architecture.scalars
-        if (0 if scalars is None else scalars.shape[1]) != expected:
+        derived = 0 if self.derived_scalars is None else expected
+        if (derived if scalars is None else scalars.shape[1]) != expected:
             raise ArchitectureError(
                 f"This network expects {expected} scalars per position. "
                 "Pass exactly that many, or omit them and use a network with scalars=0."
@@ -121,14 +128,26 @@ class Network(nn.Module):
         return Outputs(policy, wins, ranks, *self.auxiliary(x, hidden))
 
     def _apply_trunk(self, planes: Tensor, scalars: Tensor | None) -> Tensor:
-        if self.stem_filter is not None and is_plain_float32(planes):
+        is_packed = planes.dim() == 2
+        if self.stem_filter is not None and not is_packed and is_plain_float32(planes):
             stem = self.trunk.stem
             filtered = self.stem_filter(planes, stem.get_parameter("filter.weight"))
             return self.trunk.finish(stem.finish(filtered), scalars)
+        if self.outlook is None:
+            rows = self._select_cells(planes)
+        elif is_packed:
+            planes, features = unpack_inputs(tables_for(self.outlook.config), planes)
+            rows = torch.cat([self._select_cells(planes), features], 2)
+        else:
+            rows = self.outlook(self._select_cells(planes))
+        if scalars is None and self.derived_scalars is not None:
+            scalars = self.derived_scalars(rows)
+        return self.trunk(rows, scalars)
+
+    def _select_cells(self, planes: Tensor) -> Tensor:
+        """Convert planes `[B, P, H, W]` to `[B, cells, P]`."""
         rows = from_grid(planes.contiguous(memory_format=torch.channels_last))
-        if self.places is not None:
-            rows = rows.index_select(1, self.places)
-        return self.trunk(rows if self.outlook is None else self.outlook(rows), scalars)
+        return rows if self.places is None else rows.index_select(1, self.places)
 
     def _select_logits(self, x: Tensor, actions: Tensor) -> Tensor:
         """Convert per-cell policy outputs `[R, cells, planes]` to the logits of `actions`."""

@@ -15,7 +15,10 @@ from ringrift.engine.jit import (
 from ringrift.engine.kernel_cache import is_damaged
 
 _TRAIN_FOLDER = Path(__file__).parents[1]
-_KERNEL_FOLDERS = (ENGINE_FOLDER, _TRAIN_FOLDER / "search", _TRAIN_FOLDER / "network")
+_KERNEL_FOLDERS = (
+    ENGINE_FOLDER,
+    *(_TRAIN_FOLDER / name for name in ("search", "network", "data/kernels")),
+)
 
 GROUPS = (
     "lists",

@@ -33,20 +33,19 @@ from ringrift.engine.kernels import (
     write_planes,
 )
 from ringrift.engine.kernels.encoding import (
-    AugmentedBatch,
-    new_augmentation_scratch,
-    write_augmented_batch,
     write_batch,
 )
-from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.kernels.territory import list_regions
 from ringrift.engine.moves import PLACE, encode
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import Tables, new_state, tables_for
 from ringrift.train.base.context import PROGRESS_INTERVAL_S, JobContext
 from ringrift.train.base.header import has_lookahead
-from ringrift.train.data.replay import Replayer
-from ringrift.train.data.shards import GameRecord
+from ringrift.train.data.batches import BatchBuilder
+from ringrift.train.data.dataset import build_dataset
+from ringrift.train.data.kernels.records import decode_records
+from ringrift.train.data.sample_cache import SampleBuffer, encode_export
+from ringrift.train.data.shards import GameRecord, ShardHeader
 from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.match import play_match
 from ringrift.train.games.player import baseline
@@ -74,7 +73,9 @@ _in_memory: set[Path] = set()
 def marker_path(part: str = "rows") -> Path:
     """Return the file that marks a kernel group (by default the last) as compiled."""
     train = Path(__file__).parents[1]
-    sources = sources_digest(ENGINE_FOLDER, train / "search", train / "network")
+    sources = sources_digest(
+        ENGINE_FOLDER, train / "search", train / "network", train / "data/kernels"
+    )
     digest = hashlib.sha256(f"{sources} {COMPILER}".encode()).hexdigest()
     return cache_root() / f"compiled-{digest[:16]}-{part}"
 
@@ -302,18 +303,25 @@ def _compile_baselines(t: Tables) -> None:
 
 
 def _compile_sample_encoding(t: Tables) -> None:
-    for game in _play_sample_game(t):
-        Replayer(t).decisions(game, swap=False)
-    images = AugmentedBatch(
-        np.zeros((1, t.planes, t.height, t.width), dtype=np.float32),
-        np.zeros((1, t.max_moves), dtype=np.int32),
-        np.zeros(1, dtype=np.int32),
+    header = ShardHeader(
+        config=_CONFIG.name,
+        run_id="0" * 32,
+        first_game=0,
+        games=1,
+        source="uniform",
+        full_simulations=2,
+        full_considered=2,
+        cheap_simulations=2,
+        cheap_considered=2,
+        full_fraction=0.5,
     )
-    start, scratch = new_state(t), new_scratch(t)
-    write_batch(t, start[None], images.planes, scratch)
-    listed, symmetry = np.ones(1, dtype=np.bool_), np.zeros(1, dtype=np.int64)
-    symmetries, work = symmetries_for(_CONFIG), new_augmentation_scratch(t)
-    write_augmented_batch(t, symmetries, start[None], listed, symmetry, images, work, scratch)
+    data = build_dataset(_CONFIG, header, _play_sample_game(t))
+    encode_export(data, "", header.source)
+    BatchBuilder(data).build(np.arange(data.rows), 0.0)
+    words, bounds = np.zeros(0, np.uint16), np.zeros(0, np.int64)
+    decode_records(words, bounds, bounds, words, SampleBuffer(_CONFIG, 1, 1).arrays, 0)
+    planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
+    write_batch(t, new_state(t)[None], planes, new_scratch(t))
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """Data-parallel training that matches single-process training up to rounding.
 
-Each rank divides its losses by the global batch counts, so gradients are summed instead of
-averaged. Batch normalization also uses global statistics. The number of ranks therefore affects
+Each rank divides its losses by the global batch counts, and `DistributedDataParallel` combines the
+gradients. Batch normalization also uses global statistics. The number of ranks therefore affects
 only the order of additions.
 """
 
@@ -11,17 +11,18 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
-from torch.distributed.nn import functional
 
-# PyTorch's type stubs for these modules are incomplete.
+from ringrift.train.base.cuda import upload
+
+# PyTorch's type stubs for this module are incomplete.
 processes = cast(Any, torch.distributed)
-differentiable = cast(Any, functional)
+T = TypeVar("T")
 
 _COLLECTIVE_TIMEOUT = timedelta(days=7)
 """Collectives effectively never time out: the job process stops all local ranks if one fails."""
@@ -62,9 +63,17 @@ class ProcessGroup:
         """Return whether `flag` is True on any rank."""
         if self.size == 1:
             return flag
-        flags = torch.tensor([float(flag)], device=self.device)
+        flags = upload(torch.tensor([float(flag)]), self.device)
         processes.all_reduce(flags)
         return bool(flags.item() > 0)
+
+    def broadcast(self, value: T) -> T:
+        """Return rank 0's `value` on every rank."""
+        if self.size == 1:
+            return value
+        values = [value]
+        processes.broadcast_object_list(values)
+        return values[0]
 
     def barrier(self) -> None:
         """Wait until all ranks reach this call."""
@@ -134,22 +143,41 @@ def _destroy_group() -> None:
     processes.destroy_process_group()
 
 
+class _SumAcrossRanks(torch.autograd.Function):
+    """A differentiable all-reduce."""
+
+    @staticmethod
+    def forward(ctx: Any, values: Tensor) -> Tensor:
+        total = values.clone()
+        processes.all_reduce(total)
+        return total
+
+    @staticmethod
+    def backward(ctx: Any, *grads: Tensor) -> Tensor:
+        return _SumAcrossRanks.forward(ctx, grads[0].contiguous())
+
+
 class GroupBatchNorm(nn.BatchNorm2d):
-    """Batch normalization that computes training statistics across all ranks."""
+    """Batch normalization that computes training statistics across all ranks.
+
+    Unlike `nn.SyncBatchNorm`, it also runs on CPUs and never waits for the GPU.
+    """
 
     def forward(self, input: Tensor) -> Tensor:  # noqa: A002  # PyTorch's parameter name
         """Normalize an [N, C, H, W] input. In eval mode this matches `nn.BatchNorm2d`."""
         if not self.training:
             return super().forward(input)
-        count = torch.tensor(float(input.numel() // input.shape[1]), device=input.device)
-        processes.all_reduce(count)
         # Accumulate in at least float32, because bfloat16 sums lose too much precision.
         rows = input.to(torch.promote_types(input.dtype, torch.float32))
-        mean = cast(Tensor, differentiable.all_reduce(rows.sum((0, 2, 3)))) / count
-        centered = rows - mean[:, None, None]
-        variance = cast(Tensor, differentiable.all_reduce(centered.square().sum((0, 2, 3)))) / count
+        variance, mean = (each.double() for each in torch.var_mean(rows, (0, 2, 3), correction=0))
+        moments = torch.stack([torch.ones_like(mean), mean, variance + mean.square()])
+        totals: Tensor = cast(Any, _SumAcrossRanks).apply(moments * (rows.numel() // len(mean)))
+        count, mean = totals[0].detach(), totals[1] / totals[0]
+        variance = (totals[2] / count - mean.square()).clamp(min=0)
+        mean, variance, count = (each.to(rows.dtype) for each in (mean, variance, count))
         self._update_running_stats(mean.detach(), variance.detach() * count / (count - 1))
         scale = self.weight / torch.sqrt(variance + self.eps)
+        centered = rows - mean[:, None, None]
         return (centered * scale[:, None, None] + self.bias[:, None, None]).to(input.dtype)
 
     def _update_running_stats(self, mean: Tensor, variance: Tensor) -> None:

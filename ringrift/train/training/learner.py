@@ -10,8 +10,8 @@ weights and optimizer state are saved in a separate file for the next training j
 
 import copy
 import math
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Literal, cast
 
@@ -20,8 +20,10 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
 from torch.nn import functional
+from torch.nn.parallel import DistributedDataParallel
 from torch.optim.swa_utils import get_ema_multi_avg_fn
 
+from ringrift.train.base.cuda import upload
 from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network, Outputs
 from ringrift.train.network.fused_training import TrainingKernels
@@ -63,12 +65,12 @@ def loss_sums(outputs: Outputs, batch: Batch, selected: bool = False) -> tuple[T
     zero = outputs.policy.new_zeros((), dtype=torch.float32)
     sums = [zero if out is None else loss(out.float(), batch) for out, loss in losses]
     present = torch.tensor([float(out is not None) for out, _ in losses])
-    return torch.stack(sums), present.to(outputs.policy.device)
+    return torch.stack(sums), upload(present, outputs.policy.device)
 
 
 def total_loss(sums: Tensor, counts: Tensor) -> Tensor:
     """Return the weighted loss. `counts` may cover the global batch and `sums` a micro-batch."""
-    weights = torch.tensor(WEIGHTS, dtype=torch.float32, device=sums.device)
+    weights = upload(torch.tensor(WEIGHTS), sums.device)
     return (weights * sums / counts.clamp(min=1)).sum()
 
 
@@ -179,6 +181,7 @@ class Learner:
         self.network = cast(Network, moved)
         self.average = copy.deepcopy(self.network).requires_grad_(False).eval()
         synchronize_batch_norms(self.network, team)
+        self._parallel: DistributedDataParallel | None = None
         self._kernels = {each: TrainingKernels(each) for each in (self.network, self.average)}
         # Walking the modules on every step would add a tenth to a small network's training time.
         self._parameters = list(self.network.parameters())
@@ -213,21 +216,39 @@ class Learner:
         """
         self.network.train(learning)
         self.optimiser.zero_grad()
-        counts = torch.stack([loss_counts(batch) for batch in batches]).sum(0).to(self.team.device)
+        counts = torch.stack([loss_counts(batch) for batch in batches]).sum(0)
+        counts = upload(counts, self.team.device)
         self.team.all_reduce([counts])
         sums = torch.zeros_like(counts)
         present = torch.zeros_like(counts)
         for batch in batches:
-            with torch.set_grad_enabled(learning), self._autocast():
-                outputs = self._predict_targets(self.network, batch)
-            part, present = loss_sums(outputs, batch, selected=True)
-            if learning:
-                torch.autograd.backward(total_loss(part, counts))
+            with self._select_model(learning, is_last=batch is batches[-1]) as model:
+                with torch.set_grad_enabled(learning), self._autocast():
+                    outputs = self._predict_targets(self.network, batch, model)
+                part, present = loss_sums(outputs, batch, selected=True)
+                if learning:  # The ranks' gradients are averaged, but they need to be summed.
+                    torch.autograd.backward(total_loss(part, counts) * self.team.size)
             sums += part.detach()
-        gradients = [p.grad for p in self._parameters if p.grad is not None]
-        self.team.all_reduce([sums, *gradients])
-        loss = float(total_loss(sums, counts))
-        return StepLosses(_to_floats(sums), _to_floats(counts * present), loss)
+        self.team.all_reduce([sums])
+        # Each read from a GPU waits for it, so read everything at once.
+        *values, loss = _to_floats(
+            torch.cat([sums, counts * present, total_loss(sums, counts)[None]])
+        )
+        return StepLosses(tuple(values[: len(TERMS)]), tuple(values[len(TERMS) :]), loss)
+
+    @contextmanager
+    def _select_model(self, learning: bool, *, is_last: bool) -> Generator[nn.Module]:
+        """Yield the module for a micro-batch. Ranks combine gradients after a step's last one."""
+        if self.team.size == 1 or not learning:
+            yield self.network
+            return
+        if self._parallel is None:
+            # All ranks load the same weights, and `GroupBatchNorm` keeps the buffers equal.
+            self._parallel = DistributedDataParallel(
+                self.network, forward_sync_buffers=False, init_sync=False
+            )
+        with nullcontext() if is_last else self._parallel.no_sync():
+            yield self._parallel
 
     def step(self, rate: float, rows: int) -> bool:
         """Apply the gradients from `forward_backward`. Return False if they are not finite."""
@@ -247,7 +268,7 @@ class Learner:
             sums, present = loss_sums(
                 self._predict_targets(self.average, batch), batch, selected=True
             )
-        counts = loss_counts(batch).to(present.device) * present
+        counts = upload(loss_counts(batch), present.device) * present
         return torch.stack([sums, counts]).cpu().double().numpy()
 
     def tensors(self) -> dict[str, Tensor]:
@@ -285,10 +306,12 @@ class Learner:
                 self.optimiser.state[parameter] = {"step": step} | moments
         self.rows = rows
 
-    def _predict_targets(self, network: Network, batch: Batch) -> Outputs:
+    def _predict_targets(
+        self, network: Network, batch: Batch, wrapper: nn.Module | None = None
+    ) -> Outputs:
         wanted = batch.policy.rows, batch.policy.actions
         with self._kernels[network].enabled():
-            return network(batch.planes, auxiliary=True, wanted=wanted)
+            return (wrapper or network)(batch.planes, auxiliary=True, wanted=wanted)
 
     def _update_average(self, rows: int) -> None:
         half_life = min(AVERAGE_HALF_LIFE_ROWS, EARLY_HALF_LIFE_FRACTION * self.rows)

@@ -7,7 +7,6 @@ exit with the job process. To train manually or across machines, use `ringrift.t
 import os
 import selectors
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Generator, Iterator, Sequence
@@ -21,9 +20,10 @@ import msgspec
 from ringrift.processes import PYTHON
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.gpus import (
-    VISIBLE_DEVICES_VARIABLE,
+    PROCESS_GROUP_VARIABLE,
     GpuUnavailableError,
     assigned_gpus,
+    build_rank_environment,
 )
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, Progress, TrainingJob
@@ -31,8 +31,6 @@ from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, Progress, Tr
 if TYPE_CHECKING:
     from ringrift.train.training.distributed import ProcessGroup
 
-PROCESS_GROUP_VARIABLE: Final = "RINGRIFT_TEAM"
-"""Environment variable holding the rank, world size, micro-batch count and shared directory."""
 COMMAND: Final = (*PYTHON, "-m", "ringrift.train.job")
 POLL_INTERVAL_S = 0.2
 
@@ -72,16 +70,13 @@ def _run_ranks(
     Path(job.out_dir).mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="team-", dir=job.out_dir) as folder, ExitStack() as stack:
         ranks: list[subprocess.Popen[bytes]] = []
-        for rank, gpu in enumerate(gpus):
-            group_spec = f"{rank} {len(gpus)} {micro_batches} {Path(folder).absolute()}"
+        for rank in range(len(gpus)):
             process = subprocess.Popen(
                 command,
                 bufsize=0,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
-                env=os.environ
-                | _loopback_environment()
-                | {VISIBLE_DEVICES_VARIABLE: gpu, PROCESS_GROUP_VARIABLE: group_spec},
+                env=os.environ | build_rank_environment(gpus, rank, Path(folder), micro_batches),
             )
             stack.enter_context(process)
             stack.callback(process.kill)
@@ -107,12 +102,6 @@ def _run_ranks(
                 case _:
                     pass
     return Finished(result=None, partial=True)
-
-
-def _loopback_environment() -> dict[str, str]:
-    """Return environment variables that bind Gloo and NCCL to the loopback interface."""
-    name = next(name for _, name in socket.if_nameindex() if name.startswith("lo"))
-    return {"GLOO_SOCKET_IFNAME": name, "NCCL_SOCKET_IFNAME": f"={name}"}
 
 
 def _write_stdin(process: subprocess.Popen[bytes], data: bytes) -> None:

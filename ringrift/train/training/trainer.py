@@ -5,10 +5,13 @@ learning in Go", 2019). It resumes from the previous job's raw weights, averaged
 optimizer state, and publishes the averaged weights.
 """
 
+import math
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
@@ -19,17 +22,14 @@ from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
 from ringrift.train.base.artifacts import Artifact
+from ringrift.train.base.context import derive_seed
 from ringrift.train.base.gpus import GpuOutOfMemoryError
-from ringrift.train.data.batches import Batch, BatchBuilder
-from ringrift.train.data.dataset import (
-    FIELDS,
-    Dataset,
-    TrainingWindow,
-    load_training_window,
-    prune_exports,
-)
+from ringrift.train.data.batches import BatchBuilder, prepare_for_gpu
+from ringrift.train.data.dataset import Dataset
 from ringrift.train.data.exports import export_missing
-from ringrift.train.data.sampling import compute_strategy_weights, draw_rows, row_weights
+from ringrift.train.data.loader import BatchLoader, BatchPlan
+from ringrift.train.data.sample_cache import SampleKind, prune_exports
+from ringrift.train.data.window import MappedWindow, open_window
 from ringrift.train.inference.evaluator import has_native_bfloat16, is_out_of_memory
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import (
@@ -64,6 +64,7 @@ _REPORT_INTERVAL_S = 1.0
 # Reported training losses are averaged over this final fraction of the steps.
 _REPORTED_SHARE = 0.25
 _POLICY, _WINS = TERMS.index("policy"), TERMS.index("wins")
+_Checkpoint = tuple[dict[str, torch.Tensor], CheckpointInfo]
 
 
 class TrainingError(ValueError):
@@ -120,20 +121,22 @@ def train_model(job: TrainingJob, around: TrainingContext) -> TrainingDone | Non
     if window is None:
         return None
     run = _TrainingLoop(job, learner, window, budget, around)
-    if not run.train():
-        return None
-    if not around.team.is_main:
-        return None
+    with closing(run.loader):
+        if not run.train() or not around.team.is_main:
+            return None
     _check_divergence(learner, config)
-    held_out = np.flatnonzero(window.dataset.held_out)[-_MAX_VALIDATION_SAMPLES:]
-    holdout = compute_validation_losses(learner, run.batches, held_out, job.batch_size)
-    candidate, state = _publish(job, learner, describe_search_budget(window.dataset))
+    validation, rows = window.gather(
+        np.array(window.validation_samples[-_MAX_VALIDATION_SAMPLES:], np.int64)
+    )
+    batch_size = max(1, job.batch_size // around.team.size // run.micro_batches)
+    holdout = compute_validation_losses(learner, BatchBuilder(validation), rows, batch_size)
+    candidate, state = _publish(job, learner, _format_search_budget(window.summarize_searches()))
     return TrainingDone(
         path=str(candidate.path),
         sha256=candidate.sha256,
         bytes=candidate.bytes,
         dataset_sha256=window.sha256,
-        rows=window.dataset.rows,
+        rows=window.rows,
         rows_drawn=len(run.drawn),
         steps=run.steps,
         reuse=len(run.drawn) / job.new_rows,
@@ -174,25 +177,32 @@ class _TrainingLoop:
         self,
         job: TrainingJob,
         learner: Learner,
-        window: TrainingWindow,
+        window: MappedWindow,
         budget: int,
         context: TrainingContext,
     ) -> None:
         self.job, self._learner, self._context = job, learner, context
-        self.batches = BatchBuilder(window.dataset)
-        self._seed = int(job.run_id, 16)
-        strategy = compute_strategy_weights(job.weighting, window.dataset, dict(job.source_elos))
-        drawn = draw_rows(row_weights(window.dataset, strategy), budget, seed=self._seed)
+        self._seed, group = int(job.run_id, 16), context.team
+        drawn = window.draw(budget, job.weighting, dict(job.source_elos), seed=self._seed)
         # Drop the last batch if it has fewer samples than there are ranks.
         rest = len(drawn) % job.batch_size
-        self.drawn = drawn[: len(drawn) - (rest if rest < context.team.size else 0)]
-        if not window.dataset.full[self.drawn].any():
+        self.drawn = drawn[: len(drawn) - (rest if rest < group.size else 0)]
+        if not (self.drawn < window.counts[SampleKind.FULL]).any():
             raise TrainingError(f"No full-search samples were drawn (new_rows is {job.new_rows}).")
-        self.steps = -(-len(self.drawn) // job.batch_size)
+        self._plan = BatchPlan(
+            self.drawn, job.batch_size, ROOT_VALUE_SHARE, self._seed, group.rank, group.size
+        )
+        self.steps = self._plan.steps
+        if group.device.type == "cuda":
+            prepare = partial(prepare_for_gpu, window.config, learner.network.architecture.outlook)
+            threads = job.threads if group.folder is None else job.threads // group.size
+            self.loader = BatchLoader(window, self._plan, max(1, threads - 1), prepare)
+        else:  # Background threads would only compete with training for the same cores.
+            self.loader = BatchLoader(window, self._plan)
         self._monitor, self.loss_spikes = LossMonitor(), 0
         self._sums: list[tuple[float, ...]] = []
         self._counts: list[tuple[float, ...]] = []
-        self._micro_batches = context.team.parts
+        self.micro_batches = context.team.parts
         self._checkpoint, self._dataset = _checkpoint_path(job, window), window.sha256
         self._next_step = self._resume()
 
@@ -230,49 +240,38 @@ class _TrainingLoop:
 
     def _step(self, step: int) -> StepLosses:
         job, learner = self.job, self._learner
-        rows = self.drawn[step * job.batch_size : (step + 1) * job.batch_size]
-        learning = job.learning_rate > 0
+        rows, learning = self._plan.count_samples(step), job.learning_rate > 0
+        if learner.network.architecture.dropout:  # A resumed job must draw the same masks.
+            torch.manual_seed(derive_seed(self._seed, step, learner.team.rank) % 2**63)  # pyright: ignore[reportUnknownMemberType]
         while True:
             try:
+                batches = self.loader.load(step, self.micro_batches)
                 step_losses = learner.forward_backward(
-                    self._build_micro_batches(step, rows), learning
+                    [batch.to(learner.team.device) for batch in batches], learning
                 )
                 break
             except RuntimeError as error:
-                per_rank = len(rows) // learner.team.size
-                if not is_out_of_memory(error) or self._micro_batches >= per_rank:
+                per_rank = rows // learner.team.size
+                if not is_out_of_memory(error) or self.micro_batches >= per_rank:
                     raise
                 if learner.team.size > 1:  # cannot retry: the other ranks are in a collective
-                    raise GpuOutOfMemoryError(per_rank // self._micro_batches) from error
-                self._micro_batches *= 2
+                    raise GpuOutOfMemoryError(per_rank // self.micro_batches) from error
+                self.micro_batches *= 2
                 self._context.note(
                     "GPU out of memory; retrying with micro-batches of "
-                    f"{len(rows) // self._micro_batches}."
+                    f"{rows // self.micro_batches}."
                 )
         anomaly = self._monitor.detect_anomaly(step_losses.loss)
         self.loss_spikes += self._monitor.spikes > 0
         if anomaly is None and learning:
-            rate = learner.learning_rate(job.learning_rate, len(rows), job.batch_size)
-            anomaly = None if learner.step(rate, len(rows)) else "the gradient is not finite"
+            rate = learner.learning_rate(job.learning_rate, rows, job.batch_size)
+            anomaly = None if learner.step(rate, rows) else "the gradient is not finite"
         if anomaly is not None:
             raise TrainingError(
                 f"Training stopped at step {step}: {anomaly}. Lower learning_rate or choose "
                 "another parent."
             )
         return step_losses
-
-    def _build_micro_batches(self, step: int, rows: NDArray[np.int64]) -> list[Batch]:
-        """Build this rank's micro-batches, applying a random symmetry to each sample."""
-        group = self._context.team
-        rng = np.random.default_rng((self._seed, step))
-        symmetry = rng.integers(self.batches.symmetries, size=len(rows))
-        indices = np.arange(group.rank, len(rows), group.size)
-        # All ranks need the same number of micro-batches, because they synchronize in each one.
-        parts = max(1, min(self._micro_batches, len(rows) // group.size))
-        return [
-            self.batches.build(rows[part], ROOT_VALUE_SHARE, symmetry[part]).to(group.device)
-            for part in np.array_split(indices, parts)
-        ]
 
     def _build_progress(self, step_losses: StepLosses, first: int, seconds: float) -> Progress:
         job, drawn = self.job, len(self.drawn)
@@ -300,48 +299,56 @@ class _TrainingLoop:
         save_checkpoint(self._checkpoint, self._learner.tensors(), metadata)
 
     def _resume(self) -> int:
-        """Restore this job's checkpoint, if there is one, and return the next step."""
-        if self._checkpoint is None:
+        """Restore rank 0's checkpoint on every rank, if there is one, and return the next step."""
+        group = self._context.team
+        saved = group.broadcast(self._find_checkpoint() if group.is_main else None)
+        if saved is None:
             return 0
-        if self._context.team.is_main:
-            for other in self._checkpoint.parent.glob("*.checkpoint"):
-                if other != self._checkpoint:
-                    other.unlink()  # left by an earlier job
-        if not self._checkpoint.exists():
-            return self._resume_from_remote()
+        tensors, metadata = saved
         try:
-            tensors, metadata = load_checkpoint(self._checkpoint)
             self._learner.restore(tensors, metadata.rows)
-        except (CheckpointError, RuntimeError, KeyError) as error:
-            # The learner may be partly restored. Restarting produces the same candidate.
-            self._checkpoint.unlink(missing_ok=True)  # another rank may have deleted it
-            raise TrainingError(
-                f"{self._checkpoint} was damaged and has been deleted. Restart the job."
-            ) from error
-        return self._restore_progress(metadata)
+        except (RuntimeError, KeyError) as error:
+            raise self._discard_checkpoint() from error
+        self._sums, self._counts = metadata.sums, metadata.counts
+        self._monitor, self.loss_spikes = LossMonitor(*metadata.monitor), metadata.loss_spikes
+        return metadata.step
 
-    def _resume_from_remote(self) -> int:
-        """Restore a checkpoint from another node. Return the next step, or 0 if unusable."""
-        remote = self.job.checkpoint
-        if remote is None:
-            return 0
+    def _find_checkpoint(self) -> _Checkpoint | None:
+        """Load this job's own checkpoint, or else a usable one from another node."""
+        if self._checkpoint is None:
+            return None
+        for other in self._checkpoint.parent.glob("*.checkpoint"):
+            if other != self._checkpoint:
+                other.unlink()  # left by an earlier job
+        if not self._checkpoint.exists():
+            return self._load_remote_checkpoint()
         try:
-            tensors, metadata = load_checkpoint(Path(remote.path))
+            return load_checkpoint(self._checkpoint)
+        except CheckpointError as error:
+            raise self._discard_checkpoint() from error
+
+    def _load_remote_checkpoint(self) -> _Checkpoint | None:
+        if self.job.checkpoint is None:
+            return None
+        try:
+            tensors, metadata = load_checkpoint(Path(self.job.checkpoint.path))
         except CheckpointError as error:
             self._context.note(f"{error} Restarting training from step 0.")
-            return 0
+            return None
         if metadata.dataset != self._dataset:
             self._context.note(
                 "Restarting training from step 0: the checkpoint is for a different dataset."
             )
-            return 0
-        self._learner.restore(tensors, metadata.rows)
-        return self._restore_progress(metadata)
+            return None
+        return tensors, metadata
 
-    def _restore_progress(self, metadata: CheckpointInfo) -> int:
-        self._sums, self._counts = metadata.sums, metadata.counts
-        self._monitor, self.loss_spikes = LossMonitor(*metadata.monitor), metadata.loss_spikes
-        return metadata.step
+    def _discard_checkpoint(self) -> TrainingError:
+        """Delete a damaged checkpoint. Restarting the job produces the same candidate."""
+        assert self._checkpoint is not None
+        self._checkpoint.unlink(missing_ok=True)  # another rank may have deleted it
+        return TrainingError(
+            f"{self._checkpoint} was damaged and has been deleted. Restart the job."
+        )
 
 
 def _create_learner(job: TrainingJob, config: Config, group: ProcessGroup) -> Learner:
@@ -350,8 +357,9 @@ def _create_learner(job: TrainingJob, config: Config, group: ProcessGroup) -> Le
         precision = "bfloat16" if has_native_bfloat16(group.device) else "float32"
     if job.parent is None:
         seed, heads = int(job.run_id, 16), dict.fromkeys(job.heads, True)
-        # Search provides no scalar inputs and rejects models that need them.
-        network = initial_network(config, seed, job.preset, scalars=0, **heads)
+        # A network can derive its scalar inputs only from lookahead features.
+        inputs = {"outlook": True} if job.lookahead else {"scalars": 0}
+        network = initial_network(config, seed, job.preset, **inputs, **heads)
         return Learner(network, group, precision)
     network = load_weights(Path(job.parent.path), config, job.parent.sha256)[1]
     learner = Learner(network, group, precision)
@@ -372,59 +380,74 @@ def _create_learner(job: TrainingJob, config: Config, group: ProcessGroup) -> Le
     return learner
 
 
-def _load_window(
-    job: TrainingJob, config: Config, context: TrainingContext
-) -> TrainingWindow | None:
-    directory = Path(job.export_dir or job.out_dir)
+def _load_window(job: TrainingJob, config: Config, context: TrainingContext) -> MappedWindow | None:
+    """Open the window on every rank. Return None if any rank was stopped."""
+    directory, group = Path(job.export_dir or job.out_dir), context.team
 
-    def progress(rows: int, window: int) -> None:
-        context.report(Progress(rows, window, EXPORT_UNIT, None))
+    def report(unit: str, done: int, total: int) -> None:
+        if group.is_main:
+            context.report(Progress(done, total, unit, None))
 
-    def report_exports(done: int, missing: int) -> None:
-        context.report(Progress(done, missing, SHARDS_UNIT, None))
-
-    if context.team.is_main:
-        export_missing(directory, config, job.shards, job.threads, report_exports, context.stop)
-    context.team.barrier()
-    window, reads = None, context.team.is_main or context.team.folder is None
-    if reads:
-        window = load_training_window(
-            directory,
-            config,
-            job.shards,
-            window_rows=job.window_rows,
-            most_bytes=job.dataset_bytes,
-            progress=progress if context.team.is_main else lambda rows, window: None,
-            stop=context.stop,
-            note=context.note,
-        )
-    if context.team.any(reads and window is None):
+    open_local = partial(
+        open_window,
+        directory,
+        config,
+        job.shards,
+        window_rows=job.window_rows,
+        max_bytes=job.dataset_bytes,
+        progress=_throttle(partial(report, EXPORT_UNIT), context.clock),
+        stop=context.stop,
+        note=context.note,
+    )
+    # Ranks on one machine share rank 0's exports, so they wait for it to build them.
+    builds, window = group.is_main or group.folder is None, None
+    if builds:
+        on_export = partial(report, SHARDS_UNIT)
+        export_missing(directory, config, job.shards, job.threads, on_export, context.stop)
+        window = open_local()
+        if window is not None:
+            prune_exports(directory, job.shards)
+    if group.any(builds and window is None):
         return None
-    if context.team.is_main:
-        prune_exports(directory, job.shards)
-    return window if context.team.folder is None else _share_window(window, config, context.team)
+    window = window or open_local()
+    if group.any(window is None) or window is None:
+        return None
+    if group.any(window.sha256 != group.broadcast(window.sha256)):
+        raise TrainingError(
+            "The ranks have different training windows. Give every rank the same job file and "
+            "ringrift version."
+        )
+    return window
 
 
-def _share_window(
-    window: TrainingWindow | None, config: Config, group: ProcessGroup
-) -> TrainingWindow:
-    """Share the window loaded by rank 0 with the other local ranks."""
-    local_arrays = None
-    if window is not None:
-        local_arrays = {name: getattr(window.dataset, name) for name in FIELDS}
-        local_arrays["sha256"] = np.array([window.sha256])
-    arrays = group.share_arrays(local_arrays)
-    sha256 = str(arrays.pop("sha256")[0])
-    return TrainingWindow(Dataset(config=config.name, **arrays), sha256)
+def _throttle(
+    report: Callable[[int, int], None], clock: Callable[[], float]
+) -> Callable[[int, int], None]:
+    """Return a function that forwards the first report, and then at most one per interval."""
+    due = -math.inf
+
+    def report_if_due(done: int, total: int) -> None:
+        nonlocal due
+        if (now := clock()) >= due:
+            due = now + _REPORT_INTERVAL_S
+            report(done, total)
+
+    return report_if_due
 
 
 def describe_search_budget(data: Dataset) -> str:
     """Summarize the dataset's mean search budgets for the model's metadata."""
     searched = {"full": data.simulations[data.full], "cheap": data.simulations[~data.full]}
+    return _format_search_budget({name: (len(n), int(n.sum())) for name, n in searched.items()})
+
+
+def _format_search_budget(searches: Mapping[str, tuple[int, int]]) -> str:
+    """Format the number of samples and the total simulations of each kind of search."""
+    total = sum(samples for samples, _ in searches.values())
     return ", ".join(
-        f"{len(each) / data.rows:.0%} {name} with {each.mean():.0f} simulations"
-        for name, each in searched.items()
-        if len(each)
+        f"{samples / total:.0%} {name} with {simulations / samples:.0f} simulations"
+        for name, (samples, simulations) in searches.items()
+        if samples
     )
 
 
@@ -453,7 +476,7 @@ def _publish(job: TrainingJob, learner: Learner, budget: str) -> tuple[Artifact,
     return candidate, save_state(out, learner.tensors(), metadata)
 
 
-def _checkpoint_path(job: TrainingJob, window: TrainingWindow) -> Path | None:
+def _checkpoint_path(job: TrainingJob, window: MappedWindow) -> Path | None:
     """Return the job's checkpoint path, or None if checkpointing is disabled.
 
     The file name includes a hash of all training inputs, so no other job can resume from the file.

@@ -20,6 +20,7 @@ from ringrift.train.data.replay import Referee, play_random_turns
 from ringrift.train.network import Network, Outputs
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse
+from ringrift.train.network.scalars import needs_external_scalars
 from ringrift.train.network.weights import WeightsError, WeightsInfo, load_weights
 
 MAX_OUTPUT = 1e5
@@ -49,10 +50,10 @@ def load_validated_model(path: Path, config: Config, sha256: str) -> tuple[Weigh
         WeightsError: The file is invalid, or self-play could not use the model.
     """
     info, network = load_weights(path, config, sha256)
-    if info.architecture.scalars:
+    if needs_external_scalars(info.architecture):
         raise WeightsError(
             f"{path} needs scalar inputs, which search does not provide. Use a model with "
-            "scalars=0."
+            "lookahead features or with scalars=0."
         )
     try:
         check_model(network, config, fused=True)
@@ -77,7 +78,7 @@ def check_model(network: Network, config: Config, *, fused: bool = False) -> Non
     model = copy.deepcopy(network).cpu().eval()
     _check_finite(model.state_dict())
     with torch.no_grad():
-        for outputs in _infer(model, _sample_positions(config), fused):
+        for outputs in _infer(model, sample_positions(config), fused):
             for head, output in outputs._asdict().items():
                 largest = 0.0 if output is None else float(output.abs().max())
                 if not largest <= MAX_OUTPUT:
@@ -142,7 +143,7 @@ def _infer(model: Network, planes: Tensor, fused: bool) -> Iterator[Outputs]:
 
 
 @cache
-def _sample_positions(config: Config) -> Tensor:
+def sample_positions(config: Config) -> Tensor:
     """Return the input planes of fixed positions from random play."""
     tables = tables_for(config)
     referee, rng, scratch = Referee(tables), seed_rng(0), new_scratch(tables)

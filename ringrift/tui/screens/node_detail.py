@@ -103,7 +103,8 @@ def _draw_gpus(node: NodeView, width: int) -> list[Line]:
             str(index),
             strong(text.percent(gpu.busy_percent)),
             f"{text.size(gpu.memory_used_bytes)} of {text.size(gpu.memory_bytes)}",
-            ", ".join(gpu.work) or dim("no jobs"),
+            ", ".join(gpu.work)
+            or dim(f"idle: {gpu.idle_reason}" if gpu.idle_reason else "no jobs"),
         ]
         for index, gpu in enumerate(node.cards)
     ]

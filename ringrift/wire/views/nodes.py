@@ -19,6 +19,7 @@ class GpuView(View, frozen=True):
         memory_used_bytes: Memory in use.
         memory_bytes: Total memory.
         work: The jobs running on it.
+        idle_reason: Why it has no job, if that is known.
     """
 
     name: str
@@ -26,6 +27,7 @@ class GpuView(View, frozen=True):
     memory_used_bytes: int | None
     memory_bytes: int | None
     work: tuple[str, ...] = ()
+    idle_reason: str | None = None
 
 
 class NodeView(View, frozen=True):

@@ -79,7 +79,7 @@ def test_active_work_is_listed_first_with_progress() -> None:
         (first, "completed"),
     ]
     assert status.work[0].progress == report
-    assert status.work[0].summary == "64 games with an untrained model"
+    assert status.work[0].summary == "64 games, starting with an untrained model"
     assert status.work[1].summary == "64 games with the current self-play model"
     assert status.work_counts["completed"] == 1
 

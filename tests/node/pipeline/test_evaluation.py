@@ -17,6 +17,7 @@ from msgspec import UNSET
 
 from ringrift.node.pipeline import evaluation
 from ringrift.node.pipeline import evaluation as promotion
+from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LEARNING_CONTROLS
@@ -474,9 +475,9 @@ def test_too_few_games_leave_the_candidate_undecided() -> None:
 
 
 def select_selfplay_model(ledger: Ledger) -> str | None:
-    for command in promotion.choose_selfplay_models(ledger.state):
+    for command in choose_selfplay_models(ledger.state):
         ledger.do(command)
-    assert promotion.choose_selfplay_models(ledger.state) == []
+    assert choose_selfplay_models(ledger.state) == []
     return ledger.state.configs.rows[CONFIG].generator
 
 
@@ -485,9 +486,9 @@ def test_unavailable_model_is_not_used_for_selfplay() -> None:
     older, newest = ledger.publish(5), ledger.publish(6)
     ledger.do(c.ReportFiles(node="m", has=(older,)))
     assert select_selfplay_model(ledger) == newest
-    (back,) = promotion.choose_selfplay_models(ledger.state, unreachable)
+    (back,) = choose_selfplay_models(ledger.state, unreachable)
     assert isinstance(back, c.SetGenerator) and back.model == older
-    assert promotion.choose_selfplay_models(ledger.state, unreachable | {"m"}) == []
+    assert choose_selfplay_models(ledger.state, unreachable | {"m"}) == []
 
 
 def test_selfplay_uses_the_newest_model_that_is_not_significantly_worse() -> None:

@@ -1,4 +1,4 @@
-"""Large models train on GPU nodes and fall back to CPUs when those nodes disappear.
+"""Before state format 13, large models train on GPU nodes and fall back to CPUs.
 
 Three voters, ten CPU nodes and four GPU nodes run the real controllers and queue in virtual time.
 Job durations and match results are simulated.
@@ -25,10 +25,11 @@ from ringrift.node.pipeline.allocation import ShareAllocator
 from ringrift.node.pipeline.devices import has_gpu_node
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
+from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
+from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.work import EvaluationWork, Item, Kind, Outcome, SelfplayWork, TrainingWork
 from ringrift.node.worker.admission import choose_kinds
@@ -52,7 +53,7 @@ class Fleet:
         self.size, self.events, self.ledger = (
             size,
             EventQueue(),
-            Ledger.bootstrap(state_format=NEWEST),
+            Ledger.bootstrap(state_format=LEARNING_CONTROLS),
         )
         self.slots = {
             node: 4 if node in gpu_nodes else 2 for node in (*VOTERS, *CPU_NODES, *GPU_NODES)
@@ -68,7 +69,7 @@ class Fleet:
             abilities = replace(
                 make_abilities(gpu="H100" if node in gpu_nodes else None), slots=slots, cores=slots
             )
-            boot = replace(make_boot(supports=NEWEST), abilities=abilities)
+            boot = replace(make_boot(supports=LEARNING_CONTROLS), abilities=abilities)
             self.ledger.do(c.JoinMember(node=node, name=node, life=boot))
             self.events.call_later(POLL_INTERVAL_S, self.poll, node)
         self.ledger.state.voters = VOTERS
@@ -108,7 +109,7 @@ class Fleet:
             lambda: training.schedule_training(state, PIPELINE, unreachable, self.full),
             lambda: evaluation.schedule_evaluations(state, PIPELINE),
             lambda: evaluation.decide_promotions(state, PromotionSettings()),
-            lambda: evaluation.choose_selfplay_models(state, unreachable),
+            lambda: choose_selfplay_models(state, unreachable),
             lambda: self.leases.expire_claims(1, state, now),
             lambda: self.leases.relax_constraints(1, state, now, unreachable | self.full),
         ):
@@ -209,7 +210,11 @@ def test_large_models_train_on_gpus_and_fall_back_to_cpus() -> None:
     assert set(with_gpus) <= set(GPU_NODES)
     assert with_gpus.total() >= 5 and len(with_gpus) > 1
     jobs = [it for it in fleet.ledger.state.work.rows.values() if it.kind == "training"]
-    steps = {4 * it.payload.new_rows / it.payload.batch_size for it in jobs if it.needs.gpu}
+    steps = {
+        it.payload.max_reuse * it.payload.new_rows / it.payload.batch_size
+        for it in jobs
+        if it.needs.gpu
+    }
     assert steps and min(steps) >= 64
     assert 64 < max(it.payload.batch_size for it in jobs) <= 1024
     assert len(set(fleet.matches) & {*CPU_NODES, *VOTERS}) > 1

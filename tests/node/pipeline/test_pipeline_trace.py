@@ -14,6 +14,7 @@ from msgspec import UNSET
 from ringrift.node.pipeline import evaluation, expiry, selfplay, training
 from ringrift.node.pipeline import evaluation as promotion
 from ringrift.node.pipeline.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
@@ -49,7 +50,7 @@ class StandaloneNode:
         self.run_controller(lambda state: training.schedule_training(state, PIPELINE))
         self.run_controller(lambda state: evaluation.schedule_evaluations(state, PIPELINE))
         self.run_controller(lambda state: promotion.decide_promotions(state, PromotionSettings()))
-        self.run_controller(promotion.choose_selfplay_models)
+        self.run_controller(choose_selfplay_models)
         self.run_controller(lambda state: expiry.evict_finished_work(state, 1e9, 0))
 
     def run_controller(self, decide: Callable[[ClusterState], Sequence[c.Command]]) -> None:

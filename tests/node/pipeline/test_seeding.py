@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from ringrift.node.api.manual_transfer import build_manual_transfer
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.evaluation import choose_selfplay_models
 from ringrift.node.pipeline.seeding import find_waiting_configs, schedule_transfers
+from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training import (
     compute_required_new_samples,
     compute_training_window,

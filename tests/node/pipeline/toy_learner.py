@@ -42,6 +42,7 @@ from ringrift.node.pipeline.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.expiry import evict_finished_work
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.selfplay import SelfplayScheduler
+from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
@@ -205,7 +206,7 @@ class ToyLearner:
                 lambda: training.schedule_training(state, self.settings),
                 lambda: evaluation.schedule_evaluations(state, self.settings),
                 lambda: evaluation.decide_promotions(state, PromotionSettings()),
-                lambda: evaluation.choose_selfplay_models(state),
+                lambda: choose_selfplay_models(state),
                 lambda: evict_finished_work(state, 20_000, int(1000 * self.now)),
             )
         )

@@ -82,7 +82,7 @@ def test_server_profile_requires_enough_free_disk() -> None:
         for free in range(0, 100 * GB, GB):
             chosen = select_profile(replace(SERVER, gpus=gpus, disk_free_bytes=free))
             floor = load_settings(chosen.profile, {}).node.disk_floor_bytes
-            assert free >= 2 * floor or chosen.profile == "laptop"
+            assert free >= 2 * floor or chosen.profile == ("gpu-container" if gpus else "laptop")
 
 
 def fake_free_disk(_: Path) -> int:

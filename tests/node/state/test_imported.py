@@ -4,7 +4,8 @@ import pytest
 from cluster_support import CLUSTER_ID, CONFIG, Ledger, match, sha, shard, win_promotion
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.evaluation import choose_selfplay_models, schedule_evaluations
+from ringrift.node.pipeline.evaluation import schedule_evaluations
+from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c

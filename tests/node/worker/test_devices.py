@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from ringrift.node.health.machine import GpuReading
 from ringrift.node.worker.devices import GpuAllocator, choose_training_gpus, select_visible_gpus
+from ringrift.node.worker.kinds.training import TrainingHandler
 from ringrift.train.base.gpus import format_cuda_unavailable
 from ringrift.wire.job import (
     EvaluationJob,
@@ -25,8 +26,7 @@ GAMES = SelfplayJob(CONFIG, RUN, games=1, out_dir="out")
 MATCH = EvaluationJob(CONFIG, RUN, Weights("0" * 64, "model"), "random-1")
 
 
-def training_job(threads: int = 8, batch_size: int = 64) -> JobSpec:
-    return TrainingJob(CONFIG, RUN, "out", (), new_rows=1, threads=threads, batch_size=batch_size)
+TRAINING = TrainingJob("hex8_2p", "0" * 32, "out", (), new_rows=1)
 
 
 def make_gpus(count: int) -> tuple[GpuReading, ...]:
@@ -72,7 +72,7 @@ def test_new_job_gets_least_loaded_gpu(count: int, steps: list[bool]) -> None:
             held.popleft()[1].close()
 
 
-@pytest.mark.parametrize("job", [GAMES, MATCH, training_job()])
+@pytest.mark.parametrize("job", [GAMES, MATCH, TRAINING])
 def test_allocation_is_empty_without_gpus(job: JobSpec) -> None:
     with GpuAllocator(()).allocate(job) as gpu:
         assert gpu == ""
@@ -102,15 +102,15 @@ def test_training_reserves_gpus_until_it_ends() -> None:
     with devices.allocate(MATCH) as match, devices.allocate(GAMES) as games:
         assert (match, games) == ("0", "1")
         with (
-            devices.allocate(training_job(threads=2)) as first,
-            devices.allocate(training_job()) as second,
+            devices.allocate(TRAINING, 2) as first,
+            devices.allocate(TRAINING, 8) as second,
         ):
             assert (first, second) == ("0,2", "1")
-        with devices.allocate(training_job(threads=1)) as gpus:
+        with devices.allocate(TRAINING, 1) as gpus:
             assert gpus == "2"
-    with devices.allocate(training_job()) as gpus:
+    with devices.allocate(TRAINING, 8) as gpus:
         assert gpus == "0,1,2"
-    with devices.allocate(training_job(batch_size=2)) as gpus:
+    with devices.allocate(TRAINING, 2) as gpus:
         assert gpus == "0,1"
 
 
@@ -118,10 +118,10 @@ def test_unresponsive_gpu_is_skipped_until_it_recovers() -> None:
     devices, (first, second, third) = GpuAllocator(("GPU-0c", "GPU-1c", "GPU-2c")), make_gpus(3)
     assert devices.update((first, second, third)) == ""
     assert devices.update((first, third)) == "2 of 3 GPUs available: GPU-1c is not responding"
-    with devices.allocate(training_job()) as gpus:
+    with devices.allocate(TRAINING, 8) as gpus:
         assert gpus == "GPU-0c,GPU-2c"
     assert devices.update(()) == "0 of 3 GPUs available: GPU-0c is not responding (and 2 more)"
-    with devices.allocate(training_job()) as gpus, devices.allocate(GAMES) as gpu:
+    with devices.allocate(TRAINING, 8) as gpus, devices.allocate(GAMES) as gpu:
         assert (gpus, gpu) == ("", "")
     assert devices.update((first, second, third)) == ""
     assert devices.available == devices.names
@@ -151,7 +151,7 @@ def test_gpu_views_list_running_jobs() -> None:
     devices.update(make_gpus(2))
     with (
         devices.allocate(GAMES),
-        devices.allocate(training_job()),
+        devices.allocate(TRAINING, 8),
         devices.allocate(GAMES),
         devices.allocate(GAMES),
     ):
@@ -160,3 +160,19 @@ def test_gpu_views_list_running_jobs() -> None:
     assert second.work == ("training hex8_2p", "selfplay hex8_2p")
     assert (first.name, first.busy_percent, first.memory_bytes) == ("NVIDIA H100", 50.0, 2)
     assert [gpu.work for gpu in devices.views()] == [(), ()]
+
+
+@pytest.mark.parametrize(
+    ("preset", "new_rows", "batch_size", "gpus"),
+    [
+        ("scout", 100_000, 1024, 1),
+        ("v3", 15_000, 1024, 1),
+        ("v3", 1_000_000, 256, 2),
+        ("v3", 1_000_000, 1024, 8),
+    ],
+)
+def test_only_large_training_jobs_use_several_gpus(preset, new_rows, batch_size, gpus) -> None:
+    job = TrainingJob(
+        "hex8_2p", "0" * 32, "out", (), new_rows, threads=24, preset=preset, batch_size=batch_size
+    )
+    assert TrainingHandler().count_useful_gpus(job) == gpus

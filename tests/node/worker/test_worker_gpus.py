@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from cluster_support import training
 
+from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from tests.node.worker import worker_harness
 from tests.node.worker.worker_harness import FAKE_JOB, open_node
 
@@ -16,7 +17,7 @@ runpy.run_path({fake!r})
 """
 
 
-async def test_training_gets_multiple_gpus_and_selfplay_gets_one(
+async def test_small_training_job_gets_one_gpu_and_untrained_selfplay_gets_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     output, script = tmp_path / "output", tmp_path / "script.py"
@@ -29,8 +30,7 @@ async def test_training_gets_multiple_gpus_and_selfplay_gets_one(
             await node.wait_until(lambda: node.item(games).state == "completed")
             training_item = await node.add(training(tuple(node.state.shards.rows)))
             await node.wait_until(lambda: node.item(training_item).state == "completed")
-    # Training gets two of the eight cores, and so at most two GPUs.
-    assert output.read_text().split() == ["0", "0,1"]
+    assert output.read_text().splitlines() == ["", "0"]
 
 
 FAIL_TRAINING = """
@@ -49,6 +49,7 @@ os.dup2(read_fd, 0)
 async def test_gpu_is_not_assigned_after_cuda_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(SelfplayHandler, "count_useful_gpus", lambda *_: 1)
     output, script = tmp_path / "output", tmp_path / "script.py"
     script.write_text(FAIL_TRAINING + RECORD_GPUS.format(output=str(output), fake=str(FAKE_JOB)))
     monkeypatch.setattr(worker_harness, "FAKE_JOB", script)

@@ -10,7 +10,9 @@ def list_required_files(state: ClusterState) -> set[str]:
     deleted their files. The cluster runs without them, so they are copied only if they exist.
     """
     active = {
-        sha256 for row in state.configs.rows.values() for sha256 in (row.champion, row.generator)
+        sha256
+        for row in state.configs.rows.values()
+        for sha256 in (row.champion, row.generator, row.cpu_generator)
     }
     return {
         file.sha256

@@ -8,7 +8,6 @@ from typing import ClassVar, Generic, NamedTuple, TypeVar
 
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Outcome, Payload
 from ringrift.wire.job import JobSpec, ShardWritten, Weights
 
@@ -42,6 +41,9 @@ class BuildContext:
         threads: The number of compute threads.
         memory_bytes: The memory that is currently free.
         checkpoint: The hash of an earlier attempt's checkpoint. It may be missing from `blobs`.
+        disk_bytes: The free disk space, if it is known.
+        state_format: The cluster's state format.
+        bfloat16: Whether the job may use bfloat16.
     """
 
     config: str
@@ -52,6 +54,9 @@ class BuildContext:
     threads: int
     memory_bytes: int = 8 << 30
     checkpoint: str | None = None
+    disk_bytes: int | None = None
+    state_format: int = 1
+    bfloat16: bool = True
 
     @property
     def cache_dir(self) -> Path:
@@ -86,7 +91,8 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
     """The inputs, job spec, result validation and scheduling policy of one kind of work.
 
     The type parameters are the queued payload, the job spec and the job's result. Handlers are
-    stateless. `build_job`, `build_outcome` and `find_checkpoint` run in a thread and may block.
+    stateless. `build_job`, `count_useful_gpus`, `build_outcome` and `find_checkpoint` run in a
+    thread and may block.
 
     Attributes:
         result_type: The type of result that the job must return.
@@ -96,6 +102,7 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
         resumable: Whether a stopped job can submit a partial result, after which the item is
             requeued with the remaining work.
         multi_slot: Whether an item may need several slots, and so must be claimed alone.
+        reserves_gpus: Whether a job's GPUs are closed to other jobs of this kind.
         unique_run_id: Whether every start gets a random run ID, even after an interruption.
     """
 
@@ -103,6 +110,7 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
     preemptible: ClassVar[bool] = False
     resumable: ClassVar[bool] = False
     multi_slot: ClassVar[bool] = False
+    reserves_gpus: ClassVar[bool] = False
     unique_run_id: ClassVar[bool] = False
 
     @abstractmethod
@@ -152,10 +160,6 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
         """Return the file from which another node can resume a stopped job, if there is one."""
         return None
 
-    def get_outdated_reason(self, work: WorkT, config: str, state: ClusterState, /) -> str | None:
-        """Return the reason that a running preemptible job is outdated, or None if it is not."""
-        return None
-
-    def max_reserved_gpus(self, job: JobT, /) -> int:
-        """Return how many GPUs the job can reserve. With 0, it shares the least loaded GPU."""
+    def count_useful_gpus(self, job: JobT, /) -> int:
+        """Return how many GPUs would make the job faster."""
         return 0

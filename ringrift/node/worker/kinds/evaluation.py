@@ -1,12 +1,14 @@
 """Evaluation: play a candidate against a baseline or another model."""
 
 from collections.abc import Sequence
+from pathlib import Path
 
 from msgspec import UNSET
 
 from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
+from ringrift.train.base.header import benefits_from_gpu
 from ringrift.wire.job import EvaluationDone, EvaluationJob
 
 SHA256_DIGITS = 64
@@ -37,6 +39,10 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
             seed=_get_opening_seed(work),
             first_opening=0 if work.first_opening is UNSET else work.first_opening,
         )
+
+    def count_useful_gpus(self, job: EvaluationJob) -> int:
+        players = (each for each in (job.candidate, job.opponent) if not isinstance(each, str))
+        return int(any(benefits_from_gpu(Path(model.path)) for model in players))
 
     def accepts_partial_result(self, result: object, state_format: int) -> bool:
         return isinstance(result, EvaluationDone) and state_format >= LEARNING_CONTROLS

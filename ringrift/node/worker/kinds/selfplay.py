@@ -1,11 +1,12 @@
 """Self-play: generate games and register them shard by shard while the job runs."""
 
 from collections.abc import Sequence
+from pathlib import Path
 
 from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayOptions, SelfplayOutcome, SelfplayWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
+from ringrift.train.base.header import benefits_from_gpu
 from ringrift.wire import game_files
 from ringrift.wire.job import SelfplayDone, SelfplayJob, ShardWritten
 
@@ -52,6 +53,7 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
             carry=str(context.cache_dir / f"{context.run_id}.carry"),
             adopt=tuple(map(str, sorted(context.cache_dir.glob("*.carry")))),
             ongoing=True,
+            reloadable=True,
             recent_games_dir=str(context.cache_root / game_files.DIRECTORY),
         )
 
@@ -82,10 +84,5 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
             source=UNTRAINED if job.weights is None else job.weights.sha256,
         )
 
-    def get_outdated_reason(
-        self, work: SelfplayWork, config: str, state: ClusterState
-    ) -> str | None:
-        # Games from an older model are less useful for training.
-        if work.weights != state.configs.rows[config].generator:
-            return "the self-play model changed"
-        return None
+    def count_useful_gpus(self, job: SelfplayJob) -> int:
+        return int(job.weights is not None and benefits_from_gpu(Path(job.weights.path)))

@@ -2,13 +2,16 @@
 
 import hashlib
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
+from typing import cast
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.engine.config import Config
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS
+from ringrift.node.state.formats import ARCHITECTURE_NAMES, GPU_MODELS, LEARNING_CONTROLS
 from ringrift.node.state.work import TrainingOutcome, TrainingWork
 from ringrift.node.worker.kinds.base import (
     BuildContext,
@@ -18,18 +21,23 @@ from ringrift.node.worker.kinds.base import (
     WorkHandler,
 )
 from ringrift.train.base.header import read_architecture
-from ringrift.wire.job import TrainingDone, TrainingJob
+from ringrift.wire.job import Preset, TrainingDone, TrainingJob
+from ringrift.wire.presets import LOOKAHEAD_TRUNKS, PARAMETERS, TRAINING_FLOPS_FACTOR
+
+MIN_SAMPLES_PER_GPU = 128
+MIN_FLOP_PER_GPU = 1e15
+"""The work that justifies another GPU: about 20 s, which outweighs starting its process."""
 
 
 class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
     """Training jobs, which can run without the optimizer state and with only some shards.
 
-    A job caches the samples that it extracts from shards, and its dataset may fill half of the
-    free memory.
+    A job caches the samples that it extracts from shards.
     """
 
     result_type = TrainingDone
     multi_slot = True
+    reserves_gpus = True
 
     def list_inputs(self, work: TrainingWork) -> Sequence[str | None]:
         return [work.parent, work.parent_state, *work.shards]
@@ -61,16 +69,17 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             parent_state=None if work.parent_state is None else context.resolve(work.parent_state),
             checkpoint_dir=str(context.cache_dir / "fit"),
             export_dir=str(context.cache_dir),
-            precision="auto",
+            precision="auto" if context.bfloat16 else "float32",
             threads=context.threads,
             learning_rate=work.learning_rate,
             batch_size=work.batch_size,
             max_reuse=work.max_reuse,
             preset=work.preset or "tiny",
+            lookahead=work.preset in LOOKAHEAD_TRUNKS and context.state_format >= GPU_MODELS,
             weighting=work.weighting or "uniform",
             source_elos=work.source_elos or (),
             window_rows=work.window_rows,
-            dataset_bytes=max(1, context.memory_bytes // 2),
+            dataset_bytes=_choose_window_bytes(context),
             checkpoint=checkpoint,
         )
 
@@ -103,6 +112,24 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             return OutputFile(str(path), hashlib.sha256(content).hexdigest(), len(content))
         return None
 
-    def max_reserved_gpus(self, job: TrainingJob) -> int:
-        # Each GPU has its own process, which needs a core and at least one sample of every batch.
-        return min(job.threads, job.batch_size)
+    def count_useful_gpus(self, job: TrainingJob) -> int:
+        parameters = PARAMETERS.get(cast(Preset, job.preset), 0)
+        if job.parent is not None:
+            parameters = Path(job.parent.path).stat().st_size // 4
+        cells = Config.parse(job.config).board_spec.cells
+        flop = TRAINING_FLOPS_FACTOR * 2 * parameters * cells * job.max_reuse * job.new_rows
+        # Each GPU has its own process, which needs a core.
+        limits = job.threads, job.batch_size // MIN_SAMPLES_PER_GPU, int(flop / MIN_FLOP_PER_GPU)
+        return max(1, min(limits))
+
+
+def _choose_window_bytes(context: BuildContext) -> int:
+    """Limit the window to half of the free memory and half of the disk space available to it."""
+    limit = context.memory_bytes // 2
+    if context.disk_bytes is not None:
+        cached = 0
+        for path in context.cache_dir.glob("*.samples"):
+            with suppress(FileNotFoundError):
+                cached += path.stat().st_size
+        limit = min(limit, (cached + context.disk_bytes) // 2)
+    return max(1, limit)

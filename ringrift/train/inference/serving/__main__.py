@@ -2,6 +2,7 @@
 
 DEVICE is "cuda" or "cpu", and FD is a listening socket. The server exits when stdin closes or after
 an idle timeout. The node keeps the socket open and restarts the server for the next client.
+Further arguments name GPU features to disable: `graphs` or `bfloat16`.
 """
 
 import logging
@@ -9,6 +10,7 @@ import os
 import socket
 import sys
 import time
+from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
 IDLE_TIMEOUT_S = 60.0
 
 
-def main(device: "Device", fd: int) -> int:
+def main(device: "Device", fd: int, disabled: Collection[str] = ()) -> int:
     """Serve until the parent exits or the idle timeout expires. Return the exit status."""
     limit_cpu_usage(threads=1, niceness=NICENESS // 2)  # higher priority than the jobs it serves
     retain_freed_memory()
@@ -44,7 +46,9 @@ def main(device: "Device", fd: int) -> int:
             None if weights is None else Path(weights.path),
             seed=hello.seed,
             sha256=None if weights is None else weights.sha256,
+            precision="float32" if "bfloat16" in disabled else "auto",
             device=device,
+            graphs="graphs" not in disabled,
         )
 
     with socket.socket(fileno=fd) as listener:
@@ -58,6 +62,6 @@ def main(device: "Device", fd: int) -> int:
 if __name__ == "__main__":
     os.dup2(2, 1)  # the parent reads only stderr
     logging.basicConfig(format="%(message)s")
-    status = main(cast("Device", sys.argv[1]), int(sys.argv[2]))
+    status = main(cast("Device", sys.argv[1]), int(sys.argv[2]), sys.argv[3:])
     sys.stderr.flush()
     os._exit(status)  # skip tearing down PyTorch, which takes most of a second

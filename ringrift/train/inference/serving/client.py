@@ -19,6 +19,8 @@ from ringrift.train.inference.serving.memory import (
     create_shared_memory,
     map_group_buffers,
 )
+from ringrift.train.network.features import new_lookahead_scratch
+from ringrift.train.network.inputs import pack_inputs
 from ringrift.train.search.search import InputBuffer
 from ringrift.wire.decoding import json_decoder
 
@@ -40,21 +42,32 @@ class SharedEvaluator:
 
     def __init__(self, path: Path, hello: Hello) -> None:
         """Connect to the socket at `path`, or raise ServerUnavailableError."""
-        tables = tables_for(Config.parse(hello.config))
-        memory = create_shared_memory(bytes_needed(tables, hello.rows))
+        config = Config.parse(hello.config)
+        tables = tables_for(config)
+        memory = create_shared_memory(bytes_needed(tables, hello.rows, hello.packed))
         try:
             self._connection = _connect(path, hello, memory)
-            self._groups = map_group_buffers(memory, tables, hello.rows)
+            self._groups = map_group_buffers(memory, tables, hello.rows, hello.packed)
         finally:
             os.close(memory)
-        self.desks = tuple(InputBuffer(group.planes, group.wanted) for group in self._groups)
+        self._lookahead = new_lookahead_scratch(config) if hello.packed else None
+        planes = (hello.rows, tables.planes, tables.height, tables.width)
+        self.desks = tuple(
+            InputBuffer(
+                np.zeros(planes, np.float32) if hello.packed else group.planes, group.wanted
+            )
+            for group in self._groups
+        )
         shape = (GROUPS, hello.rows, tables.actions)
         self._logits = np.zeros(shape, dtype=np.float32)
         self._ready = [False] * GROUPS
 
     def ask(self, group: int, rows: int, wanted: int) -> None:
         """Submit a group's positions. Raise ServerLostError if the server has exited."""
-        self._groups[group].asked[:] = rows, wanted
+        shared = self._groups[group]
+        if self._lookahead is not None:
+            pack_inputs(self._lookahead, self.desks[group].planes[:rows], shared.planes[:rows])
+        shared.asked[:] = rows, wanted
         try:
             self._connection.sendall(bytes([group]))
         except OSError as error:
@@ -92,7 +105,7 @@ class SharedEvaluator:
         for start in range(0, len(planes), capacity):
             part = planes[start : start + capacity]
             wanted = len(part) * actions
-            shared.planes[: len(part)] = part
+            self.desks[0].planes[: len(part)] = part
             shared.wanted[:wanted] = np.arange(wanted)
             self.ask(0, len(part), wanted)
             logits, values = self.answer(0)

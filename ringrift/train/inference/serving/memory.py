@@ -16,6 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringrift.engine.state import Tables
+from ringrift.train.network.inputs import packed_size
 from ringrift.wire.job import ConfigName, Weights
 
 GROUPS = 2
@@ -29,18 +30,21 @@ class Hello(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The client's handshake, sent along with the shared memory descriptor.
 
     `rows` is the maximum number of positions per group. If `weights` is None, the server uses an
-    untrained model initialized from `seed`.
+    untrained model initialized from `seed`. If `packed`, the client computes the model's lookahead
+    features and sends them with the planes.
     """
 
     config: ConfigName
     rows: Annotated[int, msgspec.Meta(ge=1, le=1 << 20)]
     weights: Weights | None
     seed: int
+    packed: bool = False
 
     @property
     def model_key(self) -> str:
-        """A key that uniquely identifies the model."""
-        return f"{self.config} {self.seed}" if self.weights is None else self.weights.sha256
+        """A key that is equal for clients whose requests can share a batch."""
+        model = f"{self.config} {self.seed}" if self.weights is None else self.weights.sha256
+        return f"{model} packed" if self.packed else model
 
 
 class Welcome(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -55,7 +59,7 @@ class GroupBuffers:
 
     Attributes:
         asked: The number of positions and the number of requested logits.
-        planes: Encoded positions.
+        planes: Encoded positions, packed with their lookahead features if `Hello.packed`.
         wanted: Indices into the flattened [position, action] logits.
         logits: Output logits at those indices.
         values: Output utilities.
@@ -68,11 +72,13 @@ class GroupBuffers:
     values: NDArray[np.float32]
 
 
-def _buffer_layout(t: Tables, rows: int) -> Iterator[tuple[type[np.generic], tuple[int, ...]]]:
+def _buffer_layout(
+    t: Tables, rows: int, packed: bool
+) -> Iterator[tuple[type[np.generic], tuple[int, ...]]]:
     max_logits = rows * max(t.actions, t.max_moves)
     for _ in range(GROUPS):
         yield np.int64, (2,)
-        yield np.float32, (rows, t.planes, t.height, t.width)
+        yield np.float32, (rows, packed_size(t)) if packed else (rows, t.planes, t.height, t.width)
         yield np.int64, (max_logits,)
         yield np.float32, (max_logits,)
         yield np.float32, (rows, t.players)
@@ -83,23 +89,25 @@ def _page_aligned_size(dtype: type[np.generic], shape: tuple[int, ...]) -> int:
     return -(-exact // _PAGE_BYTES) * _PAGE_BYTES
 
 
-def bytes_needed(t: Tables, rows: int) -> int:
+def bytes_needed(t: Tables, rows: int, packed: bool = False) -> int:
     """Return the shared memory size for `rows` positions per group."""
-    return sum(_page_aligned_size(*each) for each in _buffer_layout(t, rows))
+    return sum(_page_aligned_size(*each) for each in _buffer_layout(t, rows, packed))
 
 
-def map_group_buffers(fd: int, t: Tables, rows: int) -> tuple[GroupBuffers, ...]:
+def map_group_buffers(
+    fd: int, t: Tables, rows: int, packed: bool = False
+) -> tuple[GroupBuffers, ...]:
     """Map each group's buffers from `fd`, which can be closed afterwards.
 
     Raises:
         ValueError: The shared memory is too small.
     """
-    size = bytes_needed(t, rows)
+    size = bytes_needed(t, rows, packed)
     if os.fstat(fd).st_size < size:
         raise ValueError(f"The shared memory is too small: expected at least {size} bytes.")
     shared, offset = mmap.mmap(fd, size), 0
     arrays: list[NDArray[Any]] = []
-    for dtype, shape in _buffer_layout(t, rows):
+    for dtype, shape in _buffer_layout(t, rows, packed):
         arrays.append(np.ndarray(shape, dtype, shared, offset))
         offset += _page_aligned_size(dtype, shape)
     each = len(arrays) // GROUPS

@@ -207,7 +207,7 @@ class InferenceServer:
             tables = tables_for(Config.parse(hello.config))
             if not fds:
                 raise ValueError("The handshake did not include a shared memory descriptor.")
-            groups = map_group_buffers(fds[0], tables, hello.rows)
+            groups = map_group_buffers(fds[0], tables, hello.rows, hello.packed)
         finally:
             for fd in fds:
                 os.close(fd)
@@ -216,7 +216,10 @@ class InferenceServer:
             self._evaluators = {
                 name: evaluator for name, evaluator in self._evaluators.items() if name in used
             }
-            self._evaluators[hello.model_key] = self._load(hello)
+            evaluator = self._load(hello)
+            if hello.packed and not evaluator.architecture.outlook:
+                raise ValueError("The client sends lookahead features, but the model has none.")
+            self._evaluators[hello.model_key] = evaluator
         client = _Client(connection, hello.model_key, groups, tables.actions)
         if self._pin is not None:
             client.release += [self._pin(group.planes) for group in groups]

@@ -1,0 +1,79 @@
+"""Run the GPU self-test, and check the shared memory that multi-GPU training needs."""
+
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from ringrift.doctor.check import Finding, failed, format_count, not_applicable, ok, warning
+from ringrift.doctor.context import Context
+from ringrift.node.runtime import hardware
+from ringrift.node.runtime.gpu_features import FALLBACKS, GpuCheckReport, list_disabled_features
+from ringrift.wire.presets import PARAMETERS
+
+NO_GPU = "the machine has no NVIDIA GPU"
+SHARED_MEMORY = Path("/dev/shm")
+MIN_SHARED_MEMORY_BYTES = 1_000_000_000
+_HEX8_CELLS = 61
+
+
+def list_visible_gpus() -> list[str]:
+    """Return the `CUDA_VISIBLE_DEVICES` entry of each GPU that this process may use."""
+    count, visible = len(hardware.detect_gpus()), os.environ.get("CUDA_VISIBLE_DEVICES")
+    if visible is None or not count:
+        return [str(number) for number in range(count)]
+    return [name.strip() for name in visible.split(",") if name.strip() not in ("", "-1")]
+
+
+def check_self_test(context: Context) -> Finding:
+    """Run the self-test that a node runs at startup."""
+    gpus = list_visible_gpus()
+    if not gpus:
+        return not_applicable(NO_GPU)
+    import trio  # Most machines have no GPU, and doctor should start quickly.
+
+    from ringrift.node.runtime.gpu_check import check_gpus
+
+    disabled = list_disabled_features(context.require_settings().gpu)
+    return describe_report(gpus, trio.run(check_gpus, gpus, disabled))
+
+
+def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:
+    """Convert the self-test's outcome to a finding."""
+    value = f"{len(gpus) - len(report.unusable)} of {format_count(len(gpus), 'GPU')} passed"
+    if report.flops:
+        flops = min(report.flops.values())
+        positions = flops / (2 * PARAMETERS["v3"] * _HEX8_CELLS)
+        value += f"; v3 on hex8: {positions:,.0f} positions/s ({flops / 1e12:.2g} TFLOPS) per GPU"
+    if report.unusable:
+        return failed(
+            value,
+            cause="; ".join(f"GPU {gpu}: {error}" for gpu, error in report.unusable.items()),
+            fix="apply the `torch` check's fix if it has one; otherwise replace the GPU, or omit "
+            "it from CUDA_VISIBLE_DEVICES",
+            explains=["gpu_self_test_failed"],
+        )
+    if report.fallbacks:
+        fallback = " and ".join(FALLBACKS[feature] for feature in report.fallbacks)
+        variables = " ".join(f"RINGRIFT_GPU_{name.upper()}=false" for name in report.fallbacks)
+        return warning(
+            value,
+            cause="; ".join(f"{feature}: {error}" for feature, error in report.fallbacks.items()),
+            fix=f"a node uses {fallback}; to accept that, set {variables}",
+            explains=["gpu_fallback"],
+        )
+    return ok(value)
+
+
+def check_shared_memory(
+    list_gpus: Callable[[], Sequence[str]] = list_visible_gpus,
+    measure: Callable[[Path], int] = hardware.get_free_disk_bytes,
+) -> Finding:
+    """Check that NCCL can use /dev/shm, as it does between GPUs without peer-to-peer access."""
+    if len(list_gpus()) < 2:
+        return not_applicable("the machine has fewer than two NVIDIA GPUs")
+    free = measure(SHARED_MEMORY)
+    value = f"{free / 1e6:,.0f} MB free in {SHARED_MEMORY}"
+    if free < MIN_SHARED_MEMORY_BYTES:
+        cause = "multi-GPU training may fail with less than 1 GB, and then uses one GPU"
+        return warning(value, cause=cause, fix="start the container with --shm-size=1g")
+    return ok(value)

@@ -1,0 +1,96 @@
+"""Scale the learning settings, which suit a few cores, to a configuration's self-play throughput.
+
+Throughput is measured in search effort rather than in samples. Otherwise a larger search budget
+would lower the measurement that raised it.
+"""
+
+import math
+from itertools import islice
+from typing import Final
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
+from ringrift.node.state.formats import GPU_MODELS
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import TrainingWork
+from ringrift.wire.job import ENDLESS_GAMES, Preset
+
+BASE_SAMPLES_PER_S: Final = 300.0
+"""The full-search samples per second, at the configured budget, up to which nothing is scaled."""
+MAX_SCALE: Final = 64
+MAX_WINDOW_START: Final = 250_000
+"""KataGo's initial window, which was tuned for dozens of GPUs."""
+SCALE_PER_SEARCH_DOUBLING: Final = 8
+MIN_SPAN_S, MAX_SPAN_S, MAX_SHARDS = 60, 600, 1_000
+"""The recent shards from which throughput is measured."""
+_WIDTHS: Final[dict[Preset | None, int]] = {
+    "v2": 96,
+    "v3": 192,
+    "v4": 128,
+    "v5": 160,
+    "v5-heavy": 160,
+    "v5-heavy-large": 256,
+}
+_TUNED_WIDTH: Final = 32
+
+
+def _is_enabled(state: ClusterState, settings: PipelineSettings) -> bool:
+    return settings.scale_with_throughput and state.charter.current.format >= GPU_MODELS
+
+
+def measure_scale(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+    """Return the throughput as a multiple of the base rate, rounded down to a power of two."""
+    if not _is_enabled(state, settings):
+        return 1
+    newest_ms, span_s, simulations, latest = None, 0.0, 0.0, 0.0
+    for shard in islice(state.shards.newest_first(config, archive=False), MAX_SHARDS):
+        if not shard.item:
+            continue  # imported
+        newest_ms = shard.at_ms if newest_ms is None else newest_ms
+        # A shard's games were played before it was registered, so the oldest shard does not count.
+        span_s, simulations = (newest_ms - shard.at_ms) / 1000, simulations + latest
+        if span_s >= MAX_SPAN_S:
+            break
+        quality = shard.facts.quality
+        latest = shard.facts.full_rows * (0 if quality is UNSET else quality.simulations or 0)
+    if span_s < MIN_SPAN_S:
+        return 1
+    ratio = simulations / settings.full_simulations / span_s / BASE_SAMPLES_PER_S
+    return min(MAX_SCALE, 1 << max(0, int(ratio).bit_length() - 1))
+
+
+def scale_settings(
+    state: ClusterState, config: str, settings: PipelineSettings
+) -> PipelineSettings:
+    """Return the settings with the cadence, window, item size and search budget scaled."""
+    scale = measure_scale(state, config, settings)
+    if scale == 1:
+        return settings
+    search = 2 ** int(math.log2(scale) / math.log2(SCALE_PER_SEARCH_DOUBLING))
+    samples = scale // search
+    window = settings.window_start_rows
+    return replace(
+        settings,
+        fit_most_rows=settings.fit_most_rows * samples,
+        window_start_rows=max(window, min(MAX_WINDOW_START, window * samples)),
+        selfplay_games_per_item=min(ENDLESS_GAMES, settings.selfplay_games_per_item * samples),
+        full_simulations=min(MAX_SIMULATIONS, settings.full_simulations * search),
+        cheap_simulations=min(MAX_SIMULATIONS, settings.cheap_simulations * search),
+    )
+
+
+def scale_learning_rate(
+    state: ClusterState, settings: PipelineSettings, work: TrainingWork, preset: Preset | None
+) -> TrainingWork:
+    """Adapt the learning rate, which is tuned for `scout`, to a job's batch size and network.
+
+    Adam's best rate grows with the square root of the batch size (Malladi et al. 2022) and falls in
+    proportion to the network's width (Yang et al. 2022).
+    """
+    if not _is_enabled(state, settings):
+        return work
+    factor = math.sqrt(work.batch_size / settings.batch_size)
+    factor *= _TUNED_WIDTH / _WIDTHS.get(preset, _TUNED_WIDTH)
+    return replace(work, learning_rate=min(1.0, work.learning_rate * factor))

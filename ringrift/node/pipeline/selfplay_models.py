@@ -1,0 +1,101 @@
+"""Choose each configuration's self-play model, and a smaller one for nodes without a GPU.
+
+Self-play uses the newest model that is not significantly worse than the reference: the champion, or
+the random baseline before the first promotion. A model that has not played the reference qualifies,
+but only if its architecture is the champion's or has matched the champion. Models stored only on
+unreachable nodes are skipped.
+"""
+
+from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
+
+from msgspec import UNSET
+
+from ringrift.node.pipeline.devices import has_gpu_node
+from ringrift.node.pipeline.growth import architectures_differ
+from ringrift.node.pipeline.tracks import find_track, has_tracks, is_gpu_model
+from ringrift.node.state.commands import Command, SetGenerator
+from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import MAIN_TRACK, MIN_MATCH_OPENINGS
+from ringrift.train.stats.promotion import RANDOM, is_eligible_for_selfplay
+from ringrift.train.stats.rating import Score
+
+
+def choose_selfplay_models(
+    state: ClusterState, unreachable: AbstractSet[str] = frozenset()
+) -> list[Command]:
+    """Return commands that update the self-play models. If no model qualifies, nothing changes."""
+    commands: list[Command] = []
+    available = state.available_models(unreachable)
+    for config in sorted(state.configs.rows):
+        row = state.configs.rows[config]
+        models = [model for model in state.models.for_config(config) if model.sha256 in available]
+        if has_tracks(state):
+            chosen, for_cpus = _choose_for_hardware(state, row, models, unreachable)
+        else:
+            chosen, for_cpus = _find_newest_eligible(row, list_eligible_models(models, row)), None
+        cpu_model = UNSET if for_cpus is None else for_cpus.sha256
+        if chosen is not None and (chosen.sha256, cpu_model) != (row.generator, row.cpu_generator):
+            reason = f"generation {chosen.generation} is the newest eligible model"
+            commands.append(
+                SetGenerator(config=config, model=chosen.sha256, reason=reason, cpu_model=cpu_model)
+            )
+    return commands
+
+
+def _choose_for_hardware(
+    state: ClusterState, row: ConfigRow, models: list[Model], unreachable: AbstractSet[str]
+) -> tuple[Model | None, Model | None]:
+    """Return the self-play model and, if that needs a GPU, the model for the other nodes."""
+    large = [model for model in models if is_gpu_model(state, model)]
+    small = list_eligible_models([model for model in models if model not in large], row)
+    champion = state.models.rows.get(row.champion or "")
+    if champion is not None and is_gpu_model(state, champion):
+        # Small models are expected to lose to this champion.
+        main = [model for model in small if find_track(state, model) == MAIN_TRACK]
+        for_cpus = next(reversed(main or small), None)
+    else:
+        for_cpus = _find_newest_eligible(row, _filter_proven(state, row, small))
+    if not large or (for_cpus is not None and not has_gpu_node(state, "selfplay", unreachable)):
+        return for_cpus, None
+    proven = _filter_proven(state, row, list_eligible_models(large, row))
+    for_gpus = _find_newest_eligible(row, proven)
+    return (for_cpus, None) if for_gpus is None else (for_gpus, for_cpus)
+
+
+def _filter_proven(state: ClusterState, row: ConfigRow, models: Sequence[Model]) -> list[Model]:
+    """Return the models whose architecture is established or has matched the champion."""
+    incumbent = state.models.rows.get(row.champion or row.generator or "")
+    if incumbent is None:
+        return list(models)
+    verdicts: dict[str | None, bool] = {}
+    for model in models:
+        if architectures_differ(model, incumbent):
+            architecture = model.provenance.architecture or None
+            if architecture not in verdicts:
+                verdicts[architecture] = has_matched_champion(state, model)
+    return [model for model in models if verdicts.get(model.provenance.architecture or None, True)]
+
+
+def has_matched_champion(state: ClusterState, model: Model) -> bool:
+    """Return whether a model's architecture scored at least even in its latest champion match."""
+    champion = state.configs.rows[model.config].champion
+    for other in state.models.newest_first(model.config):
+        outcome = other.matches.get(champion or "")
+        if outcome is None or other.verdict is None or architectures_differ(other, model):
+            continue
+        if sum(outcome.histogram) >= MIN_MATCH_OPENINGS:
+            wins = sum(won * openings for won, openings in enumerate(outcome.histogram))
+            return wins >= sum(outcome.histogram)  # An even score is one win per opening.
+    return False
+
+
+def _find_newest_eligible(row: ConfigRow, models: Sequence[Model]) -> Model | None:
+    # The champion has no match against itself, so it is always eligible.
+    for model in reversed(models):
+        match = model.matches.get(row.champion or RANDOM)
+        score = match and Score(match.histogram, match.distinct_openings, match.distinct_games)
+        if is_eligible_for_selfplay(score):
+            return model
+    return None

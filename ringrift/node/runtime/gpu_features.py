@@ -1,0 +1,52 @@
+"""Decide which GPUs and optional features to use, from the settings and the self-test."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, get_args
+
+from ringrift.node.runtime.settings import GpuSettings
+from ringrift.wire.gpu_check import REQUIRED_STAGES, StageResult
+from ringrift.wire.job import GpuFeature
+
+FEATURES: Final[tuple[GpuFeature, ...]] = get_args(GpuFeature)
+FALLBACKS: Final[dict[GpuFeature, str]] = {
+    "graphs": "eager mode instead of CUDA graphs",
+    "bfloat16": "float32 instead of bfloat16",
+    "multi_gpu": "one GPU per training job",
+}
+"""What jobs use when a feature is disabled."""
+
+
+@dataclass(frozen=True, slots=True)
+class GpuCheckReport:
+    """The outcome of the self-test.
+
+    Attributes:
+        unusable: The error of each GPU that must not be used.
+        fallbacks: The error of each feature that failed on a usable GPU.
+        flops: The measured speed of each usable GPU.
+    """
+
+    unusable: Mapping[str, str] = field(default_factory=dict[str, str])
+    fallbacks: Mapping[GpuFeature, str] = field(default_factory=dict[GpuFeature, str])
+    flops: Mapping[str, float] = field(default_factory=dict[str, float])
+
+
+def list_disabled_features(settings: GpuSettings) -> tuple[GpuFeature, ...]:
+    """Return the features that the settings turn off."""
+    enabled = settings.graphs, settings.bfloat16, settings.multi_gpu
+    return tuple(feature for feature, on in zip(FEATURES, enabled, strict=True) if not on)
+
+
+def summarize_results(results: Mapping[str, Sequence[StageResult]]) -> GpuCheckReport:
+    """Combine each GPU's stage results."""
+    unusable, fallbacks, flops = dict[str, str](), dict[GpuFeature, str](), dict[str, float]()
+    for gpu, stages in results.items():
+        errors = {result.stage: result.error for result in stages if result.error}
+        if required := [stage for stage in REQUIRED_STAGES if stage in errors]:
+            unusable[gpu] = f"{required[0]} failed: {errors[required[0]]}"
+            continue
+        fallbacks |= {feature: errors[feature] for feature in FEATURES if feature in errors}
+        if speeds := [result.flops for result in stages if result.flops]:
+            flops[gpu] = speeds[0]
+    return GpuCheckReport(unusable, fallbacks, flops)

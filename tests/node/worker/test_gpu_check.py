@@ -1,0 +1,87 @@
+"""The GPU self-test's driver and fallbacks, with a scripted test process."""
+
+import sys
+
+import pytest
+
+from ringrift.doctor.gpu import check_shared_memory, describe_report
+from ringrift.node.runtime import gpu_check
+from ringrift.node.runtime.gpu_check import check_gpus
+from ringrift.node.runtime.settings import GpuSettings
+from ringrift.node.worker.devices import GpuAllocator
+from ringrift.node.worker.gpu_monitor import describe_gpu_faults
+from ringrift.wire.job import TrainingJob
+
+SCRIPT = """
+import json, os, sys, time
+faulty_gpu, faulty_stage, how, *stages = sys.argv[1:]
+for stage in stages:
+    error = ""
+    if (os.environ["CUDA_VISIBLE_DEVICES"], stage) == (faulty_gpu, faulty_stage):
+        if how == "hang": time.sleep(600)
+        if how == "crash": sys.exit("illegal memory access")
+        error = "wrong result"
+    elif stage == faulty_stage == "multi_gpu":
+        time.sleep(600)
+    flops = 5e13 if stage == "speed" else None
+    print(json.dumps({"stage": stage, "error": error, "flops": flops}), flush=True)
+    if error: break
+"""
+JOB = TrainingJob("hex8_2p", "7" * 32, "out", (), new_rows=1)
+
+
+async def run_self_test(stage="none", how="", **settings):
+    devices = GpuAllocator(("a", "b"), settings=GpuSettings(**settings))
+    assert devices.awaits_self_test
+    command = (sys.executable, "-IS", "-c", SCRIPT, "b", stage, how)
+    report = await check_gpus(devices.available, devices.disabled_features, command)
+    devices.apply_self_test(report)
+    assert not devices.awaits_self_test
+    return devices, describe_report(devices.names, report)
+
+
+async def test_healthy_gpus_keep_all_features_and_report_their_speed():
+    devices, finding = await run_self_test()
+    assert (devices.disabled_features, devices.gflops, finding.state) == ((), 50_000, "ok")
+    assert describe_gpu_faults(devices) == ("", None)
+    with devices.allocate(JOB, 8) as gpus:
+        assert gpus == "a,b"
+
+
+@pytest.mark.parametrize("how", ["mismatch", "crash"])
+@pytest.mark.parametrize("feature", ["graphs", "bfloat16", "multi_gpu"])
+async def test_failed_feature_is_disabled_and_reported(feature, how):
+    devices, finding = await run_self_test(feature, how)
+    reason, advice = describe_gpu_faults(devices)
+    assert (devices.disabled_features, devices.available) == ((feature,), ("a", "b"))
+    assert (advice.kind, finding.state, devices.gflops) == ("gpu_fallback", "warning", 50_000)
+    assert ("illegal memory access" if how == "crash" else "wrong result") in reason
+    with devices.allocate(JOB, 8) as gpus:
+        assert gpus == ("a" if feature == "multi_gpu" else "a,b")
+
+
+async def test_hung_stage_fails_and_the_rest_still_run(monkeypatch):
+    monkeypatch.setattr(gpu_check, "STAGE_TIMEOUT_S", 3.0)
+    devices, _ = await run_self_test("bfloat16", "hang")
+    assert list(devices.fallbacks) == ["bfloat16"] and "timed out" in devices.fallbacks["bfloat16"]
+
+
+@pytest.mark.parametrize("stage", ["inference", "training"])
+async def test_gpu_with_wrong_results_is_not_used(stage):
+    devices, finding = await run_self_test(stage, "mismatch")
+    assert (devices.available, devices.disabled_features, finding.state) == (("a",), (), "failed")
+    assert describe_gpu_faults(devices)[1].kind == "gpu_self_test_failed"
+
+
+async def test_feature_that_a_setting_disables_is_not_a_problem():
+    devices, _ = await run_self_test("graphs", "crash", graphs=False)
+    assert devices.disabled_features == ("graphs",)
+    assert describe_gpu_faults(devices) == ("", None)
+
+
+@pytest.mark.parametrize(
+    ("gpus", "free_bytes", "state"),
+    [("0", 64 << 20, "not applicable"), ("01", 64 << 20, "warning"), ("01", 1 << 30, "ok")],
+)
+def test_small_shared_memory_is_reported_only_with_several_gpus(gpus, free_bytes, state):
+    assert check_shared_memory(lambda: gpus, lambda _: free_bytes).state == state
