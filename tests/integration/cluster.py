@@ -1,6 +1,7 @@
 """Run three voters and rented workers on simulated hosts, using the commands operators use."""
 
 import hashlib
+import os
 import socket
 import sys
 from pathlib import Path
@@ -12,6 +13,8 @@ from ringrift.node.state.state import ClusterState
 from tests.integration.hosts import RINGRIFT, Host, Network, wait_for
 
 DROP_NEW_CONNECTIONS = "tcp flags & (syn | ack) == syn drop"
+ON_ONE_CORE = ("taskset", "--cpu-list", str(min(os.sched_getaffinity(0))))
+"""A simulated GPU is slower than a CPU. Sharing its core at a low priority makes a voter slower."""
 PROXY_PASSWORD = "correct-horse"
 FAKE_JOB = Path(__file__).parents[1] / "node" / "fake_child.py"
 
@@ -64,7 +67,7 @@ class Cluster:
         self.voters = [network.add_host(f"voter{number}") for number in range(3)]
         for voter in self.voters[:computing_voters]:
             voter.env["RINGRIFT_WORKER_KINDS"] = "selfplay,training,evaluation"
-            voter.env["RINGRIFT_WORKER_SLOTS"] = "1"
+            voter.launcher = (*ON_ONE_CORE, "nice", "-n", "9")
         first = self.voters[0]
         self.command("init")
         first.start(RINGRIFT, "node", "--profile", "voter")

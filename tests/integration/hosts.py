@@ -46,6 +46,7 @@ class Host:
             "RINGRIFT_DISCOVERY_MDNS": "false",
             "RINGRIFT_DISCOVERY_TAILSCALE": "false",
         }
+        self.launcher: tuple[str, ...] = ()
         self._stack = network.stack
         self._namespace = namespace = network.create_namespace(name)
         ip(f"-n {network.switch} link add port{number} type veth peer name eth0 netns {namespace}")
@@ -70,7 +71,7 @@ class Host:
     def start(self, *command: str | Path) -> None:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                ["ip", "netns", "exec", self._namespace, *command],
+                ["ip", "netns", "exec", self._namespace, *self.launcher, *command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -9,7 +9,7 @@ from ringrift.node.pipeline.selfplay_models import has_matched_champion
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import LOOKAHEAD_TRUNKS, TRUNKS, find_preset
-from tests.integration.cluster import Cluster, StandaloneNode
+from tests.integration.cluster import ON_ONE_CORE, Cluster, StandaloneNode
 from tests.integration.hosts import RINGRIFT, Network, wait_for
 from tests.simulated_gpu import build_environment
 
@@ -26,6 +26,7 @@ def test_larger_model_takes_over_and_learning_survives_the_gpu(network: Network)
     cluster.configure(gpu_network="scout64")
     worker = cluster.add_rented_host("worker")
     worker.env |= build_environment()
+    worker.launcher = ON_ONE_CORE
     cluster.start_worker(worker, "gpu-container")
     node = wait_for("the worker joins", lambda: cluster.member(worker)).id
 

@@ -55,8 +55,11 @@ from ringrift.wire.presets import find_preset
 
 MAX_WINDOW_SAMPLES = 10_000_000
 """Upper bound on the training window, which is the largest value that a job accepts."""
-MIN_GPU_STEPS = 64
-"""Minimum number of optimizer steps to preserve when increasing a GPU job's batch size."""
+MIN_GPU_STEPS = 1_000
+"""Minimum number of optimizer steps to preserve when increasing a GPU job's batch size.
+
+With few new samples, a GPU has time to spare, and a model learns more from many small steps.
+"""
 MAX_JOBS_PER_ROUND = 3
 """Maximum number of training jobs queued per scheduling round.
 

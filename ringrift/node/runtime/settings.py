@@ -363,7 +363,7 @@ class PipelineSettings(Section, frozen=True):
     batch_size: Annotated[Count, Meta(description="samples per training step")] = 64
     card_batch_size: Annotated[
         Count,
-        Meta(description="batch size of GPU-only training jobs with enough samples for 64 steps"),
+        Meta(description="batch size of GPU training jobs with enough samples for 1,000 steps"),
     ] = 1024
     learning_rate: Annotated[
         float, Meta(ge=0, le=1, description="learning rate; 0 disables updates, for a control run")

@@ -209,14 +209,6 @@ def test_large_models_train_on_gpus_and_fall_back_to_cpus() -> None:
     with_gpus = fleet.trainers(0.0)
     assert set(with_gpus) <= set(GPU_NODES)
     assert with_gpus.total() >= 5 and len(with_gpus) > 1
-    jobs = [it for it in fleet.ledger.state.work.rows.values() if it.kind == "training"]
-    steps = {
-        it.payload.max_reuse * it.payload.new_rows / it.payload.batch_size
-        for it in jobs
-        if it.needs.gpu
-    }
-    assert steps and min(steps) >= 64
-    assert 64 < max(it.payload.batch_size for it in jobs) <= 1024
     assert len(set(fleet.matches) & {*CPU_NODES, *VOTERS}) > 1
     assert fleet.problems == []
 

@@ -123,6 +123,16 @@ def test_gpu_node_starts_a_larger_model_next_to_the_small_one():
     assert large.payload.learning_rate < small.payload.learning_rate
 
 
+@pytest.mark.parametrize(("samples", "batch_size"), [(1_000, 64), (62_000, 512), (10**6, 1024)])
+def test_gpu_batch_grows_with_the_job_and_raises_the_learning_rate(samples, batch_size):
+    cluster = Cluster(window_start_rows=10**7)
+    cluster.add_gpu()
+    cluster.play(full_rows=samples, decisions=samples, games=samples // 16, first_game=10**6)
+    job = cluster.plan()["gpu"].payload
+    assert job.batch_size == batch_size
+    assert job.learning_rate == pytest.approx(5e-4 * (batch_size / 64) ** 0.5)
+
+
 def test_tracks_continue_from_their_own_model_and_count_their_own_samples():
     cluster = Cluster()
     cluster.add_gpu()
