@@ -14,7 +14,8 @@ from tests.integration.hosts import RINGRIFT, Host, Network, wait_for
 
 DROP_NEW_CONNECTIONS = "tcp flags & (syn | ack) == syn drop"
 ON_ONE_CORE = ("taskset", "--cpu-list", str(min(os.sched_getaffinity(0))))
-"""A simulated GPU is slower than a CPU. Sharing its core at a low priority makes a voter slower."""
+SLOW_JOB = (*ON_ONE_CORE, "nice", "-n", "19", sys.executable, "-m", "ringrift.train.job")
+"""A simulated GPU is slower than a CPU, unless the CPU's jobs share its core at low priority."""
 PROXY_PASSWORD = "correct-horse"
 FAKE_JOB = Path(__file__).parents[1] / "node" / "fake_child.py"
 
@@ -67,7 +68,8 @@ class Cluster:
         self.voters = [network.add_host(f"voter{number}") for number in range(3)]
         for voter in self.voters[:computing_voters]:
             voter.env["RINGRIFT_WORKER_KINDS"] = "selfplay,training,evaluation"
-            voter.launcher = (*ON_ONE_CORE, "nice", "-n", "9")
+            voter.env["RINGRIFT_WORKER_SLOTS"] = "1"
+            voter.env["RINGRIFT_WORKER_COMMAND"] = ",".join(SLOW_JOB)
         first = self.voters[0]
         self.command("init")
         first.start(RINGRIFT, "node", "--profile", "voter")

@@ -22,7 +22,7 @@ def wait_for(description: str, check: Callable[[], T], timeout_s: float = TIMEOU
     started = time.monotonic()
     while not (result := check()):
         assert time.monotonic() - started < timeout_s, f"timed out waiting for {description}"
-        time.sleep(0.5)
+        time.sleep(max(0.5, timeout_s / 1000))
     print(f"{time.monotonic() - started:6.1f} s  {description}")
     return result
 
