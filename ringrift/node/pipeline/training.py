@@ -34,12 +34,13 @@ from ringrift.node.state.formats import (
     CPU_FALLBACK,
     WARM_STARTS,
 )
-from ringrift.node.state.models import MAX_MODELS, ConfigRow
+from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     MAIN_TRACK,
     TRAINING_PRIORITY,
+    EvaluationWork,
     Kind,
     Needs,
     TrainingWork,
@@ -132,7 +133,26 @@ def _is_training_due(
     newest = next(iter_track(state, config, track), None)
     last_job = max(items[-1].id if items else 0, 0 if newest is None else newest.item)
     required = compute_required_new_samples(state, config, settings)
-    return _count_samples_since(state, config, last_job, required) == required
+    if _count_samples_since(state, config, last_job, required) < required:
+        return False
+    return newest is None or not _is_match_waiting(state, newest)
+
+
+def _is_match_waiting(state: ClusterState, newest: Model) -> bool:
+    """Return whether a track's match is pending, or is about to be requeued for its newest model.
+
+    Nodes claim training first, so on scarce hardware it would otherwise starve evaluation.
+    """
+    for item in reversed(list(state.work.matching(newest.config, "evaluation"))):
+        work = item.payload
+        assert isinstance(work, EvaluationWork)
+        candidate = state.models.rows.get(work.candidate)
+        if not work.rating and candidate is not None and candidate.track == newest.track:
+            is_superseded = item.state == "cancelled" and candidate.generation < newest.generation
+            return item.state == "pending" or (
+                is_superseded and newest.verdict is None and (item.ended_at_ms or 0) >= newest.at_ms
+            )
+    return False
 
 
 def _count_samples_since(state: ClusterState, config: str, index: int, limit: int) -> int:

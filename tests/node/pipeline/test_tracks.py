@@ -244,6 +244,17 @@ def test_cpu_claims_a_large_match_only_if_it_can_finish(core_gflops, can_finish)
     assert cluster.state.work.rows[item].state == ("claimed" if can_finish else "cancelled")
 
 
+def test_training_does_not_starve_a_pending_match():
+    cluster = Cluster(evaluation_share=1.0)
+    cluster.add_gpu()
+    large = cluster.train()["gpu"]
+    matches = schedule_evaluations(cluster.state, cluster.settings)
+    cluster.do(next(each for each in matches if each.payload.candidate == large))
+    assert "gpu" not in cluster.plan()
+    cluster.ledger.claim(node="gpu")
+    assert "gpu" in cluster.plan()
+
+
 def test_gpu_with_too_little_memory_does_not_claim_training():
     cluster = Cluster(gpu_network="v5-heavy-large")
     cluster.add_gpu(memory_bytes=1 << 30)
