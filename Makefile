@@ -34,12 +34,12 @@ lint: $(VENV)/.dev  ## check formatting, lint rules, types and import layers
 docs: $(VENV)/.dev  ## regenerate the reference pages in docs/reference
 	@$(BIN)/python -m tools.docgen
 
-nightly: $(VENV)/.dev  ## run the long cluster simulations and randomized engine tests
+nightly: $(VENV)/.dev  ## run the slow tests, long cluster simulations and randomized engine tests
 	$(BIN)/ringrift sim --seeds 2000 --nodes 5
 	$(BIN)/ringrift sim --seeds 200 --nodes 7
 	$(BIN)/ringrift sim --seeds 200 --nodes 5 --tier driver
 	$(BIN)/python tests/engine/fresh_games.py 2000
-	MODEL_SWAPS=200 $(BIN)/python -m pytest tests/train/test_simulated_cuda.py
+	$(BIN)/python -m pytest -m slow
 
 wheel: export XDG_CACHE_HOME = $(CURDIR)/build
 wheel: export RINGRIFT_COMPILED = $(CURDIR)/build/ringrift/numba

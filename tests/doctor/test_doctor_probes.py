@@ -140,6 +140,7 @@ def test_kernel_status_agrees_with_the_compiler() -> None:
     assert kernel_status.marker_path() == precompile.marker_path()
 
 
+@pytest.mark.slow
 def test_fix_rebuilds_damaged_and_missing_kernels(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

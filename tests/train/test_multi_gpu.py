@@ -15,8 +15,14 @@ from ringrift.engine.config import Config
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.worker.kinds.training import TrainingHandler
 from ringrift.node.worker.process import JobProcess, ProcessLimits
+from ringrift.train import job as job_process
 from ringrift.train.base.context import JobContext
-from ringrift.train.base.gpus import OUT_OF_MEMORY_MESSAGE, GpuError, format_cuda_unavailable
+from ringrift.train.base.gpus import (
+    OUT_OF_MEMORY_MESSAGE,
+    GpuError,
+    assigned_gpus,
+    format_cuda_unavailable,
+)
 from ringrift.train.data.batches import Batch
 from ringrift.train.data.sample_cache import export_shard
 from ringrift.train.network import initial_network
@@ -28,6 +34,7 @@ from ringrift.train.training.multi_gpu import open_process_group, train_on_gpus
 from ringrift.wire.job import (
     Failed,
     Finished,
+    GpuFallback,
     Heartbeat,
     JobLine,
     Progress,
@@ -144,6 +151,23 @@ def test_unusable_gpu_does_not_fall_back_to_cpu(gpus: str, monkeypatch: pytest.M
         return
     with pytest.raises(GpuError, match=format_cuda_unavailable("0")), open_process_group():
         pytest.fail("fell back to the CPU")
+
+
+@pytest.mark.parametrize("single_gpu_works", [True, False])
+def test_failed_multi_gpu_job_is_retried_on_one_gpu(
+    job: TrainingJob, monkeypatch: pytest.MonkeyPatch, single_gpu_works: bool
+) -> None:
+    def run_alone(_job: TrainingJob, _context: JobContext) -> Finished:
+        assert assigned_gpus() == GPUS[:1]
+        return Finished(None, partial=not single_gpu_works)
+
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", ",".join(GPUS))
+    monkeypatch.setattr(job_process, "train_on_gpus", lambda *_: Failed("NCCL error"))
+    monkeypatch.setattr(job_process, "run_job", run_alone)
+    monkeypatch.setattr("ringrift.train.runner.precompile.compile_kernels", lambda *_: None)
+    parent = Parent()
+    assert isinstance(job_process._dispatch(job, parent.context), Finished)
+    assert parent.lines == [GpuFallback("multi_gpu", "NCCL error")] * single_gpu_works
 
 
 def test_stop_is_forwarded_to_all_ranks(job: TrainingJob) -> None:

@@ -31,7 +31,6 @@ from ringrift.train.training.validation import sample_positions
 from ringrift.wire.job import TrainingJob, Weights
 from tests.simulated_gpu.device import simulate_cuda
 
-MODEL_SWAPS = int(os.environ.get("MODEL_SWAPS", "8"))  # `make nightly` uses 200
 CASES = [("hex8_2p", "v3", False), ("square8_3p", "v3", True), ("hex8_4p", "v5-heavy", True)]
 
 
@@ -115,7 +114,8 @@ def test_server_uses_features_from_its_clients(tmp_path, monkeypatch, refuse_pin
     assert bool(device.pageable) == refuse_pinning
 
 
-def test_model_swaps_never_replay_freed_memory_and_keep_few_graphs(tmp_path):
+@pytest.mark.parametrize("swaps", [8, pytest.param(200, marks=pytest.mark.slow)])
+def test_model_swaps_never_replay_freed_memory_and_keep_few_graphs(tmp_path, swaps):
     networks = [build_network(seed=seed, blocks=0) for seed in range(3)]
     planes = positions("hex8_2p", 3)
     expected = [Evaluator(each, "float32", "cpu").evaluate(planes)[0] for each in networks]
@@ -123,7 +123,7 @@ def test_model_swaps_never_replay_freed_memory_and_keep_few_graphs(tmp_path):
 
     def swap_models(connect, device):
         previous = connect(0)
-        for seed in range(1, 1 + MODEL_SWAPS):
+        for seed in range(1, 1 + swaps):
             current = connect(seed)
             for client, number in ((current, seed), (previous, seed - 1)):
                 logits = client.evaluate(planes)[0]
@@ -138,7 +138,7 @@ def test_model_swaps_never_replay_freed_memory_and_keep_few_graphs(tmp_path):
         serve(networks, swap_models, tmp_path, precision="auto")
     finally:
         gc.enable()
-    assert len(live_graphs) == MODEL_SWAPS
+    assert len(live_graphs) == swaps
     assert max(live_graphs) <= 5
 
 
@@ -165,7 +165,7 @@ def build_job(make_shard, folder, config="hex8_2p", preset="v3", lookahead=True,
         batch_size=16,
         threads=3,
         parent=Weights(saved.sha256, str(saved.path)),
-        precision="auto",
+        precision="auto" if config == "hex8_2p" else "float32",  # CPUs emulate bfloat16 slowly.
     )
 
 

@@ -147,8 +147,13 @@ class BatchBuilder:
         self._config = Config.parse(dataset.config)
         self._tables = tables_for(self._config)
         self._symmetries = symmetries_for(self._config)
-        outcomes = (dataset.later, dataset.ranking, dataset.owner, dataset.eliminations)
-        self._outcomes = Outcomes(dataset.game, *map(np.ascontiguousarray, outcomes))
+        self._outcomes = Outcomes(
+            dataset.game,
+            np.ascontiguousarray(dataset.later),
+            np.ascontiguousarray(dataset.ranking),
+            np.ascontiguousarray(dataset.owner),
+            np.ascontiguousarray(dataset.eliminations),
+        )
         self._weight = np.zeros(dataset.rows, np.float32)
         self._weight[dataset.full] = surprise_weights(dataset.surprise[dataset.full])
 

@@ -15,6 +15,7 @@ def test_feedback_loops_do_not_make_shares_oscillate(strategy: str) -> None:
     assert min(toy.champion_elo(config) for config in CURVES) > 0
 
 
+@pytest.mark.slow
 def test_demand_based_shares_reach_the_target_sooner_than_equal_shares() -> None:
     equal_h, demand_h = (
         build_learner(strategy, 1).run(max_hours=40.0)
