@@ -23,12 +23,15 @@ def list_sources(state: ClusterState) -> set[str]:
 
 def test_larger_model_takes_over_and_learning_survives_the_gpu(network: Network) -> None:
     cluster = Cluster(network, computing_voters=1)
-    cluster.configure(gpu_network="scout64")
+    # A simulated GPU is slow, so the small model must be one that learns slowly too.
+    cluster.configure(network="tiny", gpu_network="scout64")
     worker = cluster.add_rented_host("worker")
     worker.env |= build_environment()
     worker.launcher = ON_ONE_CORE
     cluster.start_worker(worker, "gpu-container")
     node = wait_for("the worker joins", lambda: cluster.member(worker)).id
+    wait_for("a small model exists", lambda: cluster.state().models.rows, LEARNING_TIMEOUT_S)
+    cluster.command("config", "unset", "pipeline.network")
 
     def find_large_games() -> ClusterState | None:
         state = cluster.state()
@@ -117,6 +120,14 @@ def test_every_architecture_trains_is_evaluated_and_plays(network: Network, pres
     model = wait_for("it is evaluated", lambda: find_model(evaluated=True), LEARNING_TIMEOUT_S)
     assert model.provenance.architecture == (TRUNKS | LOOKAHEAD_TRUNKS)[preset]
     assert find_preset(model.provenance.architecture) == preset
+
+    def is_settled() -> bool:  # Otherwise another candidate could replace the new champion.
+        state = node.state()
+        return not state.models.with_verdict(CONFIG, None) and not state.work.live(
+            CONFIG, "training"
+        )
+
+    wait_for("every candidate has a verdict", is_settled, LEARNING_TIMEOUT_S)
     node.command("promote", CONFIG, model.sha256)
     wait_for("it plays", lambda: model.sha256 in list_sources(node.state()), LEARNING_TIMEOUT_S)
     assert not [item for item in node.state().work.rows.values() if item.state == "failed"]
