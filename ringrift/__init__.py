@@ -1,8 +1,8 @@
 """AlphaZero-style training for the RingRift board game.
 
-The public Python API consists of the names in `__all__`, and the request and response types in
-`ringrift.wire.actions` and `ringrift.wire.views`. Names are imported on first use, so importing
-this package loads neither PyTorch nor numba.
+The public Python API consists of the names in `__all__`, the module `ringrift.consensus`, and the
+request and response types in `ringrift.wire.actions` and `ringrift.wire.views`. Names are imported
+on first use, so importing this package loads neither PyTorch nor numba.
 """
 
 import importlib

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 from ringrift.cli.table import format_fields, format_table
 from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile
-from ringrift.tui import text
+from ringrift.tui import certification, text
 from ringrift.tui.model_index import label_matches
-from ringrift.wire.views import ModelsView, ModelView, RatingView, SeedView
+from ringrift.wire.views import ModelsView, ModelView, PanelView, RatingView, SeedView
 
 MAX_SHOWN_ANCESTORS = 8
 
@@ -74,7 +74,13 @@ def format_model(model: ModelView, metadata: ExportMetadata, view: ModelsView) -
     if model.verdict is not None:
         parts = (model.verdict.decision, model.verdict.reason)
         fields.append(("Verdict", ": ".join(filter(None, parts))))
+    if basis := certification.describe_basis(model):
+        fields.append(("Evidence", basis))
+    if model.panel is not None:
+        fields.append(("Panel", certification.describe_panel(model.panel)))
     lines = format_fields(fields)
+    if model.panel is not None:
+        lines += ["", *_format_panel(model.panel)]
     if matches := label_matches(model):
         names = {other.sha256: f"generation {other.generation}" for other in view.models}
         rows = [
@@ -98,10 +104,35 @@ def format_model(model: ModelView, metadata: ExportMetadata, view: ModelsView) -
     return lines
 
 
+def _format_panel(panel: PanelView) -> list[str]:
+    rows = [
+        (
+            member.name,
+            f"{member.games:,}",
+            certification.format_member_score(member),
+            certification.format_member_status(member),
+        )
+        for member in panel.members
+    ]
+    return format_table(
+        ("PANEL MEMBER", "GAMES", "SCORE", "STATUS"), rows, right=("GAMES", "SCORE")
+    )
+
+
 def format_model_file(file: ModelFile) -> list[str]:
     """Describe a model file. The status and rating of an export are those at its creation."""
     if file.export is not None:
-        return format_fields([("File", str(file.path)), *_list_export_fields(file.export)])
+        has_certificate = file.export.certificate is not None
+        certificate = (
+            "included; check it with `ringrift models verify`" if has_certificate else "none"
+        )
+        return format_fields(
+            [
+                ("File", str(file.path)),
+                *_list_export_fields(file.export),
+                ("Certificate", certificate),
+            ]
+        )
     return format_fields(
         [
             ("File", str(file.path)),

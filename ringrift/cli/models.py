@@ -10,6 +10,7 @@ from cyclopts import App, Parameter
 from ringrift.cli.export_file import Force, create_output_file
 from ringrift.cli.model_file import MODEL_HELP, open_registry, resolve_hash_prefix
 from ringrift.cli.model_transfer import transfer
+from ringrift.cli.model_verify import verify
 from ringrift.cli.submit import ConfigName, parse_config_name, submit
 from ringrift.cli.target import (
     LOCAL_NODE,
@@ -119,7 +120,7 @@ def export(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Save a model as a safetensors file, with its configuration, lineage and rating.
+    """Save a model as a safetensors file, with its lineage, rating and any certificate.
 
     Works through any node, which fetches the file if needed. Requires the node's Unix socket or
     the operator role. If the local node is stopped, reads its data directory.
@@ -151,6 +152,7 @@ def export(
 
 
 app.command(transfer)
+app.command(verify)
 
 
 def _choose_output_path(out: Path | None, stem: str) -> Path:

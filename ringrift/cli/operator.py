@@ -133,6 +133,14 @@ def revoke(
 
 
 @operator.command
+def release(member: MemberName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
+    """Release a node from quarantine, so that it gets work again."""
+    with open_client(target) as client:
+        request = actions.ReleaseNode(node=expand_display_name(client.status(), member))
+        submit(client, request, as_json=as_json)
+
+
+@operator.command
 def timing(
     profile: Annotated[
         Timing, Parameter(help="Network latency class, which determines all timeouts.")

@@ -103,12 +103,13 @@ def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
         liveness = "restarting"
     else:
         liveness = {True: "alive", False: "unreachable", None: "unknown"}[member.alive]
+    mode = "quarantined" if member.quarantined else member.mode
     return (
         member.id,
         member.role,
         vote,
         liveness,
-        "revoked" if member.revoked else "left" if member.left else member.mode,
+        "revoked" if member.revoked else "left" if member.left else mode,
         member.version or "",
         " ".join(member.addresses),
         f"{status.active_format}/{member.supported_format}" if member.supported_format else "",

@@ -49,6 +49,8 @@ def list_node_conditions(node: NodeView) -> list[str]:
         since = "" if node.unreachable_s is None else f" for {text.age(node.unreachable_s)}"
         return [f"unreachable{since}"]
     conditions = ["unknown"] if node.alive is None else []
+    if node.quarantined:
+        conditions.append("quarantined")
     if node.sick_loops:
         conditions.append(text.plural(len(node.sick_loops), "failing loop"))
     if node.circuits:

@@ -5,16 +5,18 @@ no I/O. To add one, write it in `pipeline/` and add it to `build_controllers`.
 """
 
 import itertools
+import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from ringrift.node.pipeline import departures, expiry, seeding, shared, tournament
+from ringrift.node.pipeline import departures, expiry, panels, seeding, shared, tournament
 from ringrift.node.pipeline.allocation import Shares
 from ringrift.node.pipeline.evaluation import (
     decide_promotions,
     schedule_evaluations,
 )
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
+from ringrift.node.pipeline.panel_members import find_panel_candidates
 from ringrift.node.pipeline.retirement import retire
 from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
@@ -25,6 +27,7 @@ from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state.commands import Command
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import ModelsView
+from ringrift.wire.work_kinds import Kind
 
 SESSION_TTL_S = 600.0
 REAP_GRACE_S = 60.0
@@ -40,7 +43,8 @@ class ControlContext:
         now: Monotonic seconds, excluding time that the machine was suspended.
         now_ms: Unix time in milliseconds.
         unreachable: Returns the nodes that gossip considers dead.
-        unable_to_train: Returns the nodes that lack disk or memory, or are backing off.
+        blocked_nodes: Returns the nodes that decline a kind of work because they lack disk or
+            memory, or are backing off.
         blocked_slots: Returns the slots, by configuration, that are backing off from its self-play.
         shares: Returns each configuration's share of self-play, derived from the ratings.
         models: The latest ratings, or None until they have been computed.
@@ -53,7 +57,7 @@ class ControlContext:
     now: float
     now_ms: int
     unreachable: Callable[[], frozenset[str]]
-    unable_to_train: Callable[[], frozenset[str]]
+    blocked_nodes: Callable[[Kind], frozenset[str]]
     blocked_slots: Callable[[], Mapping[str, int]]
     shares: Callable[[], Shares]
     models: ModelsView | None
@@ -63,6 +67,11 @@ class ControlContext:
     def pipeline(self) -> PipelineSettings:
         """The effective pipeline settings."""
         return effective_section(self.state, self.profile.pipeline)
+
+    @property
+    def settings(self) -> Settings:
+        """The leader's profile with the cluster settings applied."""
+        return shared.effective_settings(self.state, self.profile)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +96,10 @@ def create_lease_table(settings: Settings) -> LeaseTable:
     )
 
 
-def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller]:
-    """Return every controller, in start order."""
+def build_controllers(
+    settings: Settings, leases: LeaseTable, rng: random.Random
+) -> list[Controller]:
+    """Return every controller, in start order. Other nodes must not be able to predict `rng`."""
     fast, slow = settings.node.control_interval_s, settings.node.eviction_interval_s
     populator, member_expiry, turns = (
         SelfplayScheduler(),
@@ -96,12 +107,16 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
         itertools.count(),
     )
 
+    panel_controller = panels.PanelController(rng)
+
     def queue_selfplay(ctx: ControlContext) -> Sequence[Command]:
         slots = count_active_slots(ctx.state, ctx.unreachable())
         return populator.decide(ctx.state, ctx.pipeline, slots, ctx.shares(), ctx.blocked_slots())
 
     def queue_training(ctx: ControlContext) -> Sequence[Command]:
-        return schedule_training(ctx.state, ctx.pipeline, ctx.unreachable(), ctx.unable_to_train())
+        return schedule_training(
+            ctx.state, ctx.pipeline, ctx.unreachable(), ctx.blocked_nodes("training")
+        )
 
     def queue_transfers(ctx: ControlContext) -> Sequence[Command]:
         return seeding.schedule_transfers(ctx.state, ctx.pipeline, ctx.unreachable())
@@ -115,14 +130,25 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
         return retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms)
 
     def record_verdicts(ctx: ControlContext) -> Sequence[Command]:
-        return decide_promotions(ctx.state, effective_section(ctx.state, ctx.profile.promotion))
+        skip = find_panel_candidates(ctx.state, ctx.settings, ctx.unreachable())
+        return decide_promotions(ctx.state, ctx.settings.promotion, skip)
+
+    def queue_matches(ctx: ControlContext) -> Sequence[Command]:
+        skip = find_panel_candidates(ctx.state, ctx.settings, ctx.unreachable())
+        return schedule_evaluations(ctx.state, ctx.pipeline, ctx.unreachable(), skip)
+
+    def lead_panels(ctx: ControlContext) -> Sequence[Command]:
+        blocked = ctx.blocked_nodes("evaluation")
+        return panel_controller.decide(
+            ctx.state, ctx.settings, ctx.unreachable(), blocked, ctx.now, ctx.now_ms
+        )
 
     def replace_champions(ctx: ControlContext) -> Sequence[Command]:
         commands = leases.replace_lost_champions(ctx.term, ctx.state, ctx.unreachable(), ctx.now)
         return [] if ctx.is_recovering_files() else commands
 
     def release_work(ctx: ControlContext) -> Sequence[Command]:
-        unavailable = ctx.unreachable() | ctx.unable_to_train()
+        unavailable = ctx.unreachable() | ctx.blocked_nodes("training")
         return leases.relax_constraints(ctx.term, ctx.state, ctx.now, unavailable)
 
     def expire_members(ctx: ControlContext) -> Sequence[Command]:
@@ -140,12 +166,9 @@ def build_controllers(settings: Settings, leases: LeaseTable) -> list[Controller
         Controller(seeding.NAME, fast, queue_transfers),
         Controller("training-trigger", fast, queue_training),
         Controller("retirement", fast, retire_data, reactive=False),
-        Controller(
-            "evaluation",
-            fast,
-            lambda ctx: schedule_evaluations(ctx.state, ctx.pipeline, ctx.unreachable()),
-        ),
+        Controller("evaluation", fast, queue_matches),
         Controller("promotion", fast, record_verdicts),
+        Controller(panels.NAME, fast, lead_panels),
         Controller(tournament.NAME, fast, queue_rating_matches, reactive=False),
         Controller(
             "generator", fast, lambda ctx: choose_selfplay_models(ctx.state, ctx.unreachable())

@@ -27,6 +27,7 @@ from ringrift.node.lifecycle.restarts import is_planned_restart
 from ringrift.node.node_reports import NodeReports
 from ringrift.node.pipeline.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.containment import count_blocked_slots
+from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.rating_tracker import RatingTracker
@@ -48,6 +49,7 @@ from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.kinds import list_input_files
 from ringrift.node.worker.worker import Worker
 from ringrift.wire.peer import SoftState
+from ringrift.wire.work_kinds import Kind
 
 
 class Components(Protocol):
@@ -95,7 +97,7 @@ class LocalNode:
             now=node.awake_clock.now(),
             now_ms=node.clock.wall_ms(),
             unreachable=node.cluster.dead_nodes,
-            unable_to_train=self._find_blocked_trainers,
+            blocked_nodes=self._find_blocked_nodes,
             blocked_slots=lambda: count_blocked_slots(
                 node.replica.state, self._list_soft_states(), node.cluster.dead_nodes()
             ),
@@ -109,10 +111,10 @@ class LocalNode:
         reports[self._node.base.identity.node_id] = self.build_soft_state()
         return reports
 
-    def _find_blocked_trainers(self) -> frozenset[str]:
+    def _find_blocked_nodes(self, kind: Kind) -> frozenset[str]:
         reports = self._list_soft_states()
         return frozenset(
-            node for node, report in reports.items() if "training" in dict(report.hindered or ())
+            node for node, report in reports.items() if kind in dict(report.hindered or ())
         )
 
     def compute_shares(self) -> Shares:
@@ -262,6 +264,7 @@ class LocalNode:
             last_nodes=self._node.recorder.last_nodes,
             replicas=self._node.replication.replicas,
             shares=self.compute_shares(),
+            settings=effective_settings(replica.state, self._node.base.settings),
             voters=replica.voters,
             heard_s=cluster.last_contact_ages(),
             joined=has_joined(

@@ -57,6 +57,7 @@ from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.server import Bind, bind_unix, build_server_loop
 from ringrift.node.net.server import bind as bind_address
 from ringrift.node.node_reports import NodeReports
+from ringrift.node.panel_service import PanelService
 from ringrift.node.pipeline import shared
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
@@ -158,6 +159,7 @@ class Node:
             lambda: not self.worker.claims(),
             partial(self.exit.request, EXIT_RESTART),
         )
+        self.panels = self._build_panel_service()
         self.membership = self._build_membership()
         self.fork_server = ForkServerLauncher(base.paths.work)
         self.workplace = customize_workspace(self._build_workspace())
@@ -291,6 +293,7 @@ class Node:
             # Offline self-play must also start without a leader.
             Loop("autonomy", self._build_offline_selfplay().run, 1.0),
             Loop("membership", self.membership.run, 1.0),
+            *([] if self.panels is None else [Loop("consensus", self.panels.run)]),
             Loop("worker", self.worker.run, worker.claim_interval_s),
             *([Loop("template", self.fork_server.run)] if self._uses_fork_server else []),
             *self.workplace.build_inference_loops(),
@@ -303,7 +306,10 @@ class Node:
             Loop("copies", self.replication.run, replication.MAX_SCAN_INTERVAL_S),
             Loop("retention", self._build_retention().run, node.eviction_interval_s),
             *self.backups.loops,
-            *map(self._build_controller_loop, build_controllers(self.base.settings, self.leases)),
+            *map(
+                self._build_controller_loop,
+                build_controllers(self.base.settings, self.leases, random.SystemRandom()),
+            ),
             build_settings_check_loop(
                 lambda: shared.effective_settings(self._state(), self.base.settings),
                 self.local.is_leader,
@@ -385,6 +391,23 @@ class Node:
         )
         return Loop(controller.name, driver.run, controller.interval_s)
 
+    def _build_panel_service(self) -> PanelService | None:
+        identity, peers = self.base.identity, self.base.peers
+        if peers is None:
+            return None
+        return PanelService(
+            me=identity.node_id,
+            boot=identity.boot,
+            key=peers.credentials.derive_signing_key(),
+            state=self._state,
+            propose=self.propose,
+            queries=self.cluster.queries,
+            unreachable=self.cluster.dead_nodes,
+            publish=self.events.publish,
+            wakeup=self.runner.subscribe(),
+            clock=self.awake_clock,
+        )
+
     def _build_membership(self) -> Membership:
         identity, settings, peers = self.base.identity, self.base.settings, self.base.peers
         join = JoinMember(
@@ -395,6 +418,7 @@ class Node:
                 data=str(self.base.paths.data.absolute()),
                 port_offset=self.base.options.port_offset,
                 root=UNSET if peers is None else root_fingerprint(peers.credentials.root),
+                panel_key=UNSET if self.panels is None else self.panels.key.public_key,
             ),
             key=self.cluster.key,
         )
@@ -451,6 +475,7 @@ class Node:
             fetch=self.backups.fetch,
             memory_emergency=lambda: self.host.memory_emergency,
             publish=self.events.publish,
+            on_outcome=None if self.panels is None else self.panels.record_outcome,
         )
 
     def _build_replication(self) -> Replication:

@@ -187,6 +187,16 @@ ACTIONS: Final = (
         dangerous=True,
     ),
     Action(
+        "release",
+        "U",
+        "release",
+        "Release a node from quarantine.",
+        "node",
+        lambda data, node: node in data.nodes and data.nodes[node].quarantined,
+        plans.plan_release,
+        dangerous=True,
+    ),
+    Action(
         "cancel",
         "x",
         "cancel",
@@ -294,7 +304,18 @@ ACTIONS_BY_COMMAND: Final = {action.command: action for action in ACTIONS}
 
 
 VOTER_ONLY: Final = frozenset(
-    {"elect", "voter", "non-voter", "revoke", "toggle", "promote", "rollback", "set", "undo"}
+    {
+        "elect",
+        "voter",
+        "non-voter",
+        "revoke",
+        "release",
+        "toggle",
+        "promote",
+        "rollback",
+        "set",
+        "undo",
+    }
 )
 """The commands of the actions that a non-voter refuses to forward."""
 

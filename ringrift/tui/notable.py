@@ -14,7 +14,9 @@ NOTABLE_EVENTS: Final = {
     "MODEL_PROMOTED": Span("★", theme.CHAMPION),
     "PROMOTION_REJECTED": Span("✗", theme.DIM),
     "PROBLEM_ENDED": _RECOVERY,
-    **dict.fromkeys(("PROBLEM_BEGAN", "WORK_FAILED", "GAMES_LOST", "CHAMPION_LOST"), _FAULT),
+    **dict.fromkeys(
+        ("PROBLEM_BEGAN", "WORK_FAILED", "GAMES_LOST", "CHAMPION_LOST", "NODE_QUARANTINED"), _FAULT
+    ),
     **dict.fromkeys(
         (
             "CHAMPION_ROLLED_BACK",
@@ -23,6 +25,8 @@ NOTABLE_EVENTS: Final = {
             "CIRCUIT_OPENED",
             "CIRCUIT_TIER_CHANGED",
             "JOB_SHED",
+            "AUDIT_FAILED",
+            "PANEL_ABANDONED",
         ),
         _WARNING,
     ),
@@ -40,6 +44,7 @@ NOTABLE_EVENTS: Final = {
             "MODEL_IMPORTED",
             "MODEL_TRANSFERRED",
             "NODE_MODE_CHANGED",
+            "NODE_RELEASED",
             "NODE_STARTED",
             "SETTINGS_CHANGED",
             "TIMING_CHANGED",

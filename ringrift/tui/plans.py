@@ -167,6 +167,14 @@ def plan_revoke(data: ClusterData, members: Sequence[str]) -> Plan:
     )
 
 
+def plan_release(data: ClusterData, nodes: Sequence[str]) -> Plan:
+    return Plan(
+        [api.ReleaseNode(node=node) for node in nodes],
+        f"Release {_name_members(data, nodes)} from quarantine?",
+        "A released node gets work again, and its failed audits are forgotten.",
+    )
+
+
 def plan_circuit_reset(data: ClusterData, circuits: Sequence[str]) -> Plan:
     """Reset breakers given as `NODE/BREAKER`, or all breakers of a node given as `NODE`."""
     targets = [circuit.partition("/") for circuit in circuits]

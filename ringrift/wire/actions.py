@@ -216,6 +216,16 @@ class RevokeMember(_Action, frozen=True, tag="revoke_member"):
     member: Name
 
 
+class ReleaseNode(_Action, frozen=True, tag="release_node"):
+    """Release a node from quarantine, so that it gets work again.
+
+    Attributes:
+        node: The node's ID or unique name.
+    """
+
+    node: Name
+
+
 class SetTiming(_Action, frozen=True, tag="set_timing"):
     """Change the cluster's timing profile. Every node restarts to apply it.
 
@@ -367,6 +377,7 @@ ActionRequest = (
     | RevokeToken
     | DropGames
     | TransferModel
+    | ReleaseNode
 )
 
 

@@ -348,6 +348,100 @@ class ModelPromoted(Event, frozen=True, tag="MODEL_PROMOTED"):
     reason: str
 
 
+class PanelOpened(Event, frozen=True, tag="PANEL_OPENED"):
+    """A panel of nodes started to evaluate a candidate."""
+
+    says: ClassVar = "{config} candidate {model:.8} is being evaluated by {members}"
+    config: str
+    model: str
+    members: str
+
+
+class EvaluationSubmitted(Event, frozen=True, tag="EVALUATION_SUBMITTED"):
+    """A panel member submitted a result, which counts only once the panel agrees on it."""
+
+    says: ClassVar = "{node} reports that {model:.8} won {wins} of {games} against {opponent:.12}"
+    config: str
+    model: str
+    opponent: str
+    node: str
+    wins: int
+    games: int
+
+
+class StageAgreed(Event, frozen=True, tag="PANEL_STAGE_AGREED"):
+    """A panel agreed on the results of a match, audit or investigation."""
+
+    says: ClassVar = (
+        "panel for {model:.8} agreed on {games} {kind} games (missing tasks: {missing})"
+    )
+    config: str
+    model: str
+    kind: str
+    games: int
+    missing: int
+
+
+class PanelAbandoned(Event, frozen=True, tag="PANEL_ABANDONED"):
+    """A panel could not finish, and its results were discarded."""
+
+    says: ClassVar = "panel for {config} candidate {model:.8} was abandoned: {reason}"
+    config: str
+    model: str
+    reason: str
+
+
+class PromotionConsensusApproved(Event, frozen=True, tag="PROMOTION_CONSENSUS_APPROVED"):
+    """A supermajority of a panel certified a promotion."""
+
+    says: ClassVar = "{approvals} of {members} panel members certified {config} model {model:.8}"
+    config: str
+    model: str
+    approvals: int
+    members: int
+
+
+class GossipAncestryInvalid(Event, frozen=True, tag="GOSSIP_ANCESTRY_INVALID"):
+    """This node rejected a hashgraph event that `peer` sent. `code` classifies the error."""
+
+    says: ClassVar = "rejected a hashgraph event from {peer}: {reason}"
+    peer: str
+    model: str
+    code: str
+    reason: str
+
+
+class PeerEquivocationDetected(Event, frozen=True, tag="PEER_EQUIVOCATION_DETECTED"):
+    """A panel member signed two conflicting hashgraph events."""
+
+    says: ClassVar = "{node} signed conflicting events while evaluating {model:.8}"
+    node: str
+    model: str
+
+
+class AuditFailed(Event, frozen=True, tag="AUDIT_FAILED"):
+    """Replays by several nodes contradict a panel member's results, which were discarded."""
+
+    says: ClassVar = "{node} failed an audit for {model:.8}: {finding}"
+    node: str
+    model: str
+    finding: str
+
+
+class NodeQuarantined(Event, frozen=True, tag="NODE_QUARANTINED"):
+    """A node was quarantined, so it gets no work."""
+
+    says: ClassVar = "node {node} was quarantined"
+    node: str
+
+
+class NodeReleased(Event, frozen=True, tag="NODE_RELEASED"):
+    """An operator released a node from quarantine."""
+
+    says: ClassVar = "node {node} was released from quarantine"
+    node: str
+
+
 class ChampionLost(Event, frozen=True, tag="CHAMPION_LOST"):
     """A champion was removed without a replacement."""
 
@@ -511,6 +605,16 @@ AnyEvent = (
     | CircuitTierChanged
     | CircuitClosed
     | JobShed
+    | PanelOpened
+    | EvaluationSubmitted
+    | StageAgreed
+    | PanelAbandoned
+    | PromotionConsensusApproved
+    | GossipAncestryInvalid
+    | PeerEquivocationDetected
+    | AuditFailed
+    | NodeQuarantined
+    | NodeReleased
 )
 
 _EVENTS_BY_LEVEL: Final[dict[LogLevel, tuple[type[Event], ...]]] = {
@@ -528,8 +632,11 @@ _EVENTS_BY_LEVEL: Final[dict[LogLevel, tuple[type[Event], ...]]] = {
         CircuitOpened,
         CircuitTierChanged,
         JobShed,
+        PanelAbandoned,
+        GossipAncestryInvalid,
+        AuditFailed,
     ),
-    "error": (WorkFailed, GamesLost, LoopFailed),
+    "error": (WorkFailed, GamesLost, LoopFailed, PeerEquivocationDetected, NodeQuarantined),
 }
 _LEVELS: Final[dict[object, LogLevel]] = {
     kind.__struct_config__.tag: level for level, kinds in _EVENTS_BY_LEVEL.items() for kind in kinds

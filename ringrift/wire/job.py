@@ -186,6 +186,8 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
         first_opening: The first opening's number, for playing a match in parts.
         judge: A model used to filter out unbalanced openings.
         error: The error rate of the sequential promotion test, which may end the match early.
+        games: If given, play only these games, where game `opening * seats + seat` has the
+            candidate in that seat. The result is then `GamesDone`.
     """
 
     candidate: Weights
@@ -198,6 +200,7 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
     first_opening: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 0
     judge: Weights | None = None
     error: Annotated[float, msgspec.Meta(gt=0, lt=0.5)] | None = None
+    games: tuple[Annotated[int, msgspec.Meta(ge=0, le=1_000_000)], ...] = ()
 
 
 JobSpec = SelfplayJob | TrainingJob | TransferJob | EvaluationJob
@@ -362,10 +365,25 @@ class EvaluationDone(msgspec.Struct, frozen=True, tag="evaluation", tag_field="o
     verdict: str | None = None
 
 
+class GamesDone(msgspec.Struct, frozen=True, tag="games", tag_field="of"):
+    """The results of the games that an evaluation job lists.
+
+    Attributes:
+        wins: Whether the candidate won each game, in the order of the job's list.
+        distinct_openings: The number of distinct openings.
+        distinct_games: The number of distinct final positions.
+    """
+
+    wins: tuple[bool, ...]
+    distinct_openings: int
+    distinct_games: int
+    seconds: float
+
+
 class Finished(msgspec.Struct, frozen=True, tag="finished", tag_field="line"):
     """The job succeeded. `partial` is true if it was stopped early and has partial results."""
 
-    result: SelfplayDone | TrainingDone | TransferDone | EvaluationDone | None
+    result: SelfplayDone | TrainingDone | TransferDone | EvaluationDone | GamesDone | None
     partial: bool = False
 
 

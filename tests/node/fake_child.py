@@ -129,6 +129,9 @@ def run_transfer(spec: dict, pace_s: float) -> None:
 
 
 def run_evaluation(spec: dict, pace_s: float) -> None:
+    if spec.get("games"):
+        report_games(spec)
+        return
     if sys.argv[1] == "partial":
         emit_decisions(spec, 1)
     if wait_for_stop(pace_s) and sys.argv[1] != "partial":
@@ -148,9 +151,19 @@ def run_evaluation(spec: dict, pace_s: float) -> None:
     emit(line="finished", result=result, partial=stopped)
 
 
+def report_games(spec: dict) -> None:
+    """Report a panel task. The candidate wins every game, unless the job is told to lie."""
+    games, seats = spec["games"], int(spec["config"][-2])
+    result = {
+        "of": "games", "wins": [sys.argv[1] != "lie evaluation"] * len(games), "seconds": 0.1,
+        "distinct_openings": len({game // seats for game in games}), "distinct_games": len(games),
+    }  # fmt: skip
+    emit(line="finished", result=result)
+
+
 def emit_decisions(spec: dict, decisions: int) -> None:
     figures = {"decisions": decisions}
-    total = spec.get("games", 0)
+    total = spec["games"] if spec["kind"] == "selfplay" else 0
     emit(line="progress", done=0, total=total, unit="games", rate=None, figures=figures)
 
 

@@ -30,12 +30,12 @@ def ringrift(*arguments: str | Path) -> str:
 
 
 class Cluster:
-    """Three nodes, each running under a sentinel."""
+    """Three voters and any `workers`, each running under a sentinel."""
 
-    def __init__(self, directory: Path, stack: ExitStack) -> None:
+    def __init__(self, directory: Path, stack: ExitStack, workers: tuple[str, ...] = ()) -> None:
         self.sites: dict[str, NodeProcess] = {}
         self.stack = stack
-        for name in NAMES:
+        for name in (*NAMES, *workers):
             (directory / name).mkdir()
             site = self.sites[name] = NodeProcess(directory / name)
             site.profile.write_text(SETTINGS)
@@ -46,9 +46,9 @@ class Cluster:
         ringrift("init", *flags, "--name", "first", "--timing", "local", "--root", self._root)
         self.start("first")
         first.until(lambda s: s.leader_id == s.node_id)
-        for name in NAMES[1:]:
-            site = self.sites[name]
-            token = first.act(CreateToken(role="voter", lifetime_s=600)).token
+        for name, site in list(self.sites.items())[1:]:
+            role = "voter" if name in NAMES else "node"
+            token = first.act(CreateToken(role=role, lifetime_s=600)).token
             assert token is not None
             ringrift("join", token, "--name", name, "--data", site.data, "--profile", site.profile)
             self.start(name)
@@ -67,16 +67,16 @@ class Cluster:
         while time.monotonic() < deadline:
             statuses = {name: site.status() for name, site in self.sites.items()}
             responses = {name: status for name, status in statuses.items() if status is not None}
-            if len(responses) == len(NAMES) and predicate(responses):
+            if len(responses) == len(self.sites) and predicate(responses):
                 return responses
             time.sleep(0.1)
         raise AssertionError(f"timed out; last statuses: {statuses}")
 
 
 @contextmanager
-def cluster() -> Iterator[Cluster]:
+def cluster(workers: tuple[str, ...] = ()) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory(prefix="rr-") as directory, ExitStack() as stack:
-        subject = Cluster(Path(directory), stack)
+        subject = Cluster(Path(directory), stack, workers)
         try:
             yield subject
         finally:

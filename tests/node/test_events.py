@@ -24,10 +24,12 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TransferOutcome, TransferWork
 from ringrift.wire import events as e
 from ringrift.wire.raft import Entry
+from tests.node.pipeline.panel_support import PanelCluster
 
 LOCAL_EVENTS = {
     e.LoopFailed, e.EventLoopBlocked, e.LeaderElected, e.ProblemBegan, e.ProblemEnded,
     e.CircuitOpened, e.CircuitClosed, e.TierChanged, e.CircuitTierChanged, e.JobShed,
+    e.GossipAncestryInvalid,
 }  # fmt: skip
 """Events that a node emits itself, without a Raft command."""
 
@@ -76,8 +78,20 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
         scripted.do(c.JoinMember(node="spot", name="spot", life=ephemeral))
         scripted.do(c.LeaveCluster(node="spot", boot=1, by=by))
 
+    panels = PanelCluster()
+    panels.crown()
+    panels.liars.add("n3")
+    for strength in (0.2, 0.8):
+        panels.evaluate(panels.publish(strength))
+    panels.do(c.ReleaseNode(node="n3", by="n"))
+    model = panels.publish(0.8)
+    panels.lead()
+    for node in ("n1", "n2"):
+        panels.do(panels.build_fork_report(model, node))
+    panels.lead()
+
     emitted, accepted = set[type](), set[type]()
-    for ledger in (randomized, scripted):
+    for ledger in (randomized, scripted, panels.ledger):
         replayed = ClusterState()
         for entry in ledger.entries:
             applied = replayed.apply(entry)

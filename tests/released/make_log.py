@@ -23,6 +23,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from scenarios import (
     dropped_games,
+    panels_and_quarantine,
     reusable_tokens_and_departures,
     rollback,
     training_tracks,
@@ -240,6 +241,14 @@ def build_format_13() -> list[Entry]:
     return log.entries
 
 
+def build_format_14() -> list[Entry]:
+    """Format 14: a certified promotion, an open panel and a quarantined node."""
+    log = Transcript(14)
+    log.set_voters("n")
+    panels_and_quarantine(log)
+    return log.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
@@ -292,5 +301,6 @@ if __name__ == "__main__":
         "format-11": build_format_11,
         "format-12": build_format_12,
         "format-13": build_format_13,
+        "format-14": build_format_14,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

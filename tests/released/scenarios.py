@@ -20,12 +20,15 @@ from cluster_support import (
 from msgspec.structs import replace
 from transcript import Scenario, Transcript, render
 
+from ringrift.consensus import Evidence, PanelMember, SigningKey, Task, TaskResult, Terms
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
 from ringrift.node.state.members import Reach, Role
 from ringrift.node.state.models import Check, Verdict
 from ringrift.node.state.work import EvaluationWork, Needs, Payload, TransferOutcome, TransferWork
+from ringrift.wire.hashgraph import Event
 from ringrift.wire.job import ShardQuality
+from ringrift.wire.votes import sign_vote
 
 TRANSCRIPTS = Path(__file__).with_name("transcripts")
 OTHER_CONFIG = "square8_2p"
@@ -503,6 +506,72 @@ def training_tracks(log: Transcript) -> None:
     log.do(c.SetGenerator(config=CONFIG, model=B, reason="newest", cpu_model=C))
     log.do(add_work())
     log.claim()
+
+
+@since(14)
+def panels_and_quarantine(log: Transcript) -> None:
+    keys = {node: SigningKey(node.encode()) for node in ("n", "m", "o", "p")}
+    for node, key in keys.items():
+        log.join(node, panel_key=key.public_key)
+    log.join("m", panel_key=keys["n"].public_key)
+    members = tuple(PanelMember(node=node, key=key.public_key) for node, key in keys.items())
+    terms = Terms(config=CONFIG, candidate=A, champion=None, seed="5" * 32, members=members)
+    tasks = tuple(Task(member, "heuristic-2", openings=1) for member in range(4))
+    result = TaskResult("10", 1, 2, 3)
+
+    def start_stage(candidate: str = A, number: int = 0) -> int:
+        log.do(c.StartStage(candidate=candidate, number=number, kind="match", tasks=tasks))
+        return log.state.index
+
+    def add_task(stage: int, number: int, node: str) -> c.AddWork:
+        return replace(add_work(EvaluationWork.for_task(terms, stage, number, tasks)), target=node)
+
+    publish(log, A)
+    log.add(EvaluationWork(A, "random-1", 20, 32))
+    log.do(c.OpenPanel(terms=replace(terms, champion=B)))
+    log.do(c.OpenPanel(terms=replace(terms, members=members[:2] * 2)))
+    log.twice(c.OpenPanel(terms=terms))
+    log.twice(c.AbandonPanel(candidate=A, panel=log.state.panels.rows[A].id, reason="R"))
+    log.do(c.OpenPanel(terms=terms))
+    log.do(add_work(EvaluationWork(A, "random-1", 20, 32)))
+    start_stage(number=1)
+    stage = start_stage()
+    log.do(add_task(stage, 0, "m"))
+    log.twice(add_task(stage, 0, "n"))
+    log.do(add_task(stage, 1, "m"))
+    unfinished, claimed = log.state.index, log.claim()
+    log.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=result))
+    log.do(c.ConfirmStage(candidate=A, stage=stage, node="x", results=(result,) * 4))
+    log.do(c.ConfirmStage(candidate=A, stage=stage, node="n", results=(result,)))
+    for node in keys:
+        log.do(c.ConfirmStage(candidate=A, stage=stage, node=node, results=(result, None) * 2))
+    log.do(c.RetryWork(item=unfinished, by="n"))
+    log.twice(c.FailAudit(candidate=A, node="p", finding="F", quarantine=False))
+    evidence = Evidence(terms=terms, matches=(), excluded=(3,))
+    log.twice(c.ProposePromotion(evidence=evidence))
+    votes = tuple(sign_vote(evidence, key, approve=True) for key in keys.values())
+    for vote in votes:
+        log.do(c.CastVote(candidate=A, vote=vote))
+    promotion = promote(A, against=None)
+    log.do(promotion)
+    for count in (2, 3):
+        log.do(replace(promotion, verdict=promotion.verdict.with_evidence(evidence, votes[:count])))
+    log.do(c.OpenPanel(terms=terms))
+
+    publish(log, B, parent=A)
+    log.do(c.OpenPanel(terms=replace(terms, candidate=B, champion=A)))
+    start_stage(B)
+    panel = log.state.panels.rows[B]
+    events = (Event(panel.compute_graph_id(panel.current), 0, 0, at) for at in (1, 2))
+    proof = tuple(event.sign(keys["n"].sign).encode() for event in events)
+    log.add()
+    log.claim()
+    for node in ("m", "n", "n"):
+        log.do(c.ReportFork(candidate=B, node=node, proof=proof))
+    log.do(c.ClaimWork(node="n", boot=1, kinds=("selfplay",), slots=1))
+    log.register(2)
+    log.do(c.FailAudit(candidate=B, node="p", finding="F", quarantine=True))
+    log.twice(c.ReleaseNode(node="n", by="n"))
 
 
 @since(1)

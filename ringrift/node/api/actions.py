@@ -86,6 +86,7 @@ COMMAND_TYPES: dict[type[ActionRequest], Callable[..., Command]] = {
     actions.CreateToken: commands.CreateToken,
     actions.ImportGames: commands.ImportGames,
     actions.ImportNetwork: commands.ImportNetwork,
+    actions.ReleaseNode: commands.ReleaseNode,
     actions.ResetCircuits: commands.ResetCircuits,
     actions.RestartNode: commands.RestartNode,
     actions.RetryWork: commands.RetryWork,

@@ -362,6 +362,7 @@ def _build_node_view(
         votes=row.id in state.voters,
         items=running.count_items(row.id),
         mode=_get_node_mode(state, row, observed),
+        quarantined=row.is_quarantined,
         restart_generation=row.restart_generation,
         alive=observed.is_alive(row.id),
         age_s=observed.age_s(row.joined_at_ms),
@@ -482,6 +483,8 @@ def _build_member_view(
         left=row.left is not None,
         data=None if boot is None else _unset_to_none(boot.data),
         port_offset=None if boot is None else _unset_to_none(boot.port_offset),
+        quarantined=row.is_quarantined,
+        panel_key=row.panel_key,
     )
 
 

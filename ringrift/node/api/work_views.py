@@ -14,6 +14,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     EvaluationWork,
     Item,
+    PanelTask,
     SelfplayOptions,
     SelfplayWork,
     TrainingWork,
@@ -123,6 +124,8 @@ def summarize_work(item: Item) -> str:
             return f"train {origin} on {len(shards)} shards ({new_rows} new samples)"
         case TransferWork(source=source, source_config=source_config):
             return f"transfer {source[:8]} from {source_config}"
+        case EvaluationWork(candidate=candidate, opponent=opponent, task=PanelTask(games=games)):
+            return f"{candidate[:8]} against {opponent[:16]}, {len(games)} games for its panel"
         case EvaluationWork(
             candidate=candidate, opponent=opponent, openings=openings, rating=str()
         ):

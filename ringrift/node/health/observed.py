@@ -8,6 +8,7 @@ from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.pipeline.allocation import NO_SHARES, Shares
+from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item
 from ringrift.wire.peer import SoftState
@@ -54,6 +55,7 @@ class Observation:
         heard_s: The age of the last gossip message from each peer.
         joined: Whether the cluster has recorded this boot.
         planned_boot: Whether this boot follows a planned restart.
+        settings: The effective settings, if known.
     """
 
     me: str
@@ -89,6 +91,7 @@ class Observation:
     silent: frozenset[str] = frozenset()
     unreachable: frozenset[str] = frozenset()
     restarting: frozenset[str] = frozenset()
+    settings: Settings | None = None
 
     def current_voters(self, state: ClusterState) -> tuple[str, ...]:
         """Return the current voters, even if `state` has not caught up with the Raft log."""

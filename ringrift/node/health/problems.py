@@ -21,6 +21,7 @@ from ringrift.node.health.loop_failures import (
 )
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.panel_problems import find_panel_problems
 from ringrift.node.health.quorum import (
     diagnose_consensus,
     diagnose_signers,
@@ -49,6 +50,7 @@ REPORT_AFTER_S: dict[str, float] = {
     "files_unavailable": 15.0,
     "loop_lags": 60.0,
     "nobody_can": 60.0,
+    "too_few_evaluators": 60.0,
     "work_waits": 60.0,
     "work_late": 180.0,
 }
@@ -298,6 +300,7 @@ def find_problems(
         yield from find_stranded_files(state, observed, names)
     yield from _find_resource_problems(state, observed, names)
     yield from find_collapses(state, observed)
+    yield from find_panel_problems(state, observed, names)
     explained = set[tuple[str, str]]()
     for found in (
         *find_stalls(state, observed, quiet_s),

@@ -45,6 +45,7 @@ REPEAT_FAILURE_WINDOW = 3
 INELIGIBILITY_TEXT: dict[str, tuple[str, str]] = {
     "unreachable": ("is unreachable", "are unreachable"),
     BlockCode.DRAINING: ("is draining", "are draining"),
+    "quarantined": ("is quarantined", "are quarantined"),
     "unable": ("does not run this kind of work", "do not run this kind of work"),
     "gpu": ("has no GPU", "have no GPU"),
     "memory": ("has insufficient memory", "have insufficient memory"),
@@ -227,6 +228,8 @@ def _get_ineligibility(
     reason = state.explain_claim_rejection(row.id, item)
     if reason not in (None, "same"):  # Undraining this node would not help.
         return reason
+    if row.is_quarantined:
+        return "quarantined"
     if not row.is_schedulable:
         return BlockCode.DRAINING
     if row.id in observed.restarting:
@@ -247,7 +250,8 @@ def _detect_failure(
         key=lambda item: (item.ended_at_ms or 0, item.id),
     )
     last = ended[-1] if ended else None
-    if last is None or last.state != "failed":
+    # A panel continues without a failed task. The node's circuit breaker reports the failures.
+    if last is None or last.state != "failed" or last.panel_task is not None:
         return None
     retry = next((item for item in items if item.retry_of == last.id and item.live), None)
     if retry is not None and retry.state == "claimed":

@@ -375,6 +375,8 @@ class QueueExplainer:
             return _Verdict(Obstacle.NO_NODE, f"does not run {kind}")
         if self._observed.is_alive(row.id) is False:
             return _Verdict(Obstacle.UNREACHABLE, "is unreachable")
+        if row.is_quarantined:
+            return _Verdict(Obstacle.NODE_FAULT, "is quarantined")
         if not row.is_schedulable:
             return _Verdict(Obstacle.DRAINED, f"is {self._state.node_mode(row.id)}")
         if row.id in self._observed.restarting:

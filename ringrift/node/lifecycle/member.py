@@ -26,7 +26,13 @@ from ringrift.node.runtime.speed import measure_core_gflops
 from ringrift.node.state import formats
 from ringrift.node.state.charter import Timing
 from ringrift.node.state.commands import Command, CommandError, JoinMember, LeaveCluster, SetTiming
-from ringrift.node.state.formats import EXIT_REASONS, GPU_MODELS, REPLICA_TRACKING, SAFE_OPERATIONS
+from ringrift.node.state.formats import (
+    EXIT_REASONS,
+    GPU_MODELS,
+    PANELS,
+    REPLICA_TRACKING,
+    SAFE_OPERATIONS,
+)
 from ringrift.node.state.members import Abilities, Boot, Reach
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots, plan_slots
@@ -212,6 +218,8 @@ class Membership:
             record = msgspec.structs.replace(record, ephemeral=True)
         if self.replica.state.charter.current.format >= GPU_MODELS:
             record = msgspec.structs.replace(record, abilities=self.measure(record.abilities))
+        if self.replica.state.charter.current.format < PANELS:
+            record = msgspec.structs.replace(record, panel_key=UNSET)
         if not self.has_gpu():
             without_gpu = msgspec.structs.replace(record.abilities, gpu=None)
             record = msgspec.structs.replace(record, abilities=without_gpu)

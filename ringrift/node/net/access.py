@@ -12,6 +12,7 @@ from a remote operator under that operator's ID. A compromised node could forge 
 - A non-voter may forward only routine, reversible actions: node and configuration modes, restarts,
   circuit breaker resets and work items. It may also forward imports, because it already submits
   games and models. Changes to membership, leadership and settings must go through a voter.
+  A quarantined non-voter may forward nothing.
 - A voter may forward any action or controller proposal, because as leader it could commit anything.
   It may not act on behalf of another node, a viewer or a revoked member.
 """
@@ -318,8 +319,13 @@ def authorize_proposal(
     match command:
         case c.OpenSession(owner=owner):
             allowed = owner == peer
-        case c.JoinMember(node=node) | c.ClaimWork(node=node) | c.ReportFiles(node=node):
+        case (
+            c.JoinMember(node=node) | c.ClaimWork(node=node) | c.ReportFiles(node=node)
+            | c.ConfirmStage(node=node)
+        ):  # fmt: skip
             allowed = node == peer
+        case c.CastVote() | c.ReportFork():
+            return None  # The state machine verifies their signatures.
         case c.LeaveCluster(node=node, by=by) if row.role != "voter":
             allowed = node == by == peer
         case c.CompleteWork() | c.ReturnWork() | c.FailWork() | c.RegisterShard():
@@ -333,6 +339,10 @@ def authorize_proposal(
             allowed = by not in state.members.rows or _may_act_for(state, peer, by)
         case _ if row.role == "voter":
             return None
+        case c.Operation() | c.AddWork() if row.is_quarantined:
+            return (
+                f"{peer} is quarantined. Send this request to a voter ({', '.join(state.voters)})."
+            )
         case (
             c.SetNodeMode(by=by) | c.RestartNode(by=by) | c.ResetCircuits(by=by)
             | c.SetConfigMode(by=by) | c.CancelWork(by=by) | c.RetryWork(by=by) | c.AddWork(by=by)

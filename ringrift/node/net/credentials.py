@@ -35,6 +35,7 @@ from ringrift.train.base.artifacts import create_directory, fsync_descriptor, fs
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Place, RenewReply, RenewRequest
 from ringrift.wire.proxy import Proxy
+from ringrift.wire.signing import SigningKey
 from ringrift.wire.tunnel import AsyncTransport
 from ringrift.wire.views import Advice, ErrorView, FixStep
 
@@ -66,6 +67,10 @@ class Credentials:
     def subject(self) -> certificates.Subject:
         """The member ID and key fingerprint in the certificate."""
         return certificates.read_subject(self.chain[0])
+
+    def derive_signing_key(self) -> SigningKey:
+        """Return the key for evaluation panels, which needs no file of its own."""
+        return SigningKey(self.key.private_numbers().private_value.to_bytes(32, "big"))
 
     def is_renewal_due(self, now: dt.datetime) -> bool:
         """Return whether the certificate is due for renewal or its signer is not valid."""

@@ -6,6 +6,8 @@ plays only the baselines. A candidate that beats the heuristic baseline skips th
 Between chunks, a newer candidate can supersede an unpromising one so that evaluation keeps up with
 training. Consecutive replacements are limited so that tests still finish.
 
+This module trusts each node's results. Clusters with three or more evaluators use `panels` instead.
+
 `ringrift.train.stats.promotion` provides the statistics. Its results are stored in the commands, so
 the reasons for every verdict remain available.
 """
@@ -33,7 +35,7 @@ from ringrift.node.state.commands import (
     Reject,
     truncate_reason,
 )
-from ringrift.node.state.formats import LEARNING_CONTROLS, PARTIAL_MATCHES
+from ringrift.node.state.formats import LEARNING_CONTROLS, PANELS, PARTIAL_MATCHES
 from ringrift.node.state.models import Check, Model, Verdict
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
@@ -46,6 +48,7 @@ from ringrift.node.state.work import (
 )
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.stats import promotion as rules
+from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.promotion import (
     HEURISTIC,
     RANDOM,
@@ -66,17 +69,31 @@ LARGE_BOARD_SIMULATION_DIVISOR, MIN_LARGE_BOARD_SIMULATIONS = 4, 8
 
 
 def schedule_evaluations(
-    state: ClusterState, settings: PipelineSettings, unreachable: AbstractSet[str] = frozenset()
+    state: ClusterState,
+    settings: PipelineSettings,
+    unreachable: AbstractSet[str] = frozenset(),
+    skip: AbstractSet[str] = frozenset(),
 ) -> list[Command]:
-    """Return commands that queue the next matches and mark superseded candidates undecided."""
-    commands: list[Command] = []
-    for config in filter(state.configs.is_active, settings.configs):
-        tracks: dict[str, list[Model]] = {}
-        for candidate in state.models.with_verdict(config, None):
-            tracks.setdefault(find_track(state, candidate), []).append(candidate)
-        for candidates in tracks.values():
-            commands += _schedule_candidates(state, candidates, settings)
+    """Return commands that queue the next matches and mark superseded candidates undecided.
+
+    The candidates in `skip` are left to panels.
+    """
+    commands = [
+        command
+        for config in filter(state.configs.is_active, settings.configs)
+        for candidates in group_candidates(state, config)
+        if candidates[0].sha256 not in skip
+        for command in _schedule_candidates(state, candidates, settings)
+    ]
     return place_matches(state, commands, unreachable)
+
+
+def group_candidates(state: ClusterState, config: str) -> list[list[Model]]:
+    """Return each track's models that have no verdict, oldest first."""
+    tracks: dict[str, list[Model]] = {}
+    for candidate in state.models.with_verdict(config, None):
+        tracks.setdefault(find_track(state, candidate), []).append(candidate)
+    return list(tracks.values())
 
 
 def _schedule_candidates(
@@ -90,7 +107,7 @@ def _schedule_candidates(
         if reason is None:
             current = current or model
         else:
-            commands += _abandon(
+            commands += abandon_candidate(
                 state, model, f"superseded by generation {newest.generation} {reason}"
             )
     return commands + _schedule_matches(state, current or newest, settings)
@@ -108,12 +125,12 @@ def _get_superseded_reason(state: ClusterState, model: Model) -> str | None:
     result = _run_champion_test(state, model)
     if result is None or "claimed" in states:
         return None
-    if not rules.can_be_superseded(result, _count_superseded(state, model)):
+    if not rules.can_be_superseded(result, count_superseded(state, model)):
         return None
     return f"after {result.games} games (log-likelihood ratio {result.ratio:.2f})"
 
 
-def _count_superseded(state: ClusterState, model: Model) -> int:
+def count_superseded(state: ClusterState, model: Model) -> int:
     """Count the consecutive earlier candidates whose test against the champion was abandoned."""
     champion = state.configs.rows[model.config].champion
     tested = [
@@ -138,10 +155,10 @@ def _schedule_matches(
     for item, work in matches:
         failed = item.state in ("failed", "cancelled") and item.id not in retried
         if failed and work.opponent in due:
-            return _abandon(state, model, _describe_failure(work.opponent, item))
+            return abandon_candidate(state, model, _describe_failure(work.opponent, item))
     in_progress = {work.opponent for item, work in matches if item.live}
     missing = [opponent for opponent in due if opponent not in in_progress]
-    if not missing or not _may_start_match(state, model, settings):
+    if not missing or not may_start_match(state, model, settings):
         return []
     return [
         match
@@ -150,7 +167,7 @@ def _schedule_matches(
     ]
 
 
-def _may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
+def may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
     """Return whether the evaluation budget allows a candidate's next match.
 
     The budget does not delay a first champion that was transferred or imported, because its
@@ -195,11 +212,23 @@ def _list_next_baseline(model: Model, in_progress: AbstractSet[str]) -> tuple[st
     return ()
 
 
-def build_champion_test(state: ClusterState, model: Model) -> SequentialTest:
-    """Build the sequential test, which gets stricter with each candidate the champion plays."""
+def build_champion_test(state: ClusterState, model: Model, restarts: int = 0) -> SequentialTest:
+    """Build the sequential test, which gets stricter with each test against the same champion.
+
+    Abandoned panels count as tests, and so do `restarts` of this candidate's match.
+    """
     champion = state.configs.rows[model.config].champion
     earlier = (m for m in state.models.for_config(model.config) if m.generation < model.generation)
-    return promotion_test(1 + sum(champion in m.matches for m in earlier))
+    abandoned = state.panels.rows.get(model.sha256)
+    restarts += 0 if abandoned is None else abandoned.terms.attempt
+    return promotion_test(1 + restarts + sum(_count_tests(m, champion) for m in earlier))
+
+
+def _count_tests(model: Model, champion: str | None) -> int:
+    evidence = UNSET if model.verdict is None else model.verdict.evidence
+    if evidence is not UNSET and evidence.terms.champion == champion:
+        return evidence.terms.attempt
+    return int(champion in model.matches)
 
 
 def _run_champion_test(state: ClusterState, model: Model) -> SequentialResult | None:
@@ -230,6 +259,7 @@ def _filter_matches(items: Iterable[Item], model: Model) -> list[tuple[Item, Eva
         if isinstance(item.payload, EvaluationWork)
         and item.payload.candidate == model.sha256
         and not item.payload.rating
+        and item.payload.task is UNSET
     ]
 
 
@@ -296,7 +326,7 @@ def _cores_per_item(state: ClusterState, node: str, kind: Kind) -> float:
     return count_required_slots(kind, abilities.slots) * abilities.cores / abilities.slots
 
 
-def _abandon(state: ClusterState, model: Model, reason: str) -> list[Command]:
+def abandon_candidate(state: ClusterState, model: Model, reason: str) -> list[Command]:
     """Cancel a candidate's remaining matches and mark it undecided."""
     live = _filter_matches(state.work.live(model.config, "evaluation"), model)
     commands: list[Command] = [CancelWork(item=item.id, by=NAME) for item, _ in live]
@@ -306,6 +336,8 @@ def _abandon(state: ClusterState, model: Model, reason: str) -> list[Command]:
         checks=(),
         reason=truncate_reason(reason),
     )
+    if (panel := state.panels.rows.get(model.sha256)) is not None:
+        verdict = verdict.with_evidence(collect_evidence(panel.terms, panel.stages, panel.excluded))
     return [*commands, Reject(config=model.config, model=model.sha256, verdict=verdict)]
 
 
@@ -352,7 +384,11 @@ def choose_match_simulations(state: ClusterState, config: str, settings: Pipelin
 
 
 def build_evaluation_item(
-    config: str, work: EvaluationWork, settings: PipelineSettings, factor: float
+    config: str,
+    work: EvaluationWork,
+    settings: PipelineSettings,
+    factor: float,
+    target: str | None = None,
 ) -> AddWork:
     """Build an evaluation item whose timeout is scaled by `factor`."""
     return AddWork(
@@ -361,6 +397,7 @@ def build_evaluation_item(
         max_attempts=settings.max_attempts,
         timeout_s=compute_work_timeout_s("evaluation", config, factor),
         payload=work,
+        target=target,
     )
 
 
@@ -391,13 +428,15 @@ def count_evaluation_nodes(state: ClusterState) -> int:
     )
 
 
-def decide_promotions(state: ClusterState, settings: PromotionSettings) -> list[Command]:
-    """Promote or reject every candidate that has played all its required matches."""
+def decide_promotions(
+    state: ClusterState, settings: PromotionSettings, skip: AbstractSet[str] = frozenset()
+) -> list[Command]:
+    """Promote or reject every candidate not in `skip` that has played all its required matches."""
     return [
         _decide_promotion(state, model, settings)
         for config in sorted(state.configs.rows)
         for model in state.models.with_verdict(config, None)
-        if not list_remaining_opponents(state, model)
+        if model.sha256 not in skip and not list_remaining_opponents(state, model)
     ]
 
 
@@ -418,15 +457,11 @@ def _decide_promotion(state: ClusterState, model: Model, settings: PromotionSett
         champion_against_heuristic=_to_score(champion_matches.get(HEURISTIC)),
         test=build_champion_test(state, model),
     )
-    verdict = Verdict(
-        decision=assessment.decision,
-        against=champion,
-        checks=tuple(
-            Check(check.name[:200], check.required[:200], check.actual[:200], check.passed)
-            for check in assessment.checks
-        ),
-        reason=truncate_reason(_summarize_checks(assessment)),
-    )
+    verdict = convert_assessment(assessment, champion)
+    if state.charter.current.format >= PANELS:
+        items = _filter_matches(state.work.matching(model.config, "evaluation"), model)
+        nodes = {item.claim.node for item, _ in items if item.claim is not None}
+        verdict = replace(verdict, rolled_back=False, nodes=len(nodes))
     if verdict.decision == "promoted":
         return Promote(config=model.config, model=model.sha256, verdict=verdict)
     return Reject(config=model.config, model=model.sha256, verdict=verdict)
@@ -438,12 +473,14 @@ def _to_score(match: EvaluationOutcome | None) -> Score | None:
     return Score(match.histogram, match.distinct_openings, match.distinct_games)
 
 
-def _summarize_checks(assessment: rules.Verdict) -> str:
-    """Summarize the checks that determined the verdict in one line."""
-    promoted = assessment.decision == "promoted"
-    checks = [check for check in assessment.checks if check.passed is promoted]
-    if promoted:
-        checks = [check for check in checks if check.kind == "superiority"]
-    return "; ".join(
-        f"{check.name}: {check.actual} (required: {check.required})" for check in checks
+def convert_assessment(assessment: rules.Verdict, champion: str | None) -> Verdict:
+    """Convert the result of the promotion rules to the verdict that the state stores."""
+    return Verdict(
+        decision=assessment.decision,
+        against=champion,
+        checks=tuple(
+            Check(check.name[:200], check.required[:200], check.actual[:200], check.passed)
+            for check in assessment.checks
+        ),
+        reason=truncate_reason(assessment.summarize()),
     )

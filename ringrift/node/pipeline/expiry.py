@@ -134,7 +134,8 @@ class LeaseTable:
         cancelled if no reachable node has been able to run it for `unclaimed_s`.
         """
         self._observe_term(term)
-        ready = [item for item in state.work.pending() if not item.waits_for]
+        # A panel has its own timeout, and its tasks cannot move to another node.
+        ready = [it for it in state.work.pending() if not it.waits_for and not it.panel_task]
         unclaimed_s = self.timeouts.unclaimed_s
         constrained = {item.id: unclaimed_s for item in ready if item.target or item.excluded}
         without_gpu_node = {

@@ -12,6 +12,8 @@ def explain_idle_gpu(state: ClusterState, settings: PipelineSettings, node: Memb
     """Return the most likely reason that one of a node's GPUs is idle."""
     if node.life is None or node.life.abilities.gpu is None:
         return "the node cannot use it; run `ringrift doctor` there"
+    if node.is_quarantined:
+        return "the node is quarantined"
     if not node.is_schedulable:
         return f"the node is {state.node_mode(node.id)}"
     if "selfplay" not in node.life.abilities.kinds:

@@ -13,7 +13,9 @@ import msgspec
 from msgspec import UNSET
 
 from ringrift.engine.config import CONFIGS
-from ringrift.node.state.models import Model, Status
+from ringrift.node.pipeline.panel_views import build_panel_view
+from ringrift.node.state.models import Model, Status, Verdict
+from ringrift.node.state.panels import Panel
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, TrainingOutcome
 from ringrift.train.stats.promotion import HEURISTIC
@@ -25,6 +27,7 @@ from ringrift.train.stats.rating import (
 )
 from ringrift.train.stats.selection import estimate_ratings
 from ringrift.wire.views import (
+    CheckView,
     MatchView,
     ModelsView,
     ModelView,
@@ -53,12 +56,16 @@ class RegistrySnapshot:
         status: Status by model hash.
         promoted: Known promotion times by model hash, in Unix milliseconds.
         teachers: The warm-start baseline of each configuration that used one.
+        panels: The open panels, by candidate.
+        names: The names of the nodes that can be panel members, by ID.
     """
 
     models: dict[str, tuple[Model, ...]]
     status: dict[str, Status]
     promoted: Mapping[str, tuple[int, ...]]
     teachers: dict[str, str]
+    panels: dict[str, Panel]
+    names: dict[str, str]
 
 
 def snapshot_registry(
@@ -71,7 +78,9 @@ def snapshot_registry(
     }
     rows = state.configs.rows.values()
     teachers = {row.name: str(row.teacher) for row in rows if row.teacher is not UNSET}
-    return RegistrySnapshot(models, status, promoted, teachers)
+    panels = {panel.terms.candidate: panel for panel in state.panels.iter_open()}
+    names = {row.id: row.name for row in state.members.rows.values() if row.panel_key}
+    return RegistrySnapshot(models, status, promoted, teachers, panels, names)
 
 
 def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = True) -> ModelsView:
@@ -179,11 +188,7 @@ def _build_model_view(
         age_s=max(0.0, (now_ms - model.at_ms) / 1000),
         rating=ratings.get(model.sha256, UNRATED),
         matches=tuple(matches),
-        verdict=_to_view(
-            model.verdict
-            and msgspec.structs.replace(model.verdict, reason=str(model.verdict.reason)),
-            VerdictView | None,
-        ),
+        verdict=None if model.verdict is None else _build_verdict_view(model.verdict),
         training=None if model.training is None else _build_training_view(model.training),
         origin=_describe_origin(model, seed),
         promoted_s=tuple(max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted),
@@ -191,6 +196,15 @@ def _build_model_view(
         transferred_from=model.transferred_from,
         seed=seed,
         architecture=model.provenance.architecture or None,
+        panel=build_panel_view(model, registry.panels.get(model.sha256), registry.names),
+        certificate=None if model.verdict is None else model.verdict.certificate,
+    )
+
+
+def _build_verdict_view(verdict: Verdict) -> VerdictView:
+    checks = _to_view(verdict.checks, tuple[CheckView, ...])
+    return VerdictView(
+        verdict.decision, verdict.against, checks, str(verdict.reason), verdict.nodes or None
     )
 
 

@@ -487,7 +487,7 @@ class PipelineSettings(Section, frozen=True):
 
 
 class PromotionSettings(Section, frozen=True):
-    """The minimum requirements for a match to count in a promotion decision.
+    """The requirements for a match to count in a promotion decision.
 
     In a multi-node cluster, change these with `ringrift config`, not in the profile.
     """
@@ -497,6 +497,16 @@ class PromotionSettings(Section, frozen=True):
     distinct_share: Annotated[
         Share, Meta(description="fraction of games and openings that must be distinct")
     ] = 0.9
+    consensus: Annotated[
+        Literal["auto", "required", "off"],
+        Meta(
+            description="whether a panel of nodes must certify a promotion: `auto` if at least "
+            "three nodes can evaluate the candidate, `required` always, `off` never"
+        ),
+    ] = "auto"
+    panel_size: Annotated[
+        int, Meta(ge=3, le=13, description="maximum number of nodes that evaluate a candidate")
+    ] = 7
 
 
 class HttpSettings(Section, frozen=True):

@@ -31,6 +31,9 @@ def register_shard(tables: Tables, command: c.RegisterShard, position: LogPositi
         )
     if facts.config not in tables.configs.rows:
         return Effect(Refused.of("unknown_config", config=facts.config))
+    maker = tables.members.rows.get(position.owner)
+    if maker is not None and maker.is_quarantined:
+        return Effect(Refused.of("node_in_quarantine", node=maker.id))
     late = tables.work.validate_claim(command.item, command.claim) is not None
     effect = tables.shards.register(
         Shard(

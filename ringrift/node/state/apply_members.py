@@ -6,9 +6,10 @@ commands produce `Refused`. A failed assertion means that the state itself is co
 
 from msgspec import UNSET
 
+from ringrift.node.state import apply_panels, formats
 from ringrift.node.state import commands as c
-from ringrift.node.state import formats
 from ringrift.node.state.members import NODE_ROLES, Member, Role, build_departed_refusal
+from ringrift.node.state.messages import Text
 from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
@@ -56,7 +57,7 @@ def join_member(tables: Tables, command: c.JoinMember, position: LogPosition) ->
 
 
 def _requeue_claims(
-    tables: Tables, node: str, before_boot: int | None, reason: str, position: LogPosition
+    tables: Tables, node: str, before_boot: int | None, reason: Text, position: LogPosition
 ) -> tuple[AnyEvent, ...]:
     """Requeue a node's claims without counting an attempt, optionally only for earlier boots."""
     events: list[AnyEvent] = []
@@ -124,7 +125,8 @@ def revoke_member(tables: Tables, command: c.RevokeMember, position: LogPosition
         return Effect(refused)
     effect = tables.members.revoke(member, position.index)
     tables.sessions.close_all(member)
-    released = _release_all_work(tables, member, f"{member} was revoked", position)
+    apply_panels.exclude_node(tables, member)
+    released = release_all_work(tables, member, f"{member} was revoked", position)
     return Effect(effect.result, (*effect.events, *released))
 
 
@@ -138,14 +140,16 @@ def leave_cluster(tables: Tables, command: c.LeaveCluster, position: LogPosition
     tables.members.leave(node, position.index)
     done = Done.of("node_left", node=node)
     event = MemberLeft(member=node) if command.by == node else MemberExpired(member=node)
-    return Effect(done, (event, *_release_all_work(tables, node, done.text, position)))
+    return Effect(done, (event, *release_all_work(tables, node, done.text, position)))
 
 
-def _release_all_work(
-    tables: Tables, node: str, reason: str, position: LogPosition
+def release_all_work(
+    tables: Tables, node: str, reason: Text, position: LogPosition
 ) -> tuple[AnyEvent, ...]:
-    """Requeue a node's claimed work, and unpin pending work that targets the node."""
+    """Requeue a node's claimed work, cancel its panel tasks, and unpin its other pending work."""
     returned = _requeue_claims(tables, node, None, reason, position)
+    tasks = (item for item in tables.work.pending() if item.target == node and item.panel_task)
+    returned += tables.work.cancel_all(tasks, position.at_ms)
     targeted = [item.id for item in tables.work.pending() if item.target == node]
     return (*returned, *(event for item in targeted for event in tables.work.relax(item).events))
 

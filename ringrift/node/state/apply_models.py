@@ -4,6 +4,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
+from ringrift.node.state.apply_panels import remove_obsolete_panels, validate_certificate
 from ringrift.node.state.files import FORMER_CHAMPIONS
 from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS
 from ringrift.node.state.messages import Message
@@ -17,6 +18,7 @@ from ringrift.wire.events import (
     ChampionRolledBack,
     GeneratorChanged,
     ModelPromoted,
+    PromotionConsensusApproved,
     PromotionRejected,
 )
 
@@ -51,15 +53,32 @@ def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect
     verdict = command.verdict
     if verdict.decision != "promoted" or verdict.against != row.champion:
         return Effect(Refused.of("verdict_outdated", model=command.model[:12]))
+    if (refused := validate_certificate(tables, command.model, verdict)) is not None:
+        return Effect(refused)
     model = tables.models.set_verdict(command.model, verdict)
     _replace_champion(tables, command.config, command.model)
+    cancelled = remove_obsolete_panels(tables, command.config, position)
     restarts = _needs_lineage_restart(tables, model)
     restarted = _restart_lineage(tables, model, position) if restarts else ()
     event = ModelPromoted(config=command.config, model=command.model, reason=str(verdict.reason))
     return Effect(
         Done.of("model_promoted", model=command.model[:12], config=command.config),
-        (event, *restarted),
+        (*_list_approval_events(verdict), event, *restarted, *cancelled),
     )
+
+
+def _list_approval_events(verdict: Verdict) -> list[AnyEvent]:
+    if (certificate := verdict.certificate) is None:
+        return []
+    terms = certificate.evidence.terms
+    return [
+        PromotionConsensusApproved(
+            config=terms.config,
+            model=terms.candidate,
+            approvals=len({vote.member for vote in certificate.votes if vote.approve}),
+            members=len(terms.members),
+        )
+    ]
 
 
 def _needs_lineage_restart(tables: Tables, champion: Model) -> bool:
@@ -87,7 +106,7 @@ def reject(tables: Tables, command: c.Reject, position: LogPosition) -> Effect:
     )
     return Effect(
         Done.of("verdict_recorded", model=command.model[:12], decision=command.verdict.decision),
-        (event,),
+        (event, *remove_obsolete_panels(tables, command.config, position)),
     )
 
 
@@ -108,7 +127,10 @@ def set_champion(tables: Tables, command: c.SetChampion, position: LogPosition) 
     if model is None:
         return Effect(
             Done.of("champion_cleared", config=config),
-            (ChampionLost(config=config, reason=reason),),
+            (
+                ChampionLost(config=config, reason=reason),
+                *remove_obsolete_panels(tables, config, position),
+            ),
         )
     champion = tables.models.rows[model]
     if champion.verdict is None or champion.rolled_back:
@@ -116,7 +138,8 @@ def set_champion(tables: Tables, command: c.SetChampion, position: LogPosition) 
         tables.models.set_verdict(model, verdict)
     event = ModelPromoted(config=config, model=model, reason=reason)
     restarted = _restart_lineage(tables, champion, position) if command.restart_lineage else ()
-    return Effect(Done.of("model_promoted", model=model[:12], config=config), (event, *restarted))
+    events = (event, *restarted, *remove_obsolete_panels(tables, config, position))
+    return Effect(Done.of("model_promoted", model=model[:12], config=config), events)
 
 
 def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Effect:
@@ -155,6 +178,7 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
             (item for item in live if _uses_any_model(item, rejected)), position.at_ms
         ),
     ]
+    events += remove_obsolete_panels(tables, config, position)
     details = {"model": champion[:12], "rejected": len(rejected), "config": config}
     if previous is None:
         done = Done.of("first_promotion_rolled_back", **details)

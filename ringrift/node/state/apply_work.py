@@ -7,6 +7,7 @@ from typing import Literal
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.node.state import apply_panels
 from ringrift.node.state import commands as c
 from ringrift.node.state.capacity import MissingCapability, find_missing_capability
 from ringrift.node.state.formats import LEARNING_CONTROLS
@@ -33,7 +34,8 @@ from ringrift.node.state.work import (
     live_item_limit,
     training_track,
 )
-from ringrift.wire.events import TrainingRolledBack, WorkClaimed
+from ringrift.wire.events import EvaluationSubmitted, TrainingRolledBack, WorkClaimed
+from ringrift.wire.panels import TaskResult
 
 EXCLUSIVE_KINDS: tuple[Kind, ...] = ("training", "evaluation")
 """Work kinds limited to one item per node and configuration, to spread them across nodes."""
@@ -106,6 +108,8 @@ def claim_work(tables: Tables, command: c.ClaimWork, position: LogPosition) -> E
     member = tables.members.rows.get(node)
     if member is None or not member.is_node or member.boot != command.boot:
         return Effect(Refused.of("boot_not_current", node=node, boot=command.boot))
+    if member.is_quarantined:
+        return Effect(Refused.of("node_in_quarantine", node=node))
     if not member.is_schedulable:
         return Effect(Refused.of("node_not_active", node=node, mode=member.mode))
     claimant = build_claimant(tables, member, command.kinds, command.skip or ())
@@ -148,7 +152,7 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
     node = claimant.member.id
     if item.kind in EXCLUSIVE_KINDS and (item.config, item.kind) in claimant.busy:
         return "same"
-    if node in item.excluded and _has_alternative_node(tables, item):
+    if node in item.excluded and not item.panel_task and _has_alternative_node(tables, item):
         return "excluded"
     if item.target not in (None, node):
         return "target"
@@ -180,6 +184,8 @@ def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effec
     refused = _validate_payload(tables, command.config, command.payload) or _validate_constraints(
         tables, command
     )
+    if isinstance(command.payload, EvaluationWork) and command.payload.task is not UNSET:
+        refused = refused or apply_panels.validate_task(tables, command, command.payload)
     if refused is not None:
         return Effect(refused)
     rows = tables.work.rows
@@ -232,6 +238,8 @@ def retry_work(tables: Tables, command: c.RetryWork, position: LogPosition) -> E
         return Effect(Refused.of("unknown_item", item=command.item))
     if row.state not in ("failed", "cancelled"):
         return Effect(Refused.of("item_not_retryable", item=row.id, state=row.state))
+    if row.panel_task is not None:
+        return Effect(Refused.of("task_not_retryable", item=row.id))
     for other in tables.work.live(row.config, row.kind):
         if other.retry_of == row.id:
             return Effect(Refused.of("item_already_retried", item=row.id, retry=other.id))
@@ -283,6 +291,10 @@ def _validate_payload(tables: Tables, config: str, payload: Payload) -> Refused 
 def _validate_openings(tables: Tables, config: str, work: EvaluationWork) -> Refused | None:
     """Return a refusal if a match or chunk would repeat or skip an opening."""
     candidate, opponent = work.candidate, work.opponent
+    if work.task is not UNSET:
+        return None
+    if not work.rating and tables.panels.find_open(candidate) is not None:
+        return Refused.of("panel_in_progress", model=candidate[:12])
     played = tables.models.rows[candidate].matches.get(work.match_key)
     taken = {
         item.id: item.payload.openings
@@ -328,10 +340,29 @@ def _complete(tables: Tables, item: Item, outcome: Outcome, position: LogPositio
             return _publish_model(tables, item, work, outcome, position)
         case TransferWork() as work, TransferOutcome():
             return _publish_transferred_model(tables, item, work, outcome, position)
-        case EvaluationWork() as work, EvaluationOutcome():
+        case EvaluationWork() as work, TaskResult() if work.task is not UNSET:
+            return _complete_task(tables, item, work, outcome, position)
+        case EvaluationWork() as work, EvaluationOutcome() if work.task is UNSET:
             return _record_match(tables, item, work, outcome, position)
         case _:
             return Effect(Refused.of("outcome_kind_mismatch", item=item.id, kind=item.kind))
+
+
+def _complete_task(
+    tables: Tables, item: Item, work: EvaluationWork, result: TaskResult, position: LogPosition
+) -> Effect:
+    """Complete a panel task without recording its result, which the panel must agree on first."""
+    assert item.claim is not None, item
+    event = EvaluationSubmitted(
+        config=item.config,
+        model=work.candidate,
+        opponent=work.opponent,
+        node=item.claim.node,
+        wins=result.wins.count("1"),
+        games=len(result.wins),
+    )
+    ended = tables.work.complete(item, position.at_ms, None)
+    return Effect(ended.result, (*ended.events, event))
 
 
 def _record_match(

@@ -28,7 +28,9 @@ from ringrift.node.state.models import Verdict
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import MAX_DEPENDENCIES, Count, Kind, Needs, Outcome, Payload
 from ringrift.wire.decoding import msgpack_decoder
+from ringrift.wire.hashgraph import MAX_EVENT_BYTES
 from ringrift.wire.job import ConfigName, Sha256
+from ringrift.wire.panels import Evidence, Results, StageKind, Tasks, Terms, Vote
 from ringrift.wire.raft import MAX_COMMAND_BYTES
 
 Seconds = Annotated[int, msgspec.Meta(ge=1, le=30 * 86_400)]
@@ -492,7 +494,11 @@ class SetGenerator(CommandBase, frozen=True, tag="set_generator"):
 
 
 class Promote(CommandBase, frozen=True, tag="promote"):
-    """Promote `model` to champion. Refused unless `verdict.against` is the current champion."""
+    """Promote `model` to champion.
+
+    Refused unless `verdict.against` is the current champion, or if the model has an open panel and
+    the verdict lacks a valid certificate.
+    """
 
     config: ConfigName
     model: Sha256
@@ -505,6 +511,80 @@ class Reject(CommandBase, frozen=True, tag="reject"):
     config: ConfigName
     model: Sha256
     verdict: Verdict
+
+
+class OpenPanel(CommandBase, frozen=True, tag="open_panel"):
+    """Assign a candidate to a panel, and discard its earlier promotion matches.
+
+    Refused unless every member is schedulable and has the listed key.
+    """
+
+    terms: Terms
+
+
+class StartStage(CommandBase, frozen=True, tag="start_stage"):
+    """Start a panel's next stage, or restart it, if the panel has agreed on `number` stages."""
+
+    candidate: Sha256
+    number: Count
+    kind: StageKind
+    tasks: Tasks
+
+
+class ConfirmStage(CommandBase, frozen=True, tag="confirm_stage"):
+    """Report the results that `node` derived from the stage's hashgraph."""
+
+    candidate: Sha256
+    stage: Index
+    node: NodeId
+    results: Results
+
+
+class ProposePromotion(CommandBase, frozen=True, tag="propose_promotion"):
+    """Ask a panel's members to vote on its evidence."""
+
+    evidence: Evidence
+
+
+class CastVote(CommandBase, frozen=True, tag="cast_vote"):
+    """Record a member's first vote on its panel's proposal. Refused for an invalid signature."""
+
+    candidate: Sha256
+    vote: Vote
+
+
+class AbandonPanel(CommandBase, frozen=True, tag="abandon_panel"):
+    """Close a panel that cannot finish, and discard its results."""
+
+    candidate: Sha256
+    panel: Index
+    reason: Reason
+
+
+class FailAudit(CommandBase, frozen=True, tag="fail_audit"):
+    """Discard a member's results in a panel, and optionally quarantine it."""
+
+    candidate: Sha256
+    node: NodeId
+    finding: Reason
+    quarantine: bool
+
+
+_EncodedEvent = Annotated[bytes, msgspec.Meta(max_length=MAX_EVENT_BYTES)]
+
+
+class ReportFork(CommandBase, frozen=True, tag="report_fork"):
+    """Quarantine `node`, which signed two conflicting events in the current stage of a panel."""
+
+    candidate: Sha256
+    node: NodeId
+    proof: tuple[_EncodedEvent, _EncodedEvent]
+
+
+class ReleaseNode(Operation, frozen=True, tag="release_node"):
+    """Release a node from quarantine and forget its offences."""
+
+    node: NodeId
 
 
 Command = (
@@ -553,6 +633,15 @@ Command = (
     | DropGames
     | UndropGames
     | ScheduleRetirement
+    | OpenPanel
+    | StartStage
+    | ConfirmStage
+    | ProposePromotion
+    | CastVote
+    | AbandonPanel
+    | FailAudit
+    | ReportFork
+    | ReleaseNode
 )
 
 _decoder: msgspec.msgpack.Decoder[Command] = msgpack_decoder(Command)

@@ -104,7 +104,10 @@ LEARNING_CONTROLS = 12
 GPU_MODELS = 13
 """Adds concurrent training tracks, a separate self-play model for CPUs, and placement by cost."""
 
-NEWEST = 13
+PANELS = 14
+"""Adds evaluation panels, promotion certificates and quarantine."""
+
+NEWEST = 14
 """The newest format that this version supports."""
 
 SINCE: dict[str, int] = {
@@ -164,6 +167,20 @@ SINCE: dict[str, int] = {
     "SetGenerator.cpu_model": GPU_MODELS,
     "TrainingOutcome.track": GPU_MODELS,
     "TrainingWork.track": GPU_MODELS,
+    "AbandonPanel": PANELS,
+    "Boot.panel_key": PANELS,
+    "CastVote": PANELS,
+    "ConfirmStage": PANELS,
+    "EvaluationWork.task": PANELS,
+    "FailAudit": PANELS,
+    "OpenPanel": PANELS,
+    "ProposePromotion": PANELS,
+    "ReleaseNode": PANELS,
+    "ReportFork": PANELS,
+    "StartStage": PANELS,
+    "TaskResult": PANELS,
+    "Verdict.nodes": PANELS,
+    "panels": PANELS,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

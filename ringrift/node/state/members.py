@@ -27,8 +27,10 @@ from ringrift.wire.events import (
     NodeRestartRequested,
     NodeStarted,
 )
+from ringrift.wire.hashgraph import ForkProof
 from ringrift.wire.job import RunId, Sha256
 from ringrift.wire.join import Place, Role
+from ringrift.wire.panels import PublicKey
 
 MAX_MEMBERS = 1_000
 MAX_RELAYS = 3
@@ -92,6 +94,7 @@ class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             (format 10).
         root: SHA-256 of the root certificate, which a restore checks the root key against (format
             10).
+        panel_key: The public key with which it signs evaluation results (format 14).
     """
 
     boot: Annotated[int, msgspec.Meta(ge=1, le=2**53)]
@@ -107,6 +110,23 @@ class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     data: Annotated[str, msgspec.Meta(max_length=4096)] | UnsetType = UNSET
     port_offset: Annotated[int, msgspec.Meta(ge=0, le=65_535)] | UnsetType = UNSET
     root: Sha256 | UnsetType = UNSET
+    panel_key: PublicKey | UnsetType = UNSET
+
+
+class Conduct(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
+    """A node's latest offence in an evaluation panel.
+
+    Attributes:
+        model: The candidate that the panel was evaluating.
+        audit: The finding, if it failed an audit.
+        fork: The proof, if it equivocated.
+    """
+
+    at_ms: int
+    model: Sha256
+    audit: str | None = None
+    fork: ForkProof | None = None
+    is_quarantined: bool = False
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -122,6 +142,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
             breakers if that is unset.
         ephemeral: Whether its join token was ephemeral.
         left: Log index at which it left the cluster. Cleared when it returns.
+        conduct: Its latest offence in an evaluation panel (format 14).
     """
 
     id: str
@@ -138,6 +159,16 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     circuit: str | UnsetType = UNSET
     ephemeral: bool = False
     left: int | None = None
+    # This is the last field that fits: msgspec encodes structs with over 15 fields differently.
+    conduct: Conduct | UnsetType = UNSET
+
+    @property
+    def is_quarantined(self) -> bool:
+        return self.conduct is not UNSET and self.conduct.is_quarantined
+
+    @property
+    def panel_key(self) -> str | None:
+        return None if self.life is None else self.life.panel_key or None
 
     @property
     def has_gpu(self) -> bool:
@@ -172,7 +203,8 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     @property
     def is_schedulable(self) -> bool:
         """Whether this member is a started, active node that can claim work."""
-        return self.is_node and self.life is not None and self.mode == "active"
+        is_active = self.mode == "active" and not self.is_quarantined
+        return self.is_node and self.life is not None and is_active
 
 
 class Members:
@@ -247,6 +279,11 @@ class Members:
             return Refused.of("boot_outdated", node=node, current=row.boot, boot=life.boot)
         if row.life is not None and life.boot == row.boot and life.nonce != row.life.nonce:
             return Refused.of("node_already_running", node=node)
+        if life.panel_key is not UNSET and life.panel_key != row.panel_key:
+            # Copying another node's key would otherwise keep that node out of every panel.
+            others = (other.panel_key for other in self.rows.values() if other.may_connect)
+            if life.panel_key in others:
+                return Refused.of("key_in_use", member=node)
         return None
 
     def _validate_relays(self, node: str, reach: Reach) -> Refused | None:

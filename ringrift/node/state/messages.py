@@ -32,6 +32,7 @@ Text = str | Message
 """A message, or plain text that came from a command or from an earlier state format."""
 
 TEMPLATES: Final[dict[str, str]] = {
+    "audit_failure_recorded": "discarded the results of {node}, which failed an audit",
     "boot_not_current": "Boot {boot} of node {node} is not a current member.",
     "boot_outdated": (
         "Node {node} has reached boot {current}, so boot {boot} is outdated or uses a copied data"
@@ -39,6 +40,7 @@ TEMPLATES: Final[dict[str, str]] = {
     ),
     "caller_read_only": "{member} is a viewer and has read-only access.",
     "caller_revoked": "{member} has been revoked.",
+    "certificate_invalid": "The promotion of {model} lacks a valid certificate from its panel.",
     "champion_cleared": "{config} no longer has a champion",
     "champion_replaced": "{model} is no longer the champion of {config}.",
     "champion_unchanged": "the champion of {config} is unchanged",
@@ -55,6 +57,7 @@ TEMPLATES: Final[dict[str, str]] = {
     "first_promotion_rolled_back": (
         "rolled back {model} (models rejected: {rejected}); {config} has no champion"
     ),
+    "fork_proof_invalid": "The events do not prove that {node} equivocated in the current stage.",
     "format_raised": "the state format is now {format}",
     "format_unchanged": "The state format is already {format}.",
     "format_unsupported": "{node} does not support state format {format}. Upgrade it first.",
@@ -119,11 +122,15 @@ TEMPLATES: Final[dict[str, str]] = {
         "directory."
     ),
     "node_departed": "{node} has left the cluster. Start it to make it a member again.",
+    "node_in_quarantine": "Node {node} is quarantined; see `ringrift health`.",
     "node_left": "{node} left the cluster",
     "node_mode_changed": "node {node} is now {mode}",
     "node_mode_unchanged": "node {node} is already {mode}",
     "node_not_active": "Node {node} is {mode} and cannot claim work.",
     "node_not_admitted": "Node {node} has not been admitted. Join with a token first.",
+    "node_not_quarantined": "Node {node} is not quarantined.",
+    "node_quarantined": "node {node} is now quarantined",
+    "node_released": "released node {node} from quarantine",
     "node_restarted_since": "{node} has restarted since boot {boot}.",
     "node_revoked": "Node {node} has been revoked.",
     "node_started": "node {node} started",
@@ -136,6 +143,10 @@ TEMPLATES: Final[dict[str, str]] = {
     "nothing_to_retire": "no matching shards to retire",
     "nothing_to_undrop": "no dropped {config} games to restore",
     "outcome_kind_mismatch": "Invalid result for work item {item}: expected the kind {kind}.",
+    "panel_in_progress": "A panel is already evaluating {model}.",
+    "panel_member_invalid": "Node {node} is not an eligible member of this panel.",
+    "panel_outdated": "The request does not match the current state of the panel for {model}.",
+    "panel_updated": "updated the panel for {model}",
     "queue_full": "The work queue is full ({limit} pending or running items).",
     "relay_unreachable": "{relay} cannot be a relay: it does not accept inbound connections.",
     "relays_invalid": "The relays of {node} must be distinct and must not include the node itself.",
@@ -168,6 +179,8 @@ TEMPLATES: Final[dict[str, str]] = {
     "shards_removed": "removed {count} shards from the index",
     "shards_retired": "retired {count} {config} shards",
     "state_full": "The cluster state is full ({size} of {limit} bytes).",
+    "task_not_retryable": "Work item {item} belongs to a panel, which continues without it.",
+    "task_result_invalid": "The results do not match the tasks of the stage.",
     "timing_changed": "the timing profile is now {timing}",
     "timing_unchanged": "the timing profile is already {timing}",
     "token_absent": "token {token} does not exist",
@@ -204,6 +217,7 @@ TEMPLATES: Final[dict[str, str]] = {
     "verdict_not_a_rejection": "Cannot reject {model} with a verdict that promotes it.",
     "verdict_outdated": "{model} was not evaluated against the current champion.",
     "verdict_recorded": "marked {model} as {decision}",
+    "vote_invalid": "The vote on {model} is not signed by an eligible member of its panel.",
     "voter_not_revocable": "{member} is a voter. Change its role to node before revoking it.",
     "voters_changed": "the voters are now {voters}",
     "voters_missing": "Invalid membership change: the entry lists no voters.",

@@ -33,6 +33,7 @@ from ringrift.wire.events import (
     ModelTransferred,
 )
 from ringrift.wire.job import ConfigName, Sha256, Teacher
+from ringrift.wire.panels import Certificate, Evidence, Votes
 
 MAX_MODELS = 10_000
 MAX_MATCHES = 64
@@ -53,13 +54,35 @@ class Check(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The decision on a candidate. `against` is the champion at the time, if any."""
+    """The decision on a candidate.
+
+    Attributes:
+        against: The champion at the time, if any.
+        nodes: The number of nodes whose games it rests on, or 0 if that is unknown (format 14).
+        evidence: The results of its panel, if it had one (format 14).
+        votes: The panel's votes on a promotion. With `evidence`, they form its certificate.
+    """
 
     decision: Decision
     against: Sha256 | None
     checks: Annotated[tuple[Check, ...], msgspec.Meta(max_length=32)]
     reason: Annotated[str, msgspec.Meta(max_length=500)] | Message
     rolled_back: bool | UnsetType = UNSET
+    nodes: Count | UnsetType = UNSET
+    evidence: Evidence | UnsetType = UNSET
+    votes: Votes | UnsetType = UNSET
+
+    def with_evidence(self, evidence: Evidence, votes: Votes = ()) -> "Verdict":
+        """Return a copy that rests on a panel's results."""
+        nodes = {totals.member for totals in evidence.matches} - {*evidence.excluded}
+        return replace(self, rolled_back=False, nodes=len(nodes), evidence=evidence, votes=votes)
+
+    @property
+    def certificate(self) -> Certificate | None:
+        """The certificate of a promotion that a panel approved."""
+        if self.decision != "promoted" or self.evidence is UNSET or not self.votes:
+            return None
+        return Certificate(evidence=self.evidence, votes=self.votes)
 
 
 class Imported(msgspec.Struct, frozen=True, gc=False, array_like=True):

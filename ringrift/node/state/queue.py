@@ -12,6 +12,7 @@ cancelled. Finished items are immutable until `evict` removes them.
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import takewhile
 from typing import NamedTuple, TypeVar
 
 from msgspec import UNSET, UnsetType
@@ -164,6 +165,18 @@ class WorkQueue:
         claimed = [item for item in items if item.state == "claimed"]
         return [*sorted(waiting, key=lambda item: -item.priority), *claimed]
 
+    def find_panel_tasks(self, config: str, stage: int) -> dict[int, Item]:
+        """Return the items of a panel's stage, by task number."""
+        newest = map(
+            self.rows.__getitem__,
+            reversed(self._by_config_and_kind.get((config, "evaluation"), {})),
+        )
+        return {
+            task.number: item
+            for item in takewhile(lambda item: item.id > stage, newest)
+            if (task := item.panel_task) is not None and task.stage == stage
+        }
+
     @property
     def live_count(self) -> int:
         return self._live.count
@@ -275,7 +288,7 @@ class WorkQueue:
             return Effect(_build_unknown_item_refusal(item))
         if row.state != "pending":
             return Effect(Refused.of("item_not_pending", item=item, state=row.state))
-        relaxed = replace(row, target=None, excluded=())
+        relaxed = replace(row, target=row.target if row.panel_task else None, excluded=())
         if allow_cpu and row.needs.gpu:
             relaxed = replace(relaxed, needs=replace(row.needs, gpu=False))
         if relaxed == row:

@@ -21,6 +21,7 @@ from ringrift.node.state import tables as checks
 from ringrift.node.state.charter import AuditLine, ClusterParameters, Session, SharedSetting
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import ConfigRow, Model
+from ringrift.node.state.panels import Panel
 from ringrift.node.state.shards import Retired, Shard, Totals
 from ringrift.node.state.table import Table, encode_row, fingerprint_row
 from ringrift.node.state.tables import Tables
@@ -46,6 +47,7 @@ _ROW_TYPES: dict[str, Any] = {
     "audit": tuple[int, AuditLine],
     "retired": tuple[int, Retired],
     "settings": tuple[str, SharedSetting],
+    "panels": tuple[str, Panel],
 }
 """Row types in snapshot order. A table precedes the tables that refer to it."""
 
@@ -116,6 +118,7 @@ def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
         tables.audit.rows,
         tables.shards.retired,
         tables.settings.rows,
+        tables.panels.rows,
     )
     return {table.name: table for table in ordered}
 

@@ -12,6 +12,7 @@ Rows are immutable, but tables can change at any `await`. Commonly read attribut
     state.work.pending(), .claimed()  Unfinished items
     state.models.rows[sha256]         Model: training metrics, matches, verdict
     state.models.for_config(config)   Models, oldest first
+    state.panels.rows[sha256]         Panel: the members, stages and votes for a candidate
     state.shards.rows[sha256]         Shard
     state.shards.totals_for(config)   Totals: shards, games, decisions, samples, moves, bytes
     state.sessions.rows[session]      Session
@@ -26,7 +27,15 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from ringrift.node.state import apply_files, apply_members, apply_models, apply_work, files
+from ringrift.node.state import (
+    apply_files,
+    apply_members,
+    apply_models,
+    apply_panels,
+    apply_quarantine,
+    apply_work,
+    files,
+)
 from ringrift.node.state import commands as c
 from ringrift.node.state import tables as checks
 from ringrift.node.state.apply_work import Rejection, build_claimant, find_rejection
@@ -102,6 +111,15 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.DropGames: apply_files.drop_games,
     c.UndropGames: apply_files.undrop_games,
     c.ScheduleRetirement: apply_files.schedule_retirement,
+    c.OpenPanel: apply_panels.open_panel,
+    c.StartStage: apply_panels.start_stage,
+    c.ConfirmStage: apply_panels.confirm_stage,
+    c.ProposePromotion: apply_panels.propose_promotion,
+    c.CastVote: apply_panels.cast_vote,
+    c.AbandonPanel: apply_panels.abandon_panel,
+    c.FailAudit: apply_quarantine.fail_audit,
+    c.ReportFork: apply_quarantine.report_fork,
+    c.ReleaseNode: apply_quarantine.release_node,
 }
 
 
@@ -134,7 +152,7 @@ class ClusterState:
         self.charter, self.members, self.tokens = t.charter, t.members, t.tokens
         self.sessions, self.models, self.shards = t.sessions, t.models, t.shards
         self.configs, self.work, self.audit = t.configs, t.work, t.audit
-        self.settings = t.settings
+        self.settings, self.panels = t.settings, t.panels
         # Cached per log index, because several controllers need it in each round.
         self._available_models: tuple[int, dict[frozenset[str], AbstractSet[str]]] = (-1, {})
 

@@ -20,6 +20,7 @@ from ringrift.node.state.charter import (
 from ringrift.node.state.members import Members
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MATCHES, MAX_MODELS, ConfigRow, Configs, Model, Models
+from ringrift.node.state.panels import Panels
 from ringrift.node.state.queue import WorkQueue
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import Shard, Shards
@@ -41,13 +42,14 @@ class Tables(NamedTuple):
     work: WorkQueue
     audit: Audit
     settings: SharedSettings
+    panels: Panels
 
     @staticmethod
     def empty() -> "Tables":
         parameters = Charter()
         return Tables(
             parameters, Members(), Tokens(), Sessions(), Models(), Shards(), Configs(),
-            WorkQueue(parameters.store), Audit(), SharedSettings(parameters),
+            WorkQueue(parameters.store), Audit(), SharedSettings(parameters), Panels(),
         )  # fmt: skip
 
 
@@ -128,6 +130,9 @@ def check_tables(tables: Tables, index: int) -> None:
         _check_config(tables, config)
     tables.work.check()
     tables.audit.check()
+    for candidate in tables.panels.rows:
+        model = tables.models.rows.get(candidate)
+        assert model is not None and model.verdict is None, candidate
 
 
 def _check_config(tables: Tables, row: ConfigRow) -> None:

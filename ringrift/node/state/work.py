@@ -5,6 +5,7 @@ log index that granted a claim is its fencing token, and commands with a stale t
 Repeating a successful completion is harmless.
 """
 
+from collections.abc import Sequence
 from operator import add
 from typing import Annotated, Literal
 
@@ -20,6 +21,7 @@ from ringrift.wire.job import (
     EvaluationDone,
     Positive,
     Preset,
+    RunId,
     SelfplayDone,
     Sha256,
     Share,
@@ -29,6 +31,7 @@ from ringrift.wire.job import (
     TrainingDone,
     Weighting,
 )
+from ringrift.wire.panels import GameNumbers, Task, TaskResult, Terms
 from ringrift.wire.work_kinds import Kind as Kind
 
 WorkState = Literal["pending", "claimed", "completed", "failed", "cancelled"]
@@ -199,6 +202,15 @@ class TransferWork(
     by: Actor
 
 
+class PanelTask(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False, array_like=True):
+    """The `number`-th task of a panel's stage: the `games` of the match with this `seed`."""
+
+    stage: Count
+    number: Count
+    seed: RunId
+    games: GameNumbers
+
+
 class EvaluationWork(
     msgspec.Struct,
     frozen=True,
@@ -216,6 +228,7 @@ class EvaluationWork(
         first_opening: Offset of this chunk in a longer match, whose results accumulate.
         rating: How a rating match was requested (format 12). It has its own openings, is recorded
             separately from the pair's promotion match, and never affects a verdict.
+        task: The panel task to play (format 14). Its result counts only once the panel agrees.
     """
 
     candidate: Sha256
@@ -224,7 +237,22 @@ class EvaluationWork(
     simulations: Simulations
     error: Annotated[float, msgspec.Meta(gt=0, lt=0.5)] | None = None
     first_opening: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] | UnsetType = UNSET
-    rating: Literal["automatic", "manual"] | UnsetType = UNSET
+    rating: Literal["automatic", "manual"] | UnsetType | None = UNSET
+    task: PanelTask | UnsetType = UNSET
+
+    @staticmethod
+    def for_task(terms: Terms, stage: int, number: int, tasks: Sequence[Task]) -> "EvaluationWork":
+        """Return the payload for the `number`-th of a stage's tasks."""
+        games = tasks[number].list_games(terms)
+        return EvaluationWork(
+            candidate=terms.candidate,
+            opponent=tasks[number].opponent,
+            openings=max(1, -(-len(games) // terms.seats)),
+            simulations=terms.simulations,
+            first_opening=0,
+            rating=None,
+            task=PanelTask(stage, number, terms.seed, games),
+        )
 
     @property
     def match_key(self) -> str:
@@ -352,7 +380,7 @@ class EvaluationOutcome(
         )
 
 
-Outcome = SelfplayOutcome | TrainingOutcome | TransferOutcome | EvaluationOutcome
+Outcome = SelfplayOutcome | TrainingOutcome | TransferOutcome | EvaluationOutcome | TaskResult
 
 
 class Needs(msgspec.Struct, frozen=True, forbid_unknown_fields=True, gc=False, array_like=True):
@@ -420,6 +448,11 @@ class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True)
     @property
     def kind(self) -> Kind:
         return payload_kind(self.payload)
+
+    @property
+    def panel_task(self) -> PanelTask | None:
+        """The item's panel task, if any. Only the item's target may play it."""
+        return (self.payload.task or None) if isinstance(self.payload, EvaluationWork) else None
 
     @property
     def live(self) -> bool:

@@ -27,7 +27,7 @@ from ringrift.node.state.commands import (
     ReturnWork,
 )
 from ringrift.node.state.results import Claimed, Refused
-from ringrift.node.state.work import Item, Kind
+from ringrift.node.state.work import Item, Kind, Outcome
 from ringrift.node.worker.admission import Admission, Slots, choose_kinds
 from ringrift.node.worker.attempt import Attempt, AttemptContext, FinalCommand
 from ringrift.node.worker.attempt import Propose as Propose
@@ -90,6 +90,7 @@ class Worker:
         fetch: Fetch = fetch_without_peers,
         memory_emergency: Callable[[], MemoryEmergency | None] = lambda: None,
         publish: Callable[[AnyEvent], object] = lambda event: None,
+        on_outcome: Callable[[Item, Outcome], object] | None = None,
     ) -> None:
         self._workspace, self._replica, self._propose = workspace, replica, propose
         self._admit, self.slots, self._settings = admit, slots, settings
@@ -97,6 +98,7 @@ class Worker:
         self._circuits, self._awake_clock = circuits, AwakeClock()
         self._breakers = WorkBreakers(circuits, lambda: replica.state)
         self._memory_emergency, self._publish = memory_emergency, publish
+        self._on_outcome = on_outcome
         self._shedder = MemoryShedder()
         self.recovery = JobRecovery(
             workspace,
@@ -384,7 +386,8 @@ class Worker:
         """Preempt one job to free a slot.
 
         The only worker in a cluster preempts immediately. Otherwise the delay grows with the
-        number of workers, because one of them is likely to have a free slot soon.
+        number of workers, because one of them is likely to have a free slot soon. There is no
+        delay for work that only this node may claim.
         """
         if self._waiting_since is None:
             self._waiting_since = now
@@ -393,7 +396,10 @@ class Worker:
             for row in self._replica.state.members.nodes()
         )
         stopping = any(attempt.stop_reason is not None for attempt in self._attempts.values())
-        if stopping or now - self._waiting_since < PREEMPTION_DELAY_S * (workers - 1):
+        pending = self._replica.state.work.pending()
+        is_targeted = any(item.target == self._workspace.node_id for item in pending)
+        delay_s = 0 if is_targeted else PREEMPTION_DELAY_S * (workers - 1)
+        if stopping or now - self._waiting_since < delay_s:
             return
         for attempt in self._attempts.values():
             if attempt.is_preemptible:
@@ -424,6 +430,8 @@ class Worker:
             command = await attempt.run()
             if attempt.environment_changed:
                 self._next_claim_at = self._clock.now() + RELEASE_PAUSE_S
+            if self._on_outcome is not None and isinstance(command, CompleteWork):
+                self._on_outcome(attempt.item, command.outcome)
             result = (await self._propose(command)).result
             if isinstance(result, Refused):
                 log.warning("job result was rejected", item=attempt.item.id, reason=result.reason)

@@ -26,6 +26,7 @@ from ringrift.train.base.header import (
     remove_export_entry,
 )
 from ringrift.wire.decoding import convert
+from ringrift.wire.panels import Certificate
 from ringrift.wire.views import RatingView
 
 _HEAD_BYTES = 8 + MAX_HEADER_BYTES
@@ -58,6 +59,7 @@ class ExportMetadata(msgspec.Struct, frozen=True, kw_only=True):
         rating: Its rating at the time of the export, or None if it was unrated.
         anchor: The baseline that fixes the rating scale.
         anchor_elo: The anchor's rating.
+        certificate: The signed evidence for its promotion, or None if it is uncertified.
     """
 
     sha256: str
@@ -69,6 +71,7 @@ class ExportMetadata(msgspec.Struct, frozen=True, kw_only=True):
     rating: RatingView | None
     anchor: str
     anchor_elo: float
+    certificate: Certificate | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,11 +9,13 @@ are distinct under board symmetry, and can be filtered for balance by a model (t
 k-th opening of a seed does not depend on how many openings are requested.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import count as numbers
-from itertools import islice, product, starmap
+from itertools import islice, product
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -35,7 +37,14 @@ from ringrift.train.search.search import SearchEvaluator
 from ringrift.train.search.tree import WIN_SHARE
 from ringrift.train.stats.promotion import SequentialTest, find_stopping_point
 from ringrift.train.stats.rating import Histogram, Score, build_histogram, check_diversity
-from ringrift.wire.job import GAMES_UNIT, EvaluationDone, EvaluationJob, Finished, Weights
+from ringrift.wire.job import (
+    GAMES_UNIT,
+    EvaluationDone,
+    EvaluationJob,
+    Finished,
+    GamesDone,
+    Weights,
+)
 
 ValueFunction = Callable[[Sequence[Row]], NDArray[np.float32]]
 """Function from B states to utilities [B, players], relative to the player to move."""
@@ -215,7 +224,7 @@ def merge_matches(parts: Sequence[Match]) -> Match:
 
 @dataclass(slots=True)
 class _Game:
-    opening: int
+    position: int  # in the list of games to play
     seat: int  # the lone player's seat
     state: Row
     legal: Moves
@@ -264,44 +273,77 @@ def play_match(
     Raises:
         ValueError: Too few suitable openings were found.
     """
-    referee = Referee(tables)
     starts = random_openings(tables, seed, openings, first=first_opening, judge=judge)
-    wins = [0] * openings
-    finals = [[0] * tables.players for _ in starts]
+    games = list(product(range(first_opening, first_opening + openings), range(tables.players)))
+    results = _play_games(
+        tables,
+        lone,
+        others,
+        dict(enumerate(starts, first_opening)),
+        games,
+        seed=seed,
+        stopping=stopping,
+        progress=progress,
+        on_result=on_result,
+        concurrent_games=concurrent_games or len(games),
+    )
+    complete = len(results) // tables.players
+    if complete < openings and not (keep_partial and complete):
+        return None
+    blocks = [results[at * tables.players : (at + 1) * tables.players] for at in range(complete)]
+    return Match(
+        tuple(sum(game.won for game in block) for block in blocks),
+        tuple(opening.key for opening in starts[:complete]),
+        tuple(tuple(game.final for game in block) for block in blocks),
+        first_opening,
+    )
 
-    def start_game(index: int, seat: int) -> _Game:
-        state = starts[index].start.copy()
+
+class _GameResult(NamedTuple):
+    won: bool
+    final: int
+
+
+def _play_games(
+    tables: Tables,
+    lone: Player,
+    others: Player,
+    starts: Mapping[int, Opening],
+    games: Sequence[tuple[int, int]],
+    *,
+    seed: int,
+    stopping: Callable[[], bool],
+    progress: Callable[[int, int], None],
+    on_result: Callable[[bool], None],
+    concurrent_games: int,
+) -> list[_GameResult]:
+    """Play (opening, seat) pairs in order. Return the results before the first unfinished game."""
+    referee = Referee(tables)
+
+    def start_game(position: int) -> _Game:
+        opening, seat = games[position]
+        state = starts[opening].start.copy()
         legal, _ = referee.apply_forced_moves(state)
-        rng = seed_rng(derive_seed(seed, "game", first_opening + index, seat))
-        return _Game(index, seat, state, legal, rng)
+        return _Game(
+            position, seat, state, legal, seed_rng(derive_seed(seed, "game", opening, seat))
+        )
 
-    waiting = starmap(start_game, product(range(openings), range(tables.players)))
-    concurrent_games = concurrent_games or openings * tables.players
+    waiting = map(start_game, range(len(games)))
     running = list(islice(waiting, concurrent_games))
-    finished = decisions = 0
+    results: dict[int, _GameResult] = {}
+    decisions = 0
     while running and not stopping():
         decisions += len(running)
         _play_round(referee, running, lone, others)
         for game in running:
             if len(game.legal) == 0:
                 won = winning_seat(game.state) == game.seat
-                wins[game.opening] += won
-                finished += 1
+                results[game.position] = _GameResult(won, _hash_final_position(tables, game))
                 on_result(won)
-                finals[game.opening][game.seat] = _hash_final_position(tables, game)
         running = [game for game in running if len(game.legal) > 0]
         running += islice(waiting, concurrent_games - len(running))
-        progress(finished, decisions)
-    match = Match(
-        tuple(wins),
-        tuple(opening.key for opening in starts),
-        tuple(map(tuple, finals)),
-        first_opening,
-    )
-    if not running:
-        return match
-    complete_blocks = running[0].opening
-    return match.truncate(complete_blocks) if keep_partial and complete_blocks else None
+        progress(len(results), decisions)
+    return [results[position] for position in range(running[0].position if running else len(games))]
 
 
 def _hash_final_position(tables: Tables, game: _Game) -> int:
@@ -338,7 +380,7 @@ def run_evaluation(
     """Run an evaluation job.
 
     A stopped fixed-length match returns its first complete blocks as a partial result. A stopped
-    sequential match has no result.
+    sequential match or list of games has no result.
 
     `networks` loads the evaluators. By default, inference runs in this process.
 
@@ -349,6 +391,9 @@ def run_evaluation(
     arena = _Arena(
         job, world, networks or (lambda weights, _: _load_local_evaluator(job, weights, "auto"))
     )
+    if job.games:
+        listed = arena.play_listed_games()
+        return Finished(result=listed, partial=listed is None)
     if job.error is None:
         match, verdict = arena.play_blocks(0, job.openings), None
     else:
@@ -380,6 +425,7 @@ class _Arena:
     def __init__(self, job: EvaluationJob, context: JobContext, load: EvaluatorLoader) -> None:
         self.tables = tables_for(Config.parse(job.config))
         self._job, self._context, self._load = job, context, load
+        self._seed, self._started = derive_seed(job.seed or job.run_id, "match"), context.clock()
         self._model_players: list[NetworkPlayer] = []
         self._concurrent_games = _SERVER_CONCURRENCY
         candidate = self._create_player(job.candidate)
@@ -397,45 +443,67 @@ class _Arena:
             else make_value_function(self.tables, _load_local_evaluator(job, job.judge, "cpu"))
         )
         self._reporter = ProgressReporter(
-            context, unit=GAMES_UNIT, total=job.openings * self.tables.players
+            context, unit=GAMES_UNIT, total=len(job.games) or job.openings * self.tables.players
         )
         self._games = self._decisions = self._candidate_wins = 0
 
     def play_blocks(self, first: int, openings: int) -> Match | None:
         """Play `openings` blocks from offset `first` in the job, or fewer if stopped."""
-        games = decisions = 0
-
-        def progress(done: int, made: int) -> None:
-            nonlocal games, decisions
-            games, decisions = done, made
-            counters = {
-                "decisions": self._decisions + decisions,
-                "evaluations": sum(player.evaluations for player in self._model_players),
-            }
-            finished = self._games + games
-            # A game on a large board can take a minute, so decisions show progress in between.
-            gauges = {"decisions": float(counters["decisions"])}
-            if finished:
-                gauges["score"] = self._candidate_wins / finished
-            self._reporter.report(finished, counters, gauges)
-
-        match = play_match(
+        return play_match(
             self.tables,
             self._lone,
             self._others,
-            seed=derive_seed(self._job.seed or self._job.run_id, "match"),
+            seed=self._seed,
             openings=openings,
             first_opening=self._job.first_opening + first,
             judge=self._value_function,
             stopping=self._context.stopping,
-            progress=progress,
+            progress=partial(self._report_progress, self._games, self._decisions),
             on_result=self._count_result,
             concurrent_games=self._concurrent_games,
             keep_partial=self._job.error is None,
         )
-        self._games += games
-        self._decisions += decisions
-        return match
+
+    def play_listed_games(self) -> GamesDone | None:
+        """Play the games that the job lists, or return None if stopped."""
+        games = [divmod(game, self.tables.players) for game in self._job.games]
+        starts = random_openings(
+            self.tables, self._seed, max(games)[0] + 1, judge=self._value_function
+        )
+        results = _play_games(
+            self.tables,
+            self._lone,
+            self._others,
+            dict(enumerate(starts)),
+            games,
+            seed=self._seed,
+            stopping=self._context.stopping,
+            progress=partial(self._report_progress, 0, 0),
+            on_result=self._count_result,
+            concurrent_games=self._concurrent_games,
+        )
+        if len(results) < len(games):
+            return None
+        return GamesDone(
+            wins=tuple(result.won != self._job.reverse for result in results),
+            distinct_openings=len({starts[opening].key for opening, _ in games}),
+            distinct_games=len({result.final for result in results}),
+            seconds=self._context.clock() - self._started,
+        )
+
+    def _report_progress(
+        self, earlier_games: int, earlier_decisions: int, games: int, decisions: int
+    ) -> None:
+        self._games, self._decisions = earlier_games + games, earlier_decisions + decisions
+        counters = {
+            "decisions": self._decisions,
+            "evaluations": sum(player.evaluations for player in self._model_players),
+        }
+        # A game on a large board can take a minute, so decisions show progress in between.
+        gauges = {"decisions": float(self._decisions)}
+        if self._games:
+            gauges["score"] = self._candidate_wins / self._games
+        self._reporter.report(self._games, counters, gauges)
 
     def _count_result(self, lone_won: bool) -> None:
         self._candidate_wins += lone_won != self._job.reverse

@@ -169,6 +169,13 @@ def log_likelihood_ratio(histogram: Histogram, elo: float) -> float:
     return match.openings * gap * (2 * match.score - even - better) / (2 * variance)
 
 
+def compute_evidence_per_win(histogram: Histogram, elo: float) -> float:
+    """Return by how much one additional win raises `log_likelihood_ratio`."""
+    seats = len(histogram) - 1
+    gap = expected_win_rate(elo, seats) - 1 / seats
+    return gap / (seats * block_scores(histogram, _VIRTUAL_BLOCKS)[1])
+
+
 def evaluation_is_due(evaluation_s: float, all_s: float, share: float) -> bool:
     """Return whether evaluation is within its `share` of the CPU time used so far."""
     return evaluation_s <= share * all_s
@@ -281,6 +288,16 @@ class Verdict:
     decision: Literal["promoted", "rejected", "undecided"]
     checks: tuple[PromotionCheck, ...]
 
+    def summarize(self) -> str:
+        """Summarize the checks that determined the decision in one line."""
+        promoted = self.decision == "promoted"
+        checks = [check for check in self.checks if check.passed is promoted]
+        if promoted:
+            checks = [check for check in checks if check.kind == "superiority"]
+        return "; ".join(
+            f"{check.name}: {check.actual} (required: {check.required})" for check in checks
+        )
+
 
 def is_significantly_worse(histogram: Histogram | None) -> bool:
     """Return whether the upper 95% bound is below an even score, or False without games."""
@@ -316,6 +333,7 @@ def promotion_verdict(
     has_champion: bool = True,
     champion_against_heuristic: Score | None = None,
     test: SequentialTest | None = None,
+    result: SequentialResult | None = None,
 ) -> Verdict:
     """Decide whether to promote a candidate, based on its match results.
 
@@ -334,6 +352,7 @@ def promotion_verdict(
             playing the baselines. If None, the match has a fixed length and its lower 95% bound
             must exceed an even score, which promotes under 2.5% of equal candidates (1.1 to 2.2% in
             simulations of 40 to 100 games).
+        result: The result of a sequential test that the caller has run. It replaces `test`.
 
     Returns:
         The decision and its checks.
@@ -349,12 +368,12 @@ def promotion_verdict(
     running = lost = False
     if has_champion:
         evidence += _check_evidence("champion", champion, settings)
-        if test is None:
+        if result is None and test is not None:
+            histogram = champion.histogram if champion else (0,) * (seats + 1)
+            result = run_sequential_test(histogram, test)
+        if result is None:
             strength.append(_check_superiority("champion", champion, seats))
         else:
-            result = run_sequential_test(
-                champion.histogram if champion else (0,) * (seats + 1), test
-            )
             strength.append(_check_sequential_result(champion, result))
             running, lost = result.verdict == "continue", result.verdict == "rejected"
     mastered = _lower_bound(champion_against_heuristic) > 1 / seats

@@ -1,8 +1,9 @@
 """Describe a model's status, promotion verdict and training job."""
 
+from itertools import chain
 from typing import Final
 
-from ringrift.tui import text
+from ringrift.tui import certification, text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,
@@ -18,7 +19,7 @@ from ringrift.tui.draw.lines import (
     wrap,
 )
 from ringrift.tui.model_index import ModelIndex, was_champion
-from ringrift.wire.views import CheckView, MatchView, ModelView
+from ringrift.wire.views import CheckView, MatchView, ModelView, PanelView
 
 MODEL_STATUSES: Final = {
     "champion": Span("★ champion", theme.CHAMPION),
@@ -68,6 +69,9 @@ def describe_verdict(models: ModelIndex, model: ModelView, width: int, *, full: 
     """Explain the verdict and list its checks. Unless `full`, passed evidence checks are folded."""
     headline, explanation = explain_verdict(models, model)
     lines = wrap(headline, width, theme.STRONG) + wrap(explanation, width, theme.MUTED)
+    if basis := certification.describe_basis(model):
+        style = theme.MUTED if model.certificate is None else theme.GOOD
+        lines += wrap(f"Evidence: {basis}.", width, style)
     if model.seed is not None:
         lines += wrap(f"Seeded from {model.seed.describe()}.", width, theme.MUTED)
     checks = sorted(
@@ -98,6 +102,24 @@ def describe_verdict(models: ModelIndex, model: ModelView, width: int, *, full: 
 
 def _is_passed_evidence(check: CheckView) -> bool:
     return check.passed is True and check.required.startswith(">=")
+
+
+def describe_panel_members(panel: PanelView, width: int) -> list[Line]:
+    """Summarize a panel, and list its members' scores in as many columns as fit."""
+    cells: list[list[Content]] = [
+        [
+            strong(member.name),
+            certification.format_member_score(member),
+            dim(f"of {member.games:,}"),
+            (good if member.vote else bad)(certification.format_member_status(member)),
+        ]
+        for member in panel.members
+    ]
+    columns = max(1, width // (max(map(measure, align(cells))) + 2))
+    blank: list[Content] = [""] * len(cells[0])
+    cells += [blank] * (-len(cells) % columns)
+    rows = [list(chain(*cells[at : at + columns])) for at in range(0, len(cells), columns)]
+    return [*wrap(certification.describe_panel(panel), width, theme.MUTED), *align(rows)]
 
 
 def describe_training(models: ModelIndex, model: ModelView) -> list[Line]:

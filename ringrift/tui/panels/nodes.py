@@ -72,6 +72,8 @@ def format_node_state(data: ClusterData, node: NodeView) -> Span:
         return bad(f"✗ unreachable{since}")
     if node.alive is None:
         return warn("? unknown")
+    if node.quarantined:
+        return bad("▲ quarantined")
     if node.mode == "draining":
         return warn(f"◐ draining, {node.items} left" if node.items else "◐ draining")
     if node.mode == "drained":

@@ -1,4 +1,4 @@
-"""The detail page of one model: its verdict, matches, training job and place on the Elo curve."""
+"""The detail page of one model: its verdict, panel, matches, training job and Elo curve."""
 
 from typing import Final, NamedTuple
 
@@ -22,11 +22,14 @@ from ringrift.tui.panels.configs import format_rating
 from ringrift.tui.panels.curves import draw_elo_panel
 from ringrift.tui.panels.models import (
     MODEL_STATUSES,
+    describe_panel_members,
     describe_training,
     describe_verdict,
     format_score,
 )
 from ringrift.wire.views import MatchView, ModelView
+
+MIN_VERDICT_HEIGHT: Final = 7
 
 
 def draw(frame: Frame) -> list[Line]:
@@ -43,7 +46,11 @@ def draw(frame: Frame) -> list[Line]:
     matches = frame.draw(frame.arrange(_build_match_table(models, model)), width, frame.height // 3)
     left, right = split_width(width, 1, 1) if frame.is_wide else (width, width)
     training = panel("TRAINING", describe_training(models, model), right)
-    height = frame.height - len(matches) - len(training) - 1 - 3 * gap
+    if model.panel is not None:
+        members = panel("PANEL", describe_panel_members(model.panel, width - 2), width)
+        matches = stack(members, matches, gap=gap)
+    # On a small terminal, the verdict takes precedence over the training job.
+    height = max(MIN_VERDICT_HEIGHT, frame.height - len(matches) - len(training) - 1 - 3 * gap)
     checks = describe_verdict(models, model, width - 2, full=frame.is_wide)
     lines = stack(heading, panel("VERDICT", checks, width, height=height), matches, gap=gap)
     if not frame.is_wide:

@@ -202,5 +202,6 @@ PAGE: Final = Page(
     "Node",
     draw,
     actions=("drain", "undrain", "restart", "reset", "cancel", "elect"),
+    rare_actions=("release",),
     parent="nodes",
 )

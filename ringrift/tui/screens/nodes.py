@@ -225,6 +225,6 @@ PAGE: Final = Page(
     "Nodes",
     draw,
     actions=("drain", "undrain", "restart", "elect"),
-    rare_actions=("voter", "non-voter", "revoke", "reset", "reset-all"),
+    rare_actions=("voter", "non-voter", "revoke", "release", "reset", "reset-all"),
     keys=(toggle_alternate("m", "members"),),
 )

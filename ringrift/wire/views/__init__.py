@@ -47,6 +47,7 @@ from ringrift.wire.views.nodes import (
     PeerView,
     SentinelView,
 )
+from ringrift.wire.views.panels import PanelMemberView, PanelPhase, PanelView
 from ringrift.wire.views.settings import (
     ADOPTED,
     FROM_PROFILE,
@@ -99,6 +100,9 @@ __all__ = [
     "ModelsView",
     "NodeMode",
     "NodeView",
+    "PanelMemberView",
+    "PanelPhase",
+    "PanelView",
     "PeerRole",
     "PeerView",
     "ProblemView",

@@ -2,7 +2,9 @@
 
 from typing import Literal
 
+from ringrift.wire.panels import Certificate
 from ringrift.wire.views.base import View
+from ringrift.wire.views.panels import PanelView
 
 ModelStatus = Literal["candidate", "generator", "champion", "rejected", "retired"]
 
@@ -80,12 +82,14 @@ class VerdictView(View, frozen=True):
         against: The champion that it was compared with, if any.
         checks: The checks behind the decision.
         reason: The explanation for a decision made without checks.
+        nodes: The number of nodes whose games it rests on, or None if unknown.
     """
 
     decision: Literal["promoted", "rejected", "undecided"]
     against: str | None
     checks: tuple[CheckView, ...]
     reason: str = ""
+    nodes: int | None = None
 
 
 class TrainingView(View, frozen=True):
@@ -158,6 +162,9 @@ class ModelView(View, frozen=True):
         transferred_from: For a transferred model, the game configuration of `parent`.
         seed: For a transferred model and its descendants, the source of the transfer.
         architecture: The network architecture, if known.
+        panel: The nodes that evaluate it together, or did so, if there are any.
+        certificate: The signed evidence for its promotion. None if it was not promoted, or was
+            promoted manually or without a panel.
     """
 
     sha256: str
@@ -177,6 +184,8 @@ class ModelView(View, frozen=True):
     transferred_from: str | None = None
     seed: SeedView | None = None
     architecture: str | None = None
+    panel: PanelView | None = None
+    certificate: Certificate | None = None
 
 
 class ModelsView(View, frozen=True):

@@ -71,6 +71,7 @@ class NodeView(View, frozen=True):
         certificate_expires_s: Seconds until its certificate expires.
         signer: Whether it can sign certificates.
         open_circuit_count: The number of its circuit breakers that are not closed.
+        quarantined: Whether it gets no work because it misreported evaluation results.
     """
 
     id: str
@@ -110,6 +111,7 @@ class NodeView(View, frozen=True):
     certificate_expires_s: float | None = None
     signer: bool | None = None
     open_circuit_count: int | None = None
+    quarantined: bool = False
 
 
 class PeerView(View, frozen=True, omit_defaults=True):
@@ -174,6 +176,8 @@ class MemberView(View, frozen=True):
         left: Whether it is an ephemeral member that has left.
         data: The member's data directory.
         port_offset: The member's `--port-offset`.
+        quarantined: Whether it gets no work because it misreported evaluation results.
+        panel_key: The Ed25519 public key with which it signs evaluation results and votes.
     """
 
     id: str
@@ -193,6 +197,8 @@ class MemberView(View, frozen=True):
     left: bool = False
     data: str | None = None
     port_offset: int | None = None
+    quarantined: bool = False
+    panel_key: str | None = None
 
 
 class SentinelView(View, frozen=True):

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import random
 
 from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, sha, shard, training
 from msgspec.structs import replace
@@ -115,7 +116,9 @@ class FeedbackCluster:
 
     def run_controller(self, name: str) -> list[int]:
         """Run one of the leader's controllers, apply its commands and return the queued items."""
-        controllers = build_controllers(self.profile, create_lease_table(self.profile))
+        controllers = build_controllers(
+            self.profile, create_lease_table(self.profile), random.Random(0)
+        )
         context = ControlContext(
             state=self.state,
             profile=self.profile,
@@ -123,7 +126,7 @@ class FeedbackCluster:
             now=0.0,
             now_ms=self.now_ms,
             unreachable=frozenset,
-            unable_to_train=frozenset,
+            blocked_nodes=lambda kind: frozenset(),
             blocked_slots=dict,
             shares=self.shares,
             models=self.rate_models(),

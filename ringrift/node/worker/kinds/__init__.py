@@ -8,26 +8,31 @@ from msgspec import UNSET
 from ringrift.node.state.work import Item, Kind, TransferWork
 from ringrift.node.worker.kinds.base import WorkHandler
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler
+from ringrift.node.worker.kinds.panel_task import PanelTaskHandler
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.kinds.training import TrainingHandler
 from ringrift.node.worker.kinds.transfer import TransferHandler
-from ringrift.wire.job import JobSpec, TransferJob
+from ringrift.wire.job import EvaluationJob, JobSpec, TransferJob
 
 HANDLERS: Mapping[Kind, WorkHandler[Any, Any, Any]] = {
     "selfplay": SelfplayHandler(),
     "training": TrainingHandler(),
     "evaluation": EvaluationHandler(),
 }
-_TRANSFER = TransferHandler()
+_TRANSFER, _PANEL_TASK = TransferHandler(), PanelTaskHandler()
 
 
 def get_handler(item: Item) -> WorkHandler[Any, Any, Any]:
-    """Return the handler that runs an item. Transfers are training work with their own handler."""
+    """Return the handler that runs an item. Transfers and panel tasks have their own handlers."""
+    if item.panel_task is not None:
+        return _PANEL_TASK
     return _TRANSFER if isinstance(item.payload, TransferWork) else HANDLERS[item.kind]
 
 
 def get_job_handler(job: JobSpec) -> WorkHandler[Any, Any, Any]:
     """Return the handler that built a job spec."""
+    if isinstance(job, EvaluationJob) and job.games:
+        return _PANEL_TASK
     return _TRANSFER if isinstance(job, TransferJob) else HANDLERS[job_kind(job)]
 
 

@@ -1,0 +1,52 @@
+"""Evaluation and promotion consensus, for programs that run their own panels.
+
+Nodes use the same code. See docs/reference/python-api.md for an example.
+"""
+
+from ringrift.node.hashgraph.agreement import Agreement
+from ringrift.node.hashgraph.driver import ConsensusSession
+from ringrift.train.stats.panel.evidence import collect_evidence
+from ringrift.train.stats.panel.plan import StagePlan, plan_stage
+from ringrift.train.stats.panel.promotion import (
+    propose_promotion,
+    verify_certificate,
+    vote_on_promotion,
+)
+from ringrift.wire.hashgraph import verify_fork_proof
+from ringrift.wire.panel_reports import decode_reports, encode_report
+from ringrift.wire.panels import (
+    Certificate,
+    Evidence,
+    PanelMember,
+    Stage,
+    Task,
+    TaskResult,
+    Terms,
+    Vote,
+)
+from ringrift.wire.signing import SigningKey
+from ringrift.wire.votes import CertificateError
+
+__all__ = [
+    "Agreement",
+    "Certificate",
+    "CertificateError",
+    "ConsensusSession",
+    "Evidence",
+    "PanelMember",
+    "SigningKey",
+    "Stage",
+    "StagePlan",
+    "Task",
+    "TaskResult",
+    "Terms",
+    "Vote",
+    "collect_evidence",
+    "decode_reports",
+    "encode_report",
+    "plan_stage",
+    "propose_promotion",
+    "verify_certificate",
+    "verify_fork_proof",
+    "vote_on_promotion",
+]

@@ -1,0 +1,252 @@
+"""Apply commands that run evaluation panels and check their certificates."""
+
+import hashlib
+from collections.abc import Callable
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from ringrift.node.state import commands as c
+from ringrift.node.state import formats
+from ringrift.node.state.models import Verdict
+from ringrift.node.state.panels import OpenStage, Panel
+from ringrift.node.state.results import Done, Effect, Refused
+from ringrift.node.state.tables import LogPosition, Tables, validate_model
+from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork, Item
+from ringrift.train.stats.rating import build_histogram
+from ringrift.wire.events import AnyEvent, PanelAbandoned, PanelOpened, StageAgreed
+from ringrift.wire.panels import MAX_STAGES, Certificate, Stage, Terms
+from ringrift.wire.votes import CertificateError, is_authentic, verify_votes
+
+
+def open_panel(tables: Tables, command: c.OpenPanel, position: LogPosition) -> Effect:
+    terms = command.terms
+    refused = validate_model(tables, terms.config, terms.candidate) or _validate_terms(
+        tables, terms
+    )
+    if refused is not None:
+        return Effect(refused)
+    # Results that were reported without a panel must not count in its verdict.
+    cancelled = cancel_matches(
+        tables,
+        terms.config,
+        lambda work: work.candidate == terms.candidate and not work.rating,
+        position,
+    )
+    save_panel(tables, Panel(id=position.index, terms=terms))
+    nodes = ", ".join(member.node for member in terms.members)
+    event = PanelOpened(config=terms.config, model=terms.candidate, members=nodes)
+    return Effect(Done.of("panel_updated", model=terms.candidate[:12]), (event, *cancelled))
+
+
+def _validate_terms(tables: Tables, terms: Terms) -> Refused | None:
+    model = terms.candidate[:12]
+    if tables.models.rows[terms.candidate].verdict is not None:
+        return Refused.of("verdict_exists", model=model)
+    if tables.panels.find_open(terms.candidate) is not None:
+        return Refused.of("panel_in_progress", model=model)
+    if terms.champion != tables.configs.rows[terms.config].champion:
+        return Refused.of("verdict_outdated", model=model)
+    keys = [member.key for member in terms.members]
+    for member in terms.members:
+        row = tables.members.rows.get(member.node)
+        is_eligible = row is not None and row.is_schedulable and row.panel_key == member.key
+        if not is_eligible or keys.count(member.key) > 1:
+            return Refused.of("panel_member_invalid", node=member.node)
+    return None
+
+
+def start_stage(tables: Tables, command: c.StartStage, position: LogPosition) -> Effect:
+    panel = tables.panels.find_open(command.candidate)
+    if panel is None or len(panel.stages) != command.number or command.number >= MAX_STAGES:
+        return Effect(_build_outdated_refusal(command.candidate))
+    members = panel.terms.members
+    if any(task.member >= len(members) for task in command.tasks):
+        return Effect(_build_outdated_refusal(command.candidate))
+    cancelled = _cancel_tasks(tables, panel, position)
+    rows = (tables.members.rows.get(member.node) for member in members)
+    boots = tuple(
+        row.boot if row is not None and row.is_node and at not in panel.excluded else 0
+        for at, row in enumerate(rows)
+    )
+    stage = OpenStage(position.index, command.kind, command.tasks, boots)
+    tables.panels.put(replace(panel, current=stage, proposal=None, votes=()))
+    return Effect(Done.of("panel_updated", model=command.candidate[:12]), cancelled)
+
+
+def validate_task(tables: Tables, command: c.AddWork, work: EvaluationWork) -> Refused | None:
+    """Return a refusal unless an item is exactly a task of an open stage that has no item yet."""
+    assert work.task is not UNSET
+    panel = tables.panels.find_open(work.candidate)
+    stage = None if panel is None else panel.current
+    if panel is None or stage is None or work.task.number >= len(stage.tasks):
+        return _build_outdated_refusal(work.candidate)
+    assignee = panel.terms.members[stage.tasks[work.task.number].member].node
+    expected = EvaluationWork.for_task(panel.terms, stage.id, work.task.number, stage.tasks)
+    if (work, command.target) != (expected, assignee):
+        return _build_outdated_refusal(work.candidate)
+    item = tables.work.find_panel_tasks(command.config, stage.id).get(work.task.number)
+    return None if item is None else Refused.of("match_in_progress", item=item.id)
+
+
+def confirm_stage(tables: Tables, command: c.ConfirmStage, position: LogPosition) -> Effect:
+    """Count a member's confirmation, and record the results once a supermajority agrees."""
+    panel = tables.panels.find_open(command.candidate)
+    stage = None if panel is None else panel.current
+    if panel is None or stage is None or stage.id != command.stage:
+        return Effect(_build_outdated_refusal(command.candidate))
+    terms, member = panel.terms, panel.terms.find_position(command.node)
+    if member is None or member in panel.excluded or not stage.boots[member]:
+        return Effect(Refused.of("panel_member_invalid", node=command.node))
+    if len(command.results) != len(stage.tasks) or not all(
+        result is None or result.fits(task, terms)
+        for task, result in zip(stage.tasks, command.results, strict=True)
+    ):
+        return Effect(Refused.of("task_result_invalid"))
+    digest = hashlib.sha256(formats.encode(command.results)).digest()
+    confirmations = {member: digest} | dict(stage.confirmations)
+    done = Done.of("panel_updated", model=command.candidate[:12])
+    if list(confirmations.values()).count(digest) < panel.quorum:
+        stage = replace(stage, confirmations=tuple(sorted(confirmations.items())))
+        tables.panels.put(replace(panel, current=stage))
+        return Effect(done)
+    cancelled = _cancel_tasks(tables, panel, position)
+    agreed = Stage(stage.kind, stage.tasks, command.results)
+    save_panel(tables, replace(panel, stages=(*panel.stages, agreed), current=None))
+    event = StageAgreed(
+        config=terms.config,
+        model=terms.candidate,
+        kind=stage.kind,
+        games=sum(len(result.wins) for result in command.results if result is not None),
+        missing=command.results.count(None),
+    )
+    return Effect(done, (event, *cancelled))
+
+
+def save_panel(tables: Tables, panel: Panel) -> None:
+    """Store a panel, and make its counted results the candidate's promotion matches."""
+    tables.panels.put(panel)
+    terms = panel.terms
+    model = tables.models.rows[terms.candidate]
+    matches = {key: match for key, match in model.matches.items() if key.startswith(RATING_PREFIX)}
+    for stage in panel.stages:
+        for task, result in zip(stage.tasks, stage.results, strict=True):
+            if stage.kind != "match" or result is None or task.member in panel.excluded:
+                continue
+            outcome = EvaluationOutcome(
+                build_histogram(result.count_block_wins(terms.seats), terms.seats),
+                result.distinct_openings,
+                result.distinct_games,
+                float(result.seconds),
+                early=task.opponent == terms.champion,
+            )
+            before = matches.get(task.opponent)
+            matches[task.opponent] = outcome if before is None else before.plus(outcome)
+    tables.models.rows[terms.candidate] = replace(model, matches=matches)
+
+
+def propose_promotion(tables: Tables, command: c.ProposePromotion, position: LogPosition) -> Effect:
+    evidence = command.evidence
+    candidate = evidence.terms.candidate
+    panel = tables.panels.find_open(candidate)
+    if panel is None or panel.current is not None or panel.proposal is not None:
+        return Effect(_build_outdated_refusal(candidate))
+    if (evidence.terms, evidence.excluded) != (panel.terms, panel.excluded):
+        return Effect(_build_outdated_refusal(candidate))
+    tables.panels.put(replace(panel, proposal=evidence))
+    return Effect(Done.of("panel_updated", model=candidate[:12]))
+
+
+def cast_vote(tables: Tables, command: c.CastVote, position: LogPosition) -> Effect:
+    panel, vote = tables.panels.find_open(command.candidate), command.vote
+    if panel is None or panel.proposal is None:
+        return Effect(_build_outdated_refusal(command.candidate))
+    if vote.member in panel.excluded or not is_authentic(panel.proposal, vote):
+        return Effect(Refused.of("vote_invalid", model=command.candidate[:12]))
+    if all(other.member != vote.member for other in panel.votes):
+        tables.panels.put(replace(panel, votes=(*panel.votes, vote)))
+    return Effect(Done.of("panel_updated", model=command.candidate[:12]))
+
+
+def validate_certificate(tables: Tables, candidate: str, verdict: Verdict) -> Refused | None:
+    """Return a refusal unless a promotion has the certificate that its panel requires.
+
+    The panel's keys were checked against the member table when it opened. A member that has been
+    revoked or quarantined since then no longer counts.
+    """
+    panel, evidence = tables.panels.find_open(candidate), verdict.evidence
+    if panel is None and evidence is UNSET:
+        return None
+    if panel is None or evidence is UNSET or evidence != panel.proposal:
+        return Refused.of("certificate_invalid", model=candidate[:12])
+    try:
+        verify_votes(Certificate(evidence=evidence, votes=verdict.votes or ()))
+    except CertificateError:
+        return Refused.of("certificate_invalid", model=candidate[:12])
+    return None
+
+
+def abandon_panel(tables: Tables, command: c.AbandonPanel, position: LogPosition) -> Effect:
+    panel = tables.panels.find_open(command.candidate)
+    if panel is None or panel.id != command.panel:
+        return Effect(_build_outdated_refusal(command.candidate))
+    cancelled = _cancel_tasks(tables, panel, position)
+    save_panel(tables, Panel(id=panel.id, terms=panel.terms, is_open=False))
+    event = PanelAbandoned(
+        config=panel.terms.config, model=command.candidate, reason=command.reason
+    )
+    return Effect(Done.of("panel_updated", model=command.candidate[:12]), (event, *cancelled))
+
+
+def exclude_member(tables: Tables, panel: Panel, member: int) -> None:
+    """Discard a member's results. A proposal that relied on them is withdrawn."""
+    if member not in panel.excluded:
+        excluded = tuple(sorted((*panel.excluded, member)))
+        save_panel(tables, replace(panel, excluded=excluded, proposal=None, votes=()))
+
+
+def exclude_node(tables: Tables, node: str) -> None:
+    """Discard a node's results in every open panel."""
+    for panel in tables.panels.iter_open():
+        if (member := panel.terms.find_position(node)) is not None:
+            exclude_member(tables, panel, member)
+
+
+def remove_obsolete_panels(
+    tables: Tables, config: str, position: LogPosition
+) -> tuple[AnyEvent, ...]:
+    """Remove the panels whose candidate has a verdict or whose champion has been replaced."""
+    events: list[AnyEvent] = []
+    champion = tables.configs.rows[config].champion
+    for candidate, panel in sorted(tables.panels.rows.items()):
+        is_decided = tables.models.rows[candidate].verdict is not None
+        if panel.terms.config == config and (is_decided or panel.terms.champion != champion):
+            events += _cancel_tasks(tables, panel, position)
+            del tables.panels.rows[candidate]
+    return tuple(events)
+
+
+def cancel_matches(
+    tables: Tables, config: str, matches: Callable[[EvaluationWork], bool], position: LogPosition
+) -> tuple[AnyEvent, ...]:
+    """Cancel a configuration's unfinished evaluation items that satisfy a condition."""
+
+    def is_selected(item: Item) -> bool:
+        return isinstance(item.payload, EvaluationWork) and matches(item.payload)
+
+    live = tables.work.live(config, "evaluation")
+    return tables.work.cancel_all(filter(is_selected, live), position.at_ms)
+
+
+def _cancel_tasks(tables: Tables, panel: Panel, position: LogPosition) -> tuple[AnyEvent, ...]:
+    terms = panel.terms
+    return cancel_matches(
+        tables,
+        terms.config,
+        lambda work: work.candidate == terms.candidate and work.task is not UNSET,
+        position,
+    )
+
+
+def _build_outdated_refusal(candidate: str) -> Refused:
+    return Refused.of("panel_outdated", model=candidate[:12])

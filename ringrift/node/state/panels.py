@@ -1,0 +1,79 @@
+"""The evaluation panels of the candidates that have no verdict yet.
+
+A panel runs one stage at a time. Its members agree on the stage's results in a hashgraph, and the
+state records them once a supermajority has confirmed the same results.
+"""
+
+import hashlib
+from collections.abc import Iterator
+
+import msgspec
+
+from ringrift.node.state.table import Table
+from ringrift.wire.hashgraph import GRAPH_ID_BYTES
+from ringrift.wire.panels import Evidence, Stage, StageKind, Task, Terms, Vote, compute_quorum
+
+
+class OpenStage(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """A stage whose results have not been agreed yet.
+
+    Attributes:
+        id: The log index that started it.
+        boots: Each member's boot number at that time, or 0 if it does not take part. A member that
+            has restarted since must stay silent, because it has forgotten its events.
+        confirmations: (member, hash of the results) for each member that has confirmed results.
+    """
+
+    id: int
+    kind: StageKind
+    tasks: tuple[Task, ...]
+    boots: tuple[int, ...]
+    confirmations: tuple[tuple[int, bytes], ...] = ()
+
+
+class Panel(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
+    """A candidate's latest panel.
+
+    Attributes:
+        id: The log index that opened it.
+        stages: The agreed stages, in order.
+        current: The stage in progress, if any.
+        excluded: The positions of the members whose results are discarded.
+        proposal: The evidence that the members are voting on, if any.
+        is_open: False once it has been abandoned. The row remains to count the attempt.
+    """
+
+    id: int
+    terms: Terms
+    stages: tuple[Stage, ...] = ()
+    current: OpenStage | None = None
+    excluded: tuple[int, ...] = ()
+    proposal: Evidence | None = None
+    votes: tuple[Vote, ...] = ()
+    is_open: bool = True
+
+    @property
+    def quorum(self) -> int:
+        return compute_quorum(len(self.terms.members))
+
+    def compute_graph_id(self, stage: OpenStage) -> bytes:
+        """Return the ID of a stage's hashgraph. The random seed makes it unique across clusters."""
+        return hashlib.sha256(f"{self.terms.seed} {stage.id}".encode()).digest()[:GRAPH_ID_BYTES]
+
+
+class Panels:
+    """The table of panels, keyed by the candidate's hash."""
+
+    def __init__(self) -> None:
+        self.rows: Table[str, Panel] = Table("panels")
+
+    def find_open(self, candidate: str) -> Panel | None:
+        panel = self.rows.get(candidate)
+        return panel if panel is not None and panel.is_open else None
+
+    def iter_open(self) -> Iterator[Panel]:
+        """Iterate over the open panels in a deterministic order. The table may change meanwhile."""
+        return iter([panel for _, panel in sorted(self.rows.items()) if panel.is_open])
+
+    def put(self, panel: Panel) -> None:
+        self.rows[panel.terms.candidate] = panel

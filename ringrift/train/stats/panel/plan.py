@@ -1,0 +1,79 @@
+"""Choose the next stage of a panel from its agreed stages."""
+
+import math
+import random
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from ringrift.train.stats.panel.audits import plan_audit, plan_investigation
+from ringrift.train.stats.panel.verdict import assess_evidence, find_next_opponent
+from ringrift.train.stats.promotion import SequentialTest
+from ringrift.wire.panels import MAX_TASK_GAMES, Evidence, Stage, StageKind, Task
+
+MAX_MISSED_STAGES: Final = 2
+"""A member that has failed to deliver in this many stages gets no further tasks."""
+MIN_CHAMPION_OPENINGS: Final = 8
+"""The smallest task against the champion. Smaller tasks would mostly consist of job startup."""
+STAGE_GROWTH: Final = 0.5
+"""A stage against the champion adds at least this fraction of the games played so far."""
+
+
+class StagePlan(NamedTuple):
+    kind: StageKind
+    tasks: tuple[Task, ...]
+
+
+def list_active_members(evidence: Evidence, stages: Sequence[Stage]) -> list[int]:
+    """Return the positions of the members that still get tasks."""
+    missed = Counter[int]()
+    for stage in stages:
+        outcomes = zip(stage.tasks, stage.results, strict=True)
+        missed.update({task.member for task, result in outcomes if result is None})
+    return [
+        member
+        for member in range(len(evidence.terms.members))
+        if member not in evidence.excluded and missed[member] < MAX_MISSED_STAGES
+    ]
+
+
+def plan_stage(evidence: Evidence, stages: Sequence[Stage], rng: random.Random) -> StagePlan | None:
+    """Return the next stage, or None if the panel has reached its verdict.
+
+    Args:
+        evidence: The summary of `stages`.
+        stages: The agreed stages, in order.
+        rng: Draws the games to replay. Members must not be able to predict it.
+    """
+    active, done = list_active_members(evidence, stages), {stage.kind for stage in stages}
+    if (opponent := find_next_opponent(evidence)) is not None:
+        return StagePlan("match", tuple(_plan_match(evidence, stages, active, opponent)))
+    if not evidence.disputed and "audit" not in done:
+        promotes = assess_evidence(evidence).decision == "promoted"
+        if tasks := plan_audit(evidence, stages, rng, wins=promotes):
+            return StagePlan("audit", tuple(tasks))
+    if "investigation" not in done and (tasks := plan_investigation(evidence, stages, active, rng)):
+        return StagePlan("investigation", tuple(tasks))
+    return None
+
+
+def _plan_match(
+    evidence: Evidence, stages: Sequence[Stage], active: Sequence[int], opponent: str
+) -> list[Task]:
+    terms, assigned = evidence.terms, Counter[int]()
+    for task in (task for stage in stages for task in stage.tasks if task.opponent == opponent):
+        assigned[task.member] += task.openings
+    played = {it.member: sum(it.histogram) for it in evidence.matches if it.opponent == opponent}
+
+    def count_openings(member: int) -> int:
+        if opponent == terms.champion:
+            first = max(MIN_CHAMPION_OPENINGS, math.ceil(SequentialTest().first_look / len(active)))
+            return max(first, round(STAGE_GROWTH * max(assigned.values(), default=0)))
+        share = terms.openings if evidence.disputed else math.ceil(terms.openings / len(active))
+        return share - played.get(member, 0)
+
+    return [
+        Task(member, opponent, assigned[member], min(openings, MAX_TASK_GAMES // terms.seats))
+        for member in active
+        if (openings := count_openings(member)) > 0
+    ]

@@ -1,0 +1,59 @@
+"""Describe a model's evaluation panel and certificate, for the dashboard and the CLI."""
+
+from typing import Final
+
+from ringrift.tui import text
+from ringrift.tui.model_index import was_champion
+from ringrift.wire.panels import Certificate
+from ringrift.wire.views import ModelView, PanelMemberView, PanelPhase, PanelView
+
+PHASES: Final[dict[PanelPhase, str]] = {
+    "waiting": "waiting for its next stage",
+    "match": "playing",
+    "audit": "replaying a sample",
+    "investigation": "replaying an outlier's games",
+    "vote": "voting",
+    "finished": "finished",
+}
+
+
+def describe_basis(model: ModelView) -> str:
+    """Return whether a promotion is certified and how many nodes a verdict rests on, if known."""
+    verdict = model.verdict
+    nodes = (
+        ""
+        if verdict is None or not verdict.nodes
+        else f"rests on {text.plural(verdict.nodes, 'node')}"
+    )
+    if model.certificate is not None:
+        return f"certified by {describe_approvals(model.certificate)}; {nodes}"
+    if model.status != "champion" and not was_champion(model):
+        return nodes
+    if verdict is None or verdict.decision != "promoted" or not verdict.checks:
+        return "uncertified; promoted without an evaluation"
+    return "; ".join(filter(None, ("uncertified", nodes)))
+
+
+def describe_approvals(certificate: Certificate) -> str:
+    """Return a count such as `3 of 4 panel members`."""
+    approvals = len({vote.member for vote in certificate.votes if vote.approve})
+    return f"{approvals} of {len(certificate.evidence.terms.members)} panel members"
+
+
+def describe_panel(panel: PanelView) -> str:
+    """Summarize a panel's progress and the test that it uses."""
+    test = (
+        "robust test (results were missing or not reproduced)" if panel.disputed else "pooled test"
+    )
+    quorum = f"quorum {panel.quorum} of {len(panel.members)}"
+    return f"{PHASES[panel.phase]} · {quorum} · {panel.replayed:,} games replayed · {test}"
+
+
+def format_member_score(member: PanelMemberView) -> str:
+    return f"{member.wins / member.games:.1%}" if member.games else text.UNKNOWN
+
+
+def format_member_status(member: PanelMemberView) -> str:
+    if member.excluded:
+        return "results discarded"
+    return {True: "approved", False: "objected", None: ""}[member.vote]

@@ -1,0 +1,65 @@
+"""Four real nodes with fake jobs certify models, and quarantine the node that lies."""
+
+import json
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from ringrift.train.base.model_export import add_export_metadata, inspect_model_file
+from tests.cli.in_process import ringrift as run_cli
+from tests.node.process_cluster import SETTINGS, cluster, ringrift
+
+FAST = SETTINGS.replace("'2']", "'1']").replace(
+    "fit_first_rows = 320", "fit_first_rows = 40\nevaluation_share = 1.0"
+)
+
+
+def test_panel_certifies_models_and_quarantines_a_liar(tmp_path: Path) -> None:
+    with cluster(workers=("liar",)) as subject:
+        for name, site in subject.sites.items():
+            kinds = (
+                '["evaluation", "selfplay", "training"]' if name == "first" else '["evaluation"]'
+            )
+            profile = FAST.replace("slots = 2", f"slots = 2\nkinds = {kinds}")
+            profile += '[promotion]\nconsensus = "required"\n'
+            site.profile.write_text(
+                profile.replace("'good'", "'lie evaluation'") if name == "liar" else profile
+            )
+        subject.found()
+        first = subject.sites["first"]
+        data = ("--data", first.data)
+        status = first.until(lambda s: any(it.kind == "node_quarantined" for it in s.problems))
+        assert [node.name for node in status.nodes if node.quarantined] == ["liar"]
+        assert len(status.voters) == 3
+        assert "quarantined" in ringrift("members", *data)
+
+        exported, members = tmp_path / "champion.safetensors", tmp_path / "members.json"
+        ringrift("models", "export", "champion", exported, *data)
+        members.write_text(ringrift("members", "--json", *data))
+        assert "certified by" in ringrift("models", "show", "champion", *data)
+        ringrift("operator", "release", "liar", *data)
+        assert "NODE_RELEASED" in ringrift("events", "--json", *data)
+
+    result = json.loads(ringrift("models", "verify", exported, "--members", members, "--json"))
+    assert result["keys_checked"] and len(result["certificate"]["votes"]) >= 3
+    assert "valid" in ringrift("models", "verify", exported)
+    members.write_text("[]")
+    assert run_cli("models", "verify", exported, "--members", members).returncode == 1
+    members.write_text("{")
+    assert run_cli("models", "verify", exported, "--members", members).returncode == 2
+    assert run_cli("models", "verify", members).returncode == 2
+    assert run_cli("models", "verify", tmp_path / "missing").returncode == 2
+    assert_copied_certificate_is_rejected(exported, tmp_path / "other.safetensors")
+
+
+def assert_copied_certificate_is_rejected(exported: Path, other: Path) -> None:
+    header = json.dumps(
+        {"__metadata__": {"ringrift": '{"config": "hex8_2p"}'}}, separators=(",", ":")
+    ).encode()
+    header += b" " * (-len(header) % 8)
+    other.write_bytes(content := len(header).to_bytes(8, "little") + header)
+    assert run_cli("models", "verify", other).returncode == 1
+    metadata = replace(inspect_model_file(exported).export, sha256=inspect_model_file(other).sha256)
+    other.write_bytes(add_export_metadata(content, metadata))
+    result = run_cli("models", "verify", other)
+    assert result.returncode == 1 and "another model" in result.stderr
