@@ -171,6 +171,7 @@ COMMAND_GROUPS: Final = {
         ),
     ),
     "Manage nodes": (
+        Command("fleet", "fleet:app", "Deploy, upgrade and scale the machines of a cluster."),
         Command(
             "drain",
             "nodes:drain",
