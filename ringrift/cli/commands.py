@@ -97,6 +97,11 @@ COMMAND_GROUPS: Final = {
             "node. Exits 0 if the node is already stopped.",
         ),
         Command(
+            "service",
+            "service:app",
+            "Run the node under systemd or launchd, so that it starts at boot.",
+        ),
+        Command(
             "remote",
             "remote:app",
             "Show or change the node that an operator or viewer connects to.",

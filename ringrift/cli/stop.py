@@ -52,10 +52,7 @@ def stop(
     sentinels, nodes = find_node_processes(directory)
     was_running = bool(sentinels or nodes)
     if was_running:
-        if (status := _fetch_status(directory)) is None:
-            warn("the node is not responding, so the effect on the quorum is unknown.")
-        else:
-            confirm_warnings(stop_warnings(status), yes=yes)
+        confirm_stop(directory, yes=yes)
         _terminate(sentinels or nodes)
         print("Stopping the node; running jobs are saving their results.", file=sys.stderr)
         _wait_for_exit([*sentinels, *nodes], timeout_s)
@@ -69,6 +66,14 @@ def stop(
         print_json({"data": str(directory), "was_running": was_running})
     else:
         print("Stopped." if was_running else f"No node is running in {directory}.")
+
+
+def confirm_stop(directory: Path, *, yes: bool) -> None:
+    """Warn if stopping a running node would break the quorum, and confirm on a terminal."""
+    if (status := _fetch_status(directory)) is None:
+        warn("the node is not responding, so the effect on the quorum is unknown.")
+    else:
+        confirm_warnings(stop_warnings(status), yes=yes)
 
 
 def _resolve_local_directory(target: Target, node: str | None) -> Path:

@@ -13,7 +13,9 @@ from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
+
+from cyclopts import Parameter
 
 from ringrift.cli.join_token import JoinFile, TokenSource
 from ringrift.cli.startup import check_start, join_if_needed
@@ -47,8 +49,14 @@ def node(
     data: DataDirectory = None,
     port_offset: PortOffset = 0,
     join_file: JoinFile = None,
+    create: Annotated[
+        bool,
+        Parameter(help="Create a standalone node in an unused data directory, or else exit 2."),
+    ] = True,
 ) -> None:
     """Join a cluster if a token is given, then replace this process with the node's sentinel."""
+    from ringrift.node.lifecycle.notify import keep_service_alive
+
     token = TokenSource.take(join_file)
     directory = resolve_directory(profile or DEFAULT_PROFILE, data)
     if profile is None:
@@ -57,9 +65,15 @@ def node(
     if data is None:
         print(f"Data directory: {directory}", file=sys.stderr)
     if token.is_given:
-        with _exit_on_signals():
+        with _exit_on_signals(), keep_service_alive("Waiting to join the cluster"):
             join_if_needed(directory, token, profile)
     if announcement := check_start(directory, is_default=data is None):
+        if not create:
+            fail(
+                f"{directory} holds no node, and --no-create forbids creating a cluster. Mount its "
+                "disk, pass --join-file, or run `ringrift init`",
+                2,
+            )
         _require_settings(profile)
         print(announcement, file=sys.stderr, flush=True)
     command = sentinel_command(profile, directory, port_offset)

@@ -3,6 +3,9 @@
 The sentinel starts ``python -m ringrift.node`` in a new process group, probes it, kills it if it
 hangs and restarts it if it fails. SIGINT and SIGTERM stop the node gracefully. The sentinel holds
 the node's stdin open, so the node also stops if the sentinel dies.
+
+Under systemd, the sentinel reports readiness once the node responds, with or without a quorum. The
+watchdog covers only the sentinel, which handles a hung node itself.
 """
 
 import os
@@ -26,6 +29,7 @@ from ringrift.node.api.metrics import SentinelCollector, build_metrics_response
 from ringrift.node.api.probes import build_probe_response
 from ringrift.node.api.routes import build_app
 from ringrift.node.health.resilience import FORMULA, WEIGHTS
+from ringrift.node.lifecycle import notify
 from ringrift.node.lifecycle.environment.installation import run_self_test
 from ringrift.node.lifecycle.options import Options, build_parser, load_options
 from ringrift.node.lifecycle.restarts import (
@@ -112,6 +116,8 @@ def build_node_environment(inherited: Mapping[str, str], paths: NodePaths) -> di
     """
     threads = dict.fromkeys(("OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS", "MKL_NUM_THREADS"), "1")
     environment = build_cache_environment(inherited, paths.cache) | threads
+    for name in notify.VARIABLES:
+        environment.pop(name, None)
     if search_path := inherited.get("PYTHONPATH"):  # Jobs run in other directories.
         entries = (str(existing_cwd() / entry) for entry in search_path.split(os.pathsep) if entry)
         environment["PYTHONPATH"] = os.pathsep.join(entries)
@@ -141,6 +147,7 @@ class Sentinel:
         self._process: trio.Process | None = None
         self._status: StatusView | None = None
         self._stop = trio.Event()
+        self._notifier = notify.Notifier(os.environ)
 
     async def run(self) -> int:
         """Supervise the node until a signal or a final exit, and return the exit code."""
@@ -158,6 +165,7 @@ class Sentinel:
                 nursery.start_soon(self._handle_signals)
                 nursery.start_soon(self._monitor_liveness)
                 nursery.start_soon(self._rotate_output)
+                nursery.start_soon(self._ping_watchdog)
                 code = await self._supervise()
                 nursery.cancel_scope.cancel()
         return code
@@ -214,6 +222,11 @@ class Sentinel:
             await trio.to_thread.run_sync(output.rotate)
             await self._clock.sleep(PROBE_INTERVAL_S)
 
+    async def _ping_watchdog(self) -> None:
+        while True:
+            self._notifier.ping()
+            await self._clock.sleep(self._notifier.ping_interval_s)
+
     async def _run_node(self) -> int:
         """Run the node and return its exit code. The process never outlives this call."""
         command = [*PYTHON, "-m", "ringrift.node", *self._arguments, "--end-with-stdin"]
@@ -250,20 +263,29 @@ class Sentinel:
     async def _terminate_on_stop(self, process: trio.Process) -> None:
         await self._stop.wait()
         process.terminate()
-        await self._clock.sleep(self._options.settings.worker.stop_grace_s + STOP_SLACK_S)
+        await self._clock.sleep(self._get_stop_timeout_s())
         log.error("the node did not stop in time; killing it")
         process.kill()
+
+    def _get_stop_timeout_s(self) -> float:
+        return self._options.settings.worker.stop_grace_s + STOP_SLACK_S
 
     async def _handle_signals(self) -> None:
         with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
             async for number in signals:
                 log.info("stop requested", by=signal.Signals(number).name)
+                self._notifier.report_stopping(self._get_stop_timeout_s() + STOP_SLACK_S)
                 self._stop.set()
 
     async def _monitor_liveness(self) -> None:
         """Probe the node periodically and kill it if it hangs."""
+        is_ready = False
         while True:
             await self._probe()
+            self._notifier.report_status(f"Node readiness: {self._get_readiness()}")
+            if self._liveness is not None and not is_ready and not self._stop.is_set():
+                is_ready = True
+                self._notifier.report_ready()
             if self._process is not None and self._tracker.is_hung(self._clock.now()):
                 log.error("the node is hung; killing it", pid=self._process.pid)
                 self._process.kill()
