@@ -32,6 +32,7 @@ from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.details import AccessView, NodeDetailView, WorkDetailView, WorkListView
 from ringrift.wire.files import ShardQuery, ShardsView
+from ringrift.wire.fleet import FleetReport
 from ringrift.wire.games import GameSummaryView, GamesView, GameView
 from ringrift.wire.logs import LogLevel, LogsView
 from ringrift.wire.tokens import TokensView, TokenView
@@ -261,6 +262,18 @@ class Client:
             OutcomeUnknownError: The action was sent, but no response arrived.
         """
         return self._call("POST", "/actions", ActionReply, content=msgspec.json.encode(request))
+
+    def report_fleet(self, report: FleetReport) -> None:
+        """Publish instances and findings to every node. Requires the socket or the operator role.
+
+        Args:
+            report: The report, which replaces the previous report of its source.
+
+        Raises:
+            RefusedError: The report is invalid or too large, or the node is too old (status 404).
+        """
+        with self._request("POST", "/fleet", content=msgspec.json.encode(report)) as response:
+            self._read_body(response)
 
     def backup(self) -> BackupView:
         """Return the node's backup status."""

@@ -18,6 +18,7 @@ from ringrift.node.data.replication import Replication
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.machine import HostMonitor, build_soft_state
 from ringrift.node.health.observed import Observation
+from ringrift.node.lifecycle.backstop import WorkerActivity
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import has_joined
 from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
@@ -185,6 +186,17 @@ class LocalNode:
             tier=host.tier,
             disk_free_bytes=host.host.disk_free_bytes,
             disk_floor_bytes=settings.node.disk_floor_bytes,
+        )
+
+    def describe_activity(self) -> WorkerActivity:
+        node, identity = self._node, self._node.base.identity
+        row = node.replica.state.members.rows.get(identity.node_id)
+        is_ephemeral = node.base.settings.node.ephemeral or (row is not None and row.ephemeral)
+        return WorkerActivity(
+            is_ephemeral=is_ephemeral and not identity.votes,
+            has_leader=node.replica.leader_id is not None,
+            has_jobs=bool(node.worker.claims()),
+            has_sole_replicas=bool(node.replication.sole_copies.get(identity.node_id)),
         )
 
     def describe_process(self) -> ProcessInfo:

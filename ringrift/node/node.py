@@ -35,10 +35,12 @@ from ringrift.node.game_service import GameService
 from ringrift.node.health.machine import HostMonitor
 from ringrift.node.health.settings_check import build_settings_check_loop
 from ringrift.node.leader import ControllerDriver
+from ringrift.node.lifecycle.backstop import SpendingBackstop
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import DuplicateCheck
 from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
+from ringrift.node.lifecycle.format_hold import FormatHold
 from ringrift.node.lifecycle.member import (
     Membership,
     add_measurements,
@@ -160,6 +162,7 @@ class Node:
             partial(self.exit.request, EXIT_RESTART),
         )
         self.panels = self._build_panel_service()
+        self.format_hold = FormatHold(base.paths.format_hold, clock, base.blocking)
         self.membership = self._build_membership()
         self.fork_server = ForkServerLauncher(base.paths.work)
         self.workplace = customize_workspace(self._build_workspace())
@@ -264,6 +267,7 @@ class Node:
             *read_routes,
             routes.build_actions_route(self.environment.guard(self.actions.act)),
             self.backups.request_route,
+            self.reports.fleet.build_route(),
             *self.logs.routes,
             self.exports.build_files_route(),
             build_access_route(self._state, privileged=True),
@@ -290,8 +294,10 @@ class Node:
             # Starts before membership: if the quorum needs this node's vote, there is no leader
             # to register with until it votes.
             Loop("standing", self._build_role_change().run, 1.0),
-            # Offline self-play must also start without a leader.
+            # Offline self-play and the backstop must also start without a leader.
             Loop("autonomy", self._build_offline_selfplay().run, 1.0),
+            *self._build_backstop_loops(),
+            Loop("format-hold", self.format_hold.run),
             Loop("membership", self.membership.run, 1.0),
             *([] if self.panels is None else [Loop("consensus", self.panels.run)]),
             Loop("worker", self.worker.run, worker.claim_interval_s),
@@ -351,6 +357,13 @@ class Node:
                 "probes", build_server_loop(build_probe_app(self.views), listen, http.keep_alive_s)
             )
         ]
+
+    def _build_backstop_loops(self) -> list[Loop]:
+        """Return the loop that stops an idle or isolated ephemeral worker, if enabled."""
+        backstop = SpendingBackstop(self.base.settings.worker, self.awake_clock.now())
+        stop = partial(self.exit.request, EXIT_STOPPED)
+        body = partial(backstop.run, self.local.describe_activity, stop, self.awake_clock)
+        return [Loop("backstop", body, 1.0)] if backstop.is_enabled else []
 
     def _build_duplicate_check(self) -> DuplicateCheck:
         base, cluster = self.base, self.cluster
@@ -435,6 +448,7 @@ class Node:
             clock=self.clock,
             has_gpu=lambda: bool(self.devices.available),
             measure=partial(add_measurements, devices=self.devices),
+            limit_format=self.format_hold.limit_format,
         )
 
     def _build_workspace(self) -> Workspace:

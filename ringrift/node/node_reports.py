@@ -4,6 +4,8 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
+from ringrift.node.api.cache import ViewCache
+from ringrift.node.api.fleet import FleetInbox
 from ringrift.node.api.node_settings import list_changed_settings
 from ringrift.node.backups import Backups
 from ringrift.node.data.replication import Replication
@@ -15,6 +17,7 @@ from ringrift.node.health.reports import (
     summarize_loop,
 )
 from ringrift.node.lifecycle.bootstrap import Bootstrap
+from ringrift.node.lifecycle.format_hold import FormatHold
 from ringrift.node.net.report_collector import ReportCollector
 from ringrift.node.runtime.loops import Supervisor
 from ringrift.node.services import ClusterServices, StandaloneServices
@@ -38,10 +41,12 @@ class Components(Protocol):
     worker: Worker
     replication: Replication
     supervisor: Supervisor
+    views: ViewCache
+    format_hold: FormatHold
 
 
 class NodeReports:
-    """Responds to report queries. `collector` polls the other nodes."""
+    """Responds to report queries. `collector` polls other nodes; `fleet` has fleet reports."""
 
     def __init__(self, node: Components) -> None:
         self._node, self._base = node, node.base
@@ -53,6 +58,7 @@ class NodeReports:
             cluster.connected_peers,
             node.base.clock,
         )
+        self.fleet = FleetInbox(node.base.clock)
         self._stored_files: tuple[int, int] | None = None
         self._next_disk_scan_at = 0.0
         cluster.queries.register(r.REPORT_TOPIC, self._serve_report)
@@ -81,6 +87,7 @@ class NodeReports:
         circuits, loops = base.circuits.views(base.clock.now()), node.supervisor.views()
         open_circuits = [each for each in circuits if each.state != "closed"]
         failing = [loop for loop in loops if loop.healthy is False]
+        status, machine = node.views.status, base.settings.node
         return r.NodeReport(
             boot=base.identity.boot,
             at_ms=base.clock.wall_ms(),
@@ -96,6 +103,11 @@ class NodeReports:
             disk_bytes=node.host.disk_bytes,
             certificate_expires_s=node.cluster.get_certificate_lifetime_s(),
             backup=node.backups.build_report(),
+            readiness="starting" if status is None else status.readiness,
+            format_hold=node.format_hold.build_report(),
+            provider=machine.provider or None,
+            cost_per_hour=machine.cost_per_hour if machine.cost_per_hour >= 0 else None,
+            fleet=self.fleet.list_reports(),
         )
 
     def _describe_gates(self, loops: tuple[LoopView, ...]) -> dict[str, r.ClaimGate]:

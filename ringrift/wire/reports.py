@@ -9,6 +9,7 @@ import msgspec
 
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.details import PeerLinkView
+from ringrift.wire.fleet import CostPerHour, FleetReport
 from ringrift.wire.text import printable
 from ringrift.wire.views import CircuitView, GpuView, LoopView, View
 
@@ -23,6 +24,7 @@ MAX_GPUS = 64
 MAX_GPU_JOBS = 8
 MAX_FAULTS = 4
 """The limit on open circuit breakers, and on unhealthy loops, in a `NodeReport`."""
+MAX_FLEET_SOURCES = 16
 MAX_DETAIL_ROWS = 256
 MAX_TEXT_CHARS = 200
 MAX_NUMBER = 2**53
@@ -69,6 +71,27 @@ class BackupReport(View, frozen=True):
     interval_s: float
 
 
+class FormatHoldReport(View, frozen=True):
+    """A node's state format hold.
+
+    Attributes:
+        age_s: Seconds since the hold was placed.
+        supported_format: The newest format that the node would support without the hold.
+        target: The build that is being installed, if the hold names one.
+    """
+
+    age_s: float
+    supported_format: int
+    target: str | None = None
+
+
+class AgedFleetReport(View, frozen=True):
+    """A fleet report, and the seconds since the node received it."""
+
+    report: FleetReport
+    age_s: float
+
+
 class NodeReport(View, frozen=True, omit_defaults=True):
     """A node's current activity. Fields not listed here match `NodeView`.
 
@@ -80,6 +103,8 @@ class NodeReport(View, frozen=True, omit_defaults=True):
         gates: The restrictions on each kind of work that has any. Keys such as
             `training:hex8_2p` hold the circuit breakers of single configurations.
         backup: Its latest backup, or None if backups are not configured.
+        format_hold: Its state format hold, if it has one.
+        fleet: The unexpired fleet reports that were sent to it.
     """
 
     boot: int
@@ -101,6 +126,11 @@ class NodeReport(View, frozen=True, omit_defaults=True):
     disk_bytes: int | None = None
     certificate_expires_s: float | None = None
     backup: BackupReport | None = None
+    readiness: str | None = None
+    format_hold: FormatHoldReport | None = None
+    provider: str | None = None
+    cost_per_hour: CostPerHour | None = None
+    fleet: Annotated[tuple[AgedFleetReport, ...], msgspec.Meta(max_length=MAX_FLEET_SOURCES)] = ()
 
 
 class NodeDetails(View, frozen=True):
@@ -134,9 +164,14 @@ def decode_report(body: bytes, kind: type[T]) -> T:
     if len(body) > MAX_REPORT_BYTES:
         raise ReportError(f"the report exceeds the limit of {MAX_REPORT_BYTES} bytes")
     try:
-        return _sanitize(msgpack_decoder(kind).decode(body))
+        return sanitize(msgpack_decoder(kind).decode(body))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ReportError(shorten(str(error))) from error
+
+
+def sanitize(report: T) -> T:
+    """Shorten a report's text and make it printable. Raises `ReportError` for a huge number."""
+    return _sanitize(report)
 
 
 def is_in_range(number: float) -> bool:

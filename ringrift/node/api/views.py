@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from ringrift.node.api.peer_views import build_peer_view, get_role
 from ringrift.node.api.work_views import build_work_view, select_work_items
+from ringrift.node.health.fleet import FleetSummary, Hosting, summarize_fleet
 from ringrift.node.health.loop_failures import find_ignored_loops
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum
@@ -25,6 +26,7 @@ from ringrift.node.health.stages import (
     is_exporting,
 )
 from ringrift.node.health.throughput import measure_throughput
+from ringrift.node.health.upgrade import build_upgrade_view
 from ringrift.node.health.waiting import QueueExplainer, count_reasons
 from ringrift.node.pipeline.idle_gpus import explain_idle_gpu
 from ringrift.node.pipeline.seeding import find_waiting_configs
@@ -219,8 +221,11 @@ def build_status_view(
     stages = compute_stage_ages(state, observed, running)
     waiting = QueueExplainer(state, observed, running).explain_pending()
     throughput = measure_throughput(state, observed, running)
+    fleet = summarize_fleet(state, observed)
     nodes = tuple(
-        _build_node_view(state, row, observed, running, throughput.nodes.get(row.id))
+        _build_node_view(
+            state, row, observed, running, throughput.nodes.get(row.id), fleet.nodes[row.id]
+        )
         for row in state.members.nodes()
     )
     peers = {
@@ -251,7 +256,7 @@ def build_status_view(
         reason=reason,
         stages=build_stage_views(state, observed, running, waiting, throughput.total),
         loops=observed.loops,
-        members=_build_member_views(state, observed),
+        members=_build_member_views(state, observed, fleet),
         nodes=nodes,
         configs=tuple(
             _build_config_view(
@@ -289,6 +294,8 @@ def build_status_view(
         voter_quorum_size=len(voters) // 2 + 1 if voters else None,
         self=peers.get(process.node_id),
         peers={node: peer for node, peer in peers.items() if node != process.node_id},
+        upgrade=build_upgrade_view(state, observed),
+        cost=fleet.cost,
     )
     own = state.members.rows.get(process.node_id)
     if own is not None and own.ephemeral:  # Set by its join token, whatever its profile says.
@@ -349,6 +356,7 @@ def _build_node_view(
     observed: Observation,
     running: RunningWork,
     games_per_s: float | None,
+    hosting: Hosting,
 ) -> NodeView:
     """Build a node's view from its member record, gossiped metrics and latest report."""
     # The last measurements of a node that is down no longer describe it.
@@ -388,6 +396,9 @@ def _build_node_view(
         circuit_count=None if soft.circuits is None else soft.circuits[1],
         inbound=None if row.life is None or row.key is None else row.reach.inbound,
         signer=None if row.life is None else _unset_to_none(row.life.signs),
+        boot=row.boot or None,
+        provider=hosting.provider,
+        cost_per_hour=hosting.cost_per_hour,
     )
     received = observed.get_report(row.id)
     view = view if received is None else _add_report(view, received)
@@ -417,6 +428,8 @@ def _add_report(view: NodeView, received: ReceivedReport) -> NodeView:
         rtt_ms=received.rtt_ms,
         clock_offset_s=received.clock_offset_s,
         certificate_expires_s=None if expires_s is None else round(expires_s - received.age_s),
+        readiness=report.readiness,
+        format_held=report.format_hold is not None,
     )
 
 
@@ -453,16 +466,24 @@ def _get_node_mode(state: ClusterState, row: Member, observed: Observation) -> N
     )
 
 
-def _build_member_views(state: ClusterState, observed: Observation) -> tuple[MemberView, ...]:
+def _build_member_views(
+    state: ClusterState, observed: Observation, fleet: FleetSummary
+) -> tuple[MemberView, ...]:
     signers = state.members.signers()
     return tuple(
-        _build_member_view(state, row, observed, only_signer=signers == [row.id])
+        _build_member_view(
+            state,
+            row,
+            observed,
+            fleet.nodes.get(row.id, Hosting()),
+            only_signer=signers == [row.id],
+        )
         for row in state.members.rows.values()
     )
 
 
 def _build_member_view(
-    state: ClusterState, row: Member, observed: Observation, *, only_signer: bool
+    state: ClusterState, row: Member, observed: Observation, hosting: Hosting, *, only_signer: bool
 ) -> MemberView:
     boot = row.life
     return MemberView(
@@ -485,6 +506,8 @@ def _build_member_view(
         port_offset=None if boot is None else _unset_to_none(boot.port_offset),
         quarantined=row.is_quarantined,
         panel_key=row.panel_key,
+        provider=hosting.provider,
+        cost_per_hour=hosting.cost_per_hour,
     )
 
 

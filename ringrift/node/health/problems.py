@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.collapse import find_collapses
+from ringrift.node.health.fleet import find_fleet_problems
 from ringrift.node.health.loop_failures import (
     diagnose_loops,
     diagnose_without_leader,
@@ -36,6 +37,7 @@ from ringrift.node.health.stalls import (
     merge_stalls,
     newest_shard_hash,
 )
+from ringrift.node.health.upgrade import find_forgotten_holds
 from ringrift.node.pipeline.expiry import TimeoutTracker
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import MemoryTier, SoftState
@@ -301,6 +303,8 @@ def find_problems(
     yield from _find_resource_problems(state, observed, names)
     yield from find_collapses(state, observed)
     yield from find_panel_problems(state, observed, names)
+    yield from find_fleet_problems(observed, names)
+    yield from find_forgotten_holds(state, observed, names)
     explained = set[tuple[str, str]]()
     for found in (
         *find_stalls(state, observed, quiet_s),

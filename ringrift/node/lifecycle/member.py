@@ -136,6 +136,7 @@ class Membership:
         on_reset: Resets the named circuit breaker, or all breakers for None.
         has_gpu: Returns whether at least one GPU still works.
         measure: Returns the node's abilities with its measured speeds added.
+        limit_format: Returns the newest state format to announce, given the active format.
     """
 
     join: JoinMember
@@ -150,6 +151,7 @@ class Membership:
     clock: Clock
     has_gpu: Callable[[], bool] = lambda: True
     measure: Callable[[Abilities], Abilities] = lambda abilities: abilities
+    limit_format: Callable[[int], int] = lambda active: formats.NEWEST
     _initial_generation: int | None = None
     _resets: int = 0
     _draining_since: float | None = None
@@ -212,7 +214,8 @@ class Membership:
 
     def _build_boot_record(self) -> Boot:
         """Return the current boot record, omitting fields that the state format lacks."""
-        record = msgspec.structs.replace(self.join.life, reach=self.reach())
+        supports = self.limit_format(self.replica.state.charter.current.format)
+        record = msgspec.structs.replace(self.join.life, reach=self.reach(), supports=supports)
         row = self.replica.state.members.rows.get(self.join.node)
         if row is not None and row.ephemeral and row.role == "node":
             record = msgspec.structs.replace(record, ephemeral=True)
@@ -238,7 +241,8 @@ class Membership:
             result = (await self.propose(msgspec.structs.replace(self.join, life=record))).result
             if not isinstance(result, Refused):
                 return
-            # A chosen relay may have left or become unreachable while the command was in flight.
+            # While the command was in flight, a chosen relay may have become unreachable, or this
+            # node may have learned the active format.
             refused, record = record, self._build_boot_record()
             if record == refused:
                 raise MembershipError(result.reason)

@@ -22,6 +22,7 @@ from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Timing
 
 MAX_FILE_BYTES = MIB
+FORMAT_HOLD_FILE = "format-hold"
 MAX_SOCKET_PATH = 107
 """The maximum length of an AF_UNIX path on Linux in bytes, excluding the final NUL (unix(7))."""
 
@@ -45,6 +46,7 @@ class NodePaths:
         self.pending_tls = data / "tls.pending"  # credentials of a node that `init` is converting
         self.token_hash = data / "token.sha256"  # identifies the token that this member joined with
         self.seeds = data / "seeds.json"  # voter addresses to use until the state is available
+        self.format_hold = data / FORMAT_HOLD_FILE  # keeps the state format while it exists
         self.blobs = data / "blobs"  # shards, datasets and weights by content hash
         self.history = data / "history.sqlite"  # events and games; rebuilt from the log
         self.model_list = data / "models.json"  # a non-voter's models, for use while it is stopped

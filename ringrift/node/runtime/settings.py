@@ -85,6 +85,18 @@ class NodeSettings(Section, frozen=True):
             description="the provider's ID for this machine, shown in `members` and /status",
         ),
     ] = ""
+    provider: Annotated[
+        str,
+        Meta(
+            max_length=64,
+            pattern="^[ -~]*$",
+            description="the hosting provider's name, shown in `members` and the dashboard",
+        ),
+    ] = ""
+    cost_per_hour: Annotated[
+        float,
+        Meta(ge=-1, le=1e6, description="this machine's price in US dollars; -1 means unknown"),
+    ] = -1.0
     log_level: Annotated[
         Literal["debug", "info", "warning", "error"],
         Meta(description="minimum severity of logged messages"),
@@ -192,6 +204,24 @@ class WorkerSettings(Section, frozen=True):
     autonomy_bytes: Annotated[
         int, Meta(ge=0, description="maximum size of stored offline self-play games")
     ] = 10 << 30
+    exit_when_idle_s: Annotated[
+        float,
+        Meta(
+            ge=0,
+            le=1e7,
+            description="time without a job after which an ephemeral worker exits, once its files "
+            "are replicated; 0 means never",
+        ),
+    ] = 0.0
+    exit_without_leader_s: Annotated[
+        float,
+        Meta(
+            ge=0,
+            le=1e7,
+            description="time without a leader after which an ephemeral worker exits; 0 means "
+            "never",
+        ),
+    ] = 0.0
     command: Annotated[
         tuple[str, ...],
         Meta(description="command that starts a job process; defaults to the built-in job runner"),

@@ -200,7 +200,8 @@ def require(command: CommandBase, active: int) -> None:
     if active < NEWEST and (needed := _required_format(command)) > active:
         raise CommandError(
             f"{type(command).__name__} needs format {needed}, but the cluster uses state "
-            f"format {active}. Upgrade every node first; `ringrift members` lists their builds."
+            f"format {active}. Upgrade every node first, and finalize the upgrade; "
+            "`ringrift members` lists their builds and format holds."
         )
 
 

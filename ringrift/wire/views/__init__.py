@@ -6,6 +6,7 @@ clients need not compare clocks across machines. Older nodes may omit fields tha
 
 from ringrift.wire.views.base import ErrorView, MetricValue, View
 from ringrift.wire.views.configs import ConfigMode, ConfigView, GameStatsView, StageAgeView
+from ringrift.wire.views.fleet import CostView, UpgradeView
 from ringrift.wire.views.health import (
     Advice,
     CircuitState,
@@ -80,6 +81,7 @@ __all__ = [
     "CircuitView",
     "ConfigMode",
     "ConfigView",
+    "CostView",
     "DayView",
     "ErrorView",
     "EventView",
@@ -124,6 +126,7 @@ __all__ = [
     "StatusView",
     "Subject",
     "TrainingView",
+    "UpgradeView",
     "VerdictView",
     "View",
     "WaitCountView",

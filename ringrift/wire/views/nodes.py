@@ -72,6 +72,11 @@ class NodeView(View, frozen=True):
         signer: Whether it can sign certificates.
         open_circuit_count: The number of its circuit breakers that are not closed.
         quarantined: Whether it gets no work because it misreported evaluation results.
+        boot: The number of times that it has started.
+        readiness: The reason code of its `GET /ready`, or None if it has not reported one.
+        format_held: Whether it holds the state format, or None if unknown.
+        provider: The name of its hosting provider.
+        cost_per_hour: Its price in US dollars.
     """
 
     id: str
@@ -112,6 +117,11 @@ class NodeView(View, frozen=True):
     signer: bool | None = None
     open_circuit_count: int | None = None
     quarantined: bool = False
+    boot: int | None = None
+    readiness: str | None = None
+    format_held: bool | None = None
+    provider: str | None = None
+    cost_per_hour: float | None = None
 
 
 class PeerView(View, frozen=True, omit_defaults=True):
@@ -170,7 +180,7 @@ class MemberView(View, frozen=True):
         version: The member's build ID.
         addresses: The member's advertised addresses, as HOST:PORT.
         warnings: The consequences of losing this member.
-        supported_format: The newest state format that it supports.
+        supported_format: The newest state format that it supports, or the format that it holds.
         ephemeral: Whether it leaves the cluster when it stops.
         instance_id: The member's ID at the hosting provider.
         left: Whether it is an ephemeral member that has left.
@@ -178,6 +188,8 @@ class MemberView(View, frozen=True):
         port_offset: The member's `--port-offset`.
         quarantined: Whether it gets no work because it misreported evaluation results.
         panel_key: The Ed25519 public key with which it signs evaluation results and votes.
+        provider: The name of its hosting provider.
+        cost_per_hour: Its price in US dollars.
     """
 
     id: str
@@ -199,6 +211,8 @@ class MemberView(View, frozen=True):
     port_offset: int | None = None
     quarantined: bool = False
     panel_key: str | None = None
+    provider: str | None = None
+    cost_per_hour: float | None = None
 
 
 class SentinelView(View, frozen=True):

@@ -4,6 +4,7 @@ from typing import Literal
 
 from ringrift.wire.views.base import View
 from ringrift.wire.views.configs import ConfigView
+from ringrift.wire.views.fleet import CostView, UpgradeView
 from ringrift.wire.views.health import CircuitView, HealthView, LoopView, ProblemView
 from ringrift.wire.views.learning import ArchitectureView, FeedbackView
 from ringrift.wire.views.nodes import MemberView, NodeView, PeerRole, PeerView
@@ -103,6 +104,8 @@ class StatusView(View, frozen=True):
         voter_quorum_size: The number of voters that form a majority.
         self: This node, in the format of `peers`.
         peers: The other current nodes by ID, for monitoring scripts of the previous system.
+        upgrade: The progress of an upgrade, or None if all nodes run one build without a hold.
+        cost: The cluster's hourly cost, or None if no machine's cost is known.
     """
 
     at: float
@@ -157,3 +160,5 @@ class StatusView(View, frozen=True):
     voter_quorum_size: int | None = None
     self: PeerView | None = None
     peers: dict[str, PeerView] | None = None
+    upgrade: UpgradeView | None = None
+    cost: CostView | None = None

@@ -1,0 +1,91 @@
+"""Derive providers, costs and problems from the fleet reports on all nodes. Performs no I/O."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from ringrift.node.health.observed import Observation
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.fleet import FleetReport, Instance
+from ringrift.wire.views import CostView, FixStep, ProblemView
+
+
+@dataclass(frozen=True, slots=True)
+class Hosting:
+    """Where a node runs and its price in US dollars. Unknown values are None."""
+
+    provider: str | None = None
+    cost_per_hour: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FleetSummary:
+    """The hosting of each current node, and the total cost if any cost is known."""
+
+    nodes: Mapping[str, Hosting]
+    cost: CostView | None
+
+
+def list_fleet_reports(observed: Observation) -> list[FleetReport]:
+    """Return the latest report of each source, unless it has expired. The newest is last."""
+    aged = [
+        (each.age_s + received.age_s, each.report)
+        for received in observed.reports.values()
+        for each in received.report.fleet
+    ]
+    latest: dict[str, tuple[float, FleetReport]] = {}
+    for age_s, report in sorted(aged, key=lambda pair: pair[0]):
+        latest.setdefault(report.source, (age_s, report))
+    return [report for age_s, report in reversed(latest.values()) if age_s <= report.ttl_s]
+
+
+def summarize_fleet(state: ClusterState, observed: Observation) -> FleetSummary:
+    """Match instances to nodes. A reported price takes precedence over a node's own setting."""
+    nodes: dict[str, Hosting] = {}
+    by_instance_id: dict[str, str] = {}
+    for row in state.members.nodes():
+        received = observed.reports.get(row.id)  # A node that is down may still be billed.
+        own = None if received is None else received.report
+        nodes[row.id] = Hosting() if own is None else Hosting(own.provider, own.cost_per_hour)
+        if row.life is not None and row.life.instance:
+            by_instance_id[row.life.instance] = row.id
+    unjoined: dict[tuple[str, str], float | None] = {}
+    joined = set[tuple[str, str]]()
+    for instance in _list_instances(observed):
+        key, node = (instance.provider, instance.id), instance.node
+        node = node or by_instance_id.get(instance.id)
+        if node in nodes:
+            joined.add(key)
+            nodes[node] = Hosting(instance.provider, _get_cost(instance, nodes[node].cost_per_hour))
+        else:
+            unjoined[key] = _get_cost(instance, unjoined.get(key))
+    costs = [hosting.cost_per_hour for hosting in nodes.values()]
+    costs += [cost for key, cost in unjoined.items() if key not in joined]
+    known = [cost for cost in costs if cost is not None]
+    total = CostView(round(sum(known), 4), len(known), len(costs) - len(known))
+    return FleetSummary(nodes, total if known else None)
+
+
+def _list_instances(observed: Observation) -> Iterator[Instance]:
+    for report in list_fleet_reports(observed):
+        yield from report.instances
+
+
+def _get_cost(instance: Instance, default: float | None) -> float | None:
+    return default if instance.cost_per_hour is None else instance.cost_per_hour
+
+
+def find_fleet_problems(observed: Observation, names: Mapping[str, str]) -> Iterator[ProblemView]:
+    """Convert findings to problems. Their fixes are text, never commands to run."""
+    for report in list_fleet_reports(observed):
+        for finding in report.findings:
+            node = finding.node if finding.node in names else None
+            yield ProblemView(
+                kind=finding.kind,
+                severity=finding.severity,
+                what=finding.what,
+                because=finding.because,
+                so=finding.so,
+                fix=(FixStep(text=finding.fix),) if finding.fix else (),
+                subject="cluster" if node is None else "node",
+                about=node or "",
+            )
