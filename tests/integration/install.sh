@@ -10,6 +10,7 @@ fi
 missing=
 for entry in ip:iproute2 nft:nftables tinyproxy:tinyproxy-bin microsocks:microsocks \
     debootstrap:debootstrap systemd-nspawn:systemd-container ssh:openssh-client \
+    podman:podman buildah:buildah runc:runc catatonit:catatonit \
     prometheus:prometheus; do
     command -v "${entry%:*}" >/dev/null || missing="$missing ${entry#*:}"
 done
