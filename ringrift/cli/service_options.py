@@ -3,7 +3,6 @@
 import os
 import pwd
 import shlex
-import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -25,8 +24,15 @@ from ringrift.cli.target import (
     resolve_directory,
     warn,
 )
-from ringrift.deploy.service_spec import DEFAULT_NAME, Scope, ServiceSpec, validate_name
-from ringrift.processes import PYTHON, absolute_path
+from ringrift.deploy.service import find_own_command
+from ringrift.deploy.service_spec import (
+    DEFAULT_NAME,
+    Scope,
+    ServiceSpec,
+    get_own_account,
+    validate_name,
+)
+from ringrift.processes import absolute_path
 from ringrift.wire.join import PREFIX
 
 Name = Annotated[str, Parameter(help="Name of the service. Each node on a machine needs its own.")]
@@ -81,7 +87,7 @@ def build_spec(options: ServiceOptions) -> ServiceSpec:
     account = options.account
     if account is None:
         is_sudo = scope == "system" and os.geteuid() == 0
-        account = (is_sudo and os.environ.get("SUDO_USER")) or _get_own_account()
+        account = (is_sudo and os.environ.get("SUDO_USER")) or get_own_account()
     if not account:
         fail("--account is empty: expected the name of an account", 2)
     try:
@@ -91,7 +97,7 @@ def build_spec(options: ServiceOptions) -> ServiceSpec:
         return ServiceSpec(
             name=validate_name(options.name),
             scope=scope,
-            command=(str(absolute_path(executable)),) if executable else _find_own_command(),
+            command=(str(absolute_path(executable)),) if executable else find_own_command(),
             account=account,
             data=data,
             profile=None if options.profile is None else absolute_profile(options.profile),
@@ -139,20 +145,6 @@ def check_membership(spec: ServiceSpec) -> None:
         )
 
 
-def _find_own_command() -> tuple[str, ...]:
-    script = Path(sys.executable).with_name("ringrift")
-    if os.access(script, os.X_OK):
-        return (str(script),)
-    return (*PYTHON, "-c", "from ringrift.cli.main import main; main()")
-
-
-def _get_own_account() -> str:
-    try:
-        return pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:
-        return str(os.geteuid())
-
-
 def _require_account(name: str) -> pwd.struct_passwd:
     try:
         return pwd.getpwnam(name)
@@ -163,7 +155,7 @@ def _require_account(name: str) -> pwd.struct_passwd:
 @contextmanager
 def _home_of(account: str | None) -> Generator[None]:
     """Look for default directories in another account's home, as under sudo."""
-    if account in (None, _get_own_account()):
+    if account in (None, get_own_account()):
         yield
         return
     previous = os.environ.get("HOME")

@@ -25,6 +25,7 @@ from ringrift.deploy.service_spec import (
 )
 from ringrift.deploy.service_systemd import Systemd
 from ringrift.node.runtime.disk import RealDisk, write_atomically
+from ringrift.processes import PYTHON
 
 
 class InstallResult(msgspec.Struct, frozen=True):
@@ -51,6 +52,14 @@ def detect_manager() -> ManagerName | None:
 def build_manager(name: ManagerName, scope: Scope) -> ServiceManager:
     """Return the driver for one scope of a service manager."""
     return Systemd(scope) if name == "systemd" else Launchd(scope)
+
+
+def find_own_command() -> tuple[str, ...]:
+    """Return a command that runs this installation of ringrift, whatever the search path."""
+    script = Path(sys.executable).with_name("ringrift")
+    if os.access(script, os.X_OK):
+        return (str(script),)
+    return (*PYTHON, "-c", "from ringrift.cli.main import main; main()")
 
 
 def get_definition_path(manager: ServiceManager, name: str) -> Path:

@@ -1,5 +1,7 @@
 """The definition and status of a node's service, and the interface of a service manager."""
 
+import os
+import pwd
 import re
 import subprocess
 from collections.abc import Callable, Sequence
@@ -144,6 +146,14 @@ def validate_name(name: str) -> str:
             "starting with a letter or digit"
         )
     return name
+
+
+def get_own_account() -> str:
+    """Return the name of this process's account or, if it has none, its user ID."""
+    try:
+        return pwd.getpwuid(os.geteuid()).pw_name
+    except KeyError:
+        return str(os.geteuid())
 
 
 def run_command(command: Sequence[str]) -> "subprocess.CompletedProcess[str]":

@@ -1,7 +1,6 @@
 """Control a node's service with systemctl."""
 
 import os
-import pwd
 import shlex
 from pathlib import Path
 
@@ -13,6 +12,7 @@ from ringrift.deploy.service_spec import (
     Scope,
     ServiceSpec,
     ServiceStatus,
+    get_own_account,
     require_success,
     run_command,
 )
@@ -58,7 +58,7 @@ class Systemd:
         elif self._needs_linger():
             obstacle = RebootObstacle(
                 "without lingering, a user unit stops at logout and does not start at boot",
-                shlex.join(["sudo", "loginctl", "enable-linger", _get_account()]),
+                shlex.join(["sudo", "loginctl", "enable-linger", get_own_account()]),
             )
         return ServiceStatus(
             name=name,
@@ -84,7 +84,7 @@ class Systemd:
             self._call("enable", name + self.suffix)
             changes.append("enabled the service")
         # Many systems deny lingering to ordinary users. `query` then reports the fix.
-        linger = ["loginctl", "--no-ask-password", "enable-linger", _get_account()]
+        linger = ["loginctl", "--no-ask-password", "enable-linger", get_own_account()]
         if self._needs_linger() and self._run(linger).returncode == 0:
             changes.append("enabled lingering")
         return changes
@@ -107,7 +107,7 @@ class Systemd:
         return self._format("restart", name)
 
     def _needs_linger(self) -> bool:
-        return self.scope == "user" and not (LINGER_DIRECTORY / _get_account()).exists()
+        return self.scope == "user" and not (LINGER_DIRECTORY / get_own_account()).exists()
 
     def _show(self, name: str) -> dict[str, str]:
         output = self._call("show", f"--property={_PROPERTIES}", name + self.suffix)
@@ -121,10 +121,3 @@ class Systemd:
     def _format(self, action: str, name: str) -> str:
         prefix = ["sudo"] if self.scope == "system" else []
         return shlex.join([*prefix, "systemctl", *self._options, action, name + self.suffix])
-
-
-def _get_account() -> str:
-    try:
-        return pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:
-        return str(os.geteuid())

@@ -14,6 +14,7 @@ from ringrift.doctor import (
     network,
     node,
     ports,
+    service,
     settings,
     storage,
 )
@@ -269,6 +270,13 @@ CHECKS = (
         "sentinel",
         "The sentinel's node responds and has not crashed recently.",
         ports.check_sentinel,
+    ),
+    CheckSpec(
+        "reboot",
+        "node",
+        "reboot",
+        "A service starts this cluster member after a reboot.",
+        service.check_reboot,
     ),
     CheckSpec(
         "certificates",

@@ -30,6 +30,8 @@ from msgspec.structs import replace
 
 from ringrift.build import build_id
 from ringrift.client import Remote
+from ringrift.deploy import service
+from ringrift.deploy.service_spec import Scope, ServiceSpec, get_own_account
 from ringrift.doctor import check, context, engine, machine, ports
 from ringrift.doctor.runner import CheckResult, build_checks, resolve_installation, run_checks
 from ringrift.node.membership import addresses
@@ -37,6 +39,7 @@ from ringrift.node.net import certificates, credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.wire import views
 from tests.node.process_support import free_offset
+from tests.service_support import FakeSystemd
 
 NAMES = ("anvil", "bellows", "crucible")
 DAY_S = 86_400.0
@@ -215,6 +218,15 @@ class Site:
         self.paths.seeds.write_text(json.dumps(seeds))
         self.responses["/status"] = build_status(self.ports)
         self.node = self.serve(self.paths.socket, self.responses)
+        self.systemd = FakeSystemd(directory, patch)
+        self.install_service("system")
+
+    def install_service(self, scope: Scope) -> None:
+        spec = ServiceSpec("ringrift", scope, ("/opt/ringrift",), get_own_account(), self.data)
+        service.install(service.build_manager("systemd", scope), spec, start=False)
+
+    def uninstall_service(self) -> None:
+        service.uninstall(service.build_manager("systemd", "system"), "ringrift")
 
     def _isolate_machine(self) -> None:
         patch = self.patch

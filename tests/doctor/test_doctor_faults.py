@@ -583,6 +583,22 @@ def backup_never_completed(site: Site) -> None:
     site.update(backups=(replace(site.status.backups[0], age_s=None),))
 
 
+@fault("reboot", "warning", "service install --data")
+def no_service(site: Site) -> None:
+    site.uninstall_service()
+
+
+@fault("reboot", "warning", "sudo systemctl enable ringrift.service")
+def service_is_disabled(site: Site) -> None:
+    site.systemd.enabled.clear()
+
+
+@fault("reboot", "warning", "sudo loginctl enable-linger")
+def user_unit_does_not_linger(site: Site) -> None:
+    site.uninstall_service()
+    site.install_service("user")
+
+
 @fault("backups", "failed", "access denied")
 def backup_destination_refuses(site: Site) -> None:
     site.fail_loop("backup", "access denied")
@@ -625,6 +641,18 @@ def test_exposed_status_port_is_mentioned(site: Site) -> None:
     results = site.diagnose("status-port")
     assert not list_flagged(results)
     assert "exposed on 127.0.0.2" in results["status-port"].value
+
+
+def test_ephemeral_worker_needs_no_service(site: Site) -> None:
+    site.uninstall_service()
+    site.update(ephemeral=True)
+    assert site.diagnose("reboot")["reboot"].state == "not applicable"
+
+
+def test_container_needs_no_service(site: Site) -> None:
+    site.patch.setattr("ringrift.deploy.service.detect_manager", lambda: None)
+    site.patch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
+    assert site.diagnose("reboot")["reboot"].state == "not applicable"
 
 
 def test_stopped_member_passes(site: Site) -> None:

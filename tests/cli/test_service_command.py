@@ -1,0 +1,160 @@
+"""`ringrift service` against stand-ins. The integration tests use a real systemd."""
+
+import json
+import plistlib
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pytest
+from in_process import CommandResult, ringrift
+
+from ringrift.cli import service as service_command
+from ringrift.deploy import service
+from ringrift.deploy.service_launchd import Launchd
+from ringrift.deploy.service_spec import ServiceSpec
+from ringrift.deploy.service_unit import read_data_directory
+from tests.service_support import FakeSystemd
+
+AWKWARD = "a b\"c'd%h$HOME\\e\nUser=x"
+
+
+@pytest.fixture
+def data() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="rr-") as directory:
+        Path(directory, "identity.json").touch()
+        yield Path(directory)
+
+
+@pytest.fixture(autouse=True)
+def systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeSystemd:
+    monkeypatch.setattr(service_command, "find_node_processes", lambda _: ([], []))
+    monkeypatch.setattr(service_command, "confirm_stop", lambda *_, **__: None)
+    return FakeSystemd(tmp_path, monkeypatch)
+
+
+def install(data: Path, *options: str | Path) -> CommandResult:
+    return ringrift("service", "install", "--scope", "user", "--data", data, "--json", *options)
+
+
+def test_second_install_changes_nothing(data: Path, systemd: FakeSystemd) -> None:
+    first, second = (json.loads(install(data).stdout) for _ in range(2))
+    assert (first["changed"], second["changed"], systemd.starts) == (True, False, 1)
+    assert second["service"]["running"] and second["service"]["data"] == str(data)
+    assert not second["service"]["survives_reboot"]
+    assert "enable-linger" in second["service"]["obstacle"]["fix"]
+
+
+def test_changed_definition_does_not_restart_the_node(data: Path, systemd: FakeSystemd) -> None:
+    install(data)
+    result = install(data, "--profile", "voter")
+    assert json.loads(result.stdout)["restart_needed"] and systemd.starts == 1
+    assert "systemctl --user restart ringrift.service" in result.stderr
+
+
+def test_node_that_was_started_manually_keeps_running(
+    data: Path, systemd: FakeSystemd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service_command, "find_node_processes", lambda _: ([object()], []))
+    result = install(data)
+    assert (result.returncode, systemd.starts) == (0, 0) and systemd.enabled
+    assert "ringrift stop" in result.stderr
+
+
+def test_failed_start_shows_the_journal(data: Path, systemd: FakeSystemd) -> None:
+    systemd.start_error = "port 8770 is in use"
+    result = install(data)
+    assert result.returncode == 1 and systemd.start_error in result.stderr
+    assert ringrift("service", "status").returncode == 1
+
+
+def test_uninstall_keeps_the_data_and_can_be_repeated(data: Path, systemd: FakeSystemd) -> None:
+    install(data)
+    assert ringrift("service", "status").returncode == 0
+    results = [json.loads(ringrift("service", "uninstall", "--json").stdout) for _ in range(2)]
+    assert [result["changed"] for result in results] == [True, False]
+    assert (data / "identity.json").exists() and not systemd.running
+    assert ringrift("service", "status").returncode == 1
+
+
+def test_other_definitions_are_never_replaced(data: Path) -> None:
+    unit = Path(json.loads(install(data).stdout)["service"]["path"])
+    assert install(data / "other", "--no-start").returncode == 2
+    assert install(data, "--name", "second").returncode == 2
+    unit.write_text("[Service]\n")
+    assert install(data).returncode == ringrift("service", "uninstall").returncode == 2
+    assert unit.read_text() == "[Service]\n"
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        ("--name", "a b"),
+        ("--name", "../x"),
+        ("--account", "root"),
+        ("--profile", "missing"),
+        ("--executable", "/missing"),
+        ("--env-file", "/missing"),
+        ("--join-file", "/missing"),
+        ("--join-file", "rr1.secret"),
+        (),
+    ],
+)
+def test_invalid_request_changes_nothing(
+    data: Path, tmp_path: Path, options: tuple[str, ...]
+) -> None:
+    if not options or options[0] == "--join-file":
+        (data / "identity.json").unlink()
+    result = install(data, *options)
+    assert result.returncode == 2 and "secret" not in result.stderr
+    assert not list(tmp_path.iterdir())
+
+
+def test_paths_stay_text_in_a_unit() -> None:
+    unit = ringrift("service", "print", "--scope", "user", "--data", f"/{AWKWARD}").stdout
+    assert r'''--data "/a b\"c'd%%h$$HOME\\e\x0aUser=x"''' in unit
+    assert "\nUser=" not in unit
+    assert read_data_directory(unit) == Path("/", AWKWARD)
+    assert ringrift("service", "print", "--env-file", "/a\nUser=x").returncode == 2
+
+
+def test_executable_link_is_not_resolved(tmp_path: Path) -> None:
+    (tmp_path / "current").symlink_to("/usr")
+    unit = ringrift("service", "print", "--executable", tmp_path / "current/ringrift").stdout
+    assert f"ExecStart={tmp_path}/current/ringrift node --no-create " in unit
+
+
+def test_paths_stay_text_in_a_property_list() -> None:
+    options = ("--manager", "launchd", "--scope", "system", "--account", "<a&b>")
+    text = ringrift("service", "print", *options, "--data", f"/{AWKWARD}").stdout
+    definition = plistlib.loads(text.encode())
+    assert definition["ProgramArguments"][-1] == f"/{AWKWARD}"
+    assert definition["UserName"] == "<a&b>"
+    assert ringrift("service", "print", *options, "--data", "/a\rb").returncode == 2
+
+
+def test_launchd_loads_a_service_once(data: Path, tmp_path: Path) -> None:
+    loaded: list[str] = []
+
+    def launchctl(command: Sequence[str]) -> subprocess.CompletedProcess[str]:
+        if command[1] == "bootstrap":
+            loaded.append(command[-1])
+        elif command[1] == "bootout":
+            loaded.pop()
+        code = 113 if command[1] == "print" and not loaded else 0
+        return subprocess.CompletedProcess(command, code, "\tstate = running\n\tpid = 77\n", "")
+
+    manager = Launchd("user", launchctl)
+    manager.directory = tmp_path
+    spec = ServiceSpec("ringrift", "user", ("/opt/ringrift",), "ada", data)
+    first, second = (service.install(manager, spec, start=True) for _ in range(2))
+    assert (first.changed, second.changed, second.service.pid) == (True, False, 77)
+    assert loaded == [str(tmp_path / "ringrift.plist")]
+    service.uninstall(manager, "ringrift")
+    assert not loaded and not list(tmp_path.iterdir())
+
+
+def test_service_command_line_never_creates_a_cluster(data: Path) -> None:
+    result = ringrift("node", "--no-create", "--profile", "voter", "--data", data / "empty")
+    assert result.returncode == 2 and not (data / "empty").exists()
