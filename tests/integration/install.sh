@@ -35,3 +35,7 @@ DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $m
 case "$missing" in
     *prometheus*) update-rc.d prometheus disable ;;
 esac
+case "$missing" in
+    *podman*) systemctl --quiet disable podman.socket podman.service podman-restart.service \
+        podman-auto-update.service podman-auto-update.timer || true ;;
+esac
