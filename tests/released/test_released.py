@@ -46,6 +46,7 @@ from ringrift.train.data.shards import read_shard
 from ringrift.train.network.weights import load_weights
 from ringrift.wire.events import NodeStarted
 from ringrift.wire.job import ShardQuality
+from ringrift.wire.votes import verify_votes
 from tests.node.process_support import NodeProcess
 
 HERE = Path(__file__).parent
@@ -245,6 +246,18 @@ def test_format_13_log_keeps_tracks_and_both_selfplay_models(tmp_path: Path) -> 
     assert state.digest() == "f356f252c4e2c7efdd1dbbf5fe3e57766a91e7a92df4d63aafbcc8bec66428c0"
 
 
+def test_format_14_log_keeps_certificates_panels_and_quarantine(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-14", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    champion = state.models.rows[state.configs.rows["hex8_2p"].champion]
+    verify_votes(champion.verdict.certificate)
+    assert state.panels.rows and any(row.is_quarantined for row in state.members.nodes())
+    assert state.digest() == "a9cade34c275a890f8e961cfb500c55a362cc28135d3a3f0969b3a9e44b976f1"
+
+
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
     recovered = recover_fixture("log", tmp_path)
     assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(
@@ -264,7 +277,7 @@ def test_saved_snapshot_loads_with_the_same_contents() -> None:
     assert {name: len(table) for name, table in state.tables().items()} == {
         "charter": 1, "members": 5, "tokens": 6, "sessions": 3, "models": 8, "totals": 1,
         "shards": 25, "configs": 1, "work": 46, "audit": 37, "retired": 0,
-        "settings": 0,
+        "settings": 0, "panels": 0,
     }  # fmt: skip
     assert state.shards.totals_for(CONFIG).games == 483
     assert sum(len(model.matches) for model in state.models.rows.values()) == 5
@@ -274,6 +287,11 @@ def test_saved_snapshot_loads_with_the_same_contents() -> None:
 def test_unset_new_field_does_not_change_row_encoding() -> None:
     for name, table in load(HERE / "cluster.snap").state.tables().items():
         for key, row in table.items():
+            # From 16 declared fields, msgspec writes a longer map header, even if some are unset.
+            room = 1 if row.__struct_config__.array_like else 15 - len(row.__struct_fields__)
+            assert room >= 0, f"{name} is full; add the field to one of its nested structs"
+            if room == 0:
+                continue
             added = [("added", int | UnsetType, UNSET)]
             grown = defstruct(
                 type(row).__name__, added, bases=(type(row),), frozen=True, kw_only=True
