@@ -30,7 +30,7 @@ CONFIG = "hex8_2p"
 IMPORTABLE = ROOT / "tests/released/learn"
 WORKERS = ("old-worker", "new-worker")
 ALL_ACTIONS = {action.__name__ for action in typing.get_args(ActionRequest)}
-NEW_ACTIONS = {"DropGames", "RevokeToken", "TransferModel"}
+NEW_ACTIONS = {"DropGames", "ReleaseNode", "RevokeToken", "TransferModel"}
 READ_COMMANDS = (
     "status",
     "members",
@@ -288,6 +288,7 @@ def exercise_new_actions(operator: Operator) -> None:
         ("token revoke 000000000000", False),
         ("games drop --node unknown", False),
         (f"models transfer {CONFIG}", False),
+        ("operator release old-worker", False),
     ):
         if supported:
             operator.run(command)

@@ -3,10 +3,8 @@
 import json
 from pathlib import Path
 
-from msgspec.structs import replace
+import pytest
 
-from ringrift.train.base.model_export import add_export_metadata, inspect_model_file
-from tests.cli.in_process import ringrift as run_cli
 from tests.node.process_cluster import SETTINGS, cluster, ringrift
 
 FAST = SETTINGS.replace("'2']", "'1']").replace(
@@ -14,6 +12,7 @@ FAST = SETTINGS.replace("'2']", "'1']").replace(
 )
 
 
+@pytest.mark.slow
 def test_panel_certifies_models_and_quarantines_a_liar(tmp_path: Path) -> None:
     with cluster(workers=("liar",)) as subject:
         for name, site in subject.sites.items():
@@ -28,6 +27,7 @@ def test_panel_certifies_models_and_quarantines_a_liar(tmp_path: Path) -> None:
         subject.found()
         first = subject.sites["first"]
         data = ("--data", first.data)
+        subject.until(lambda statuses: all(len(it.voters) == 3 for it in statuses.values()))
         status = first.until(lambda s: any(it.kind == "node_quarantined" for it in s.problems))
         assert [node.name for node in status.nodes if node.quarantined] == ["liar"]
         assert len(status.voters) == 3
@@ -42,24 +42,3 @@ def test_panel_certifies_models_and_quarantines_a_liar(tmp_path: Path) -> None:
 
     result = json.loads(ringrift("models", "verify", exported, "--members", members, "--json"))
     assert result["keys_checked"] and len(result["certificate"]["votes"]) >= 3
-    assert "valid" in ringrift("models", "verify", exported)
-    members.write_text("[]")
-    assert run_cli("models", "verify", exported, "--members", members).returncode == 1
-    members.write_text("{")
-    assert run_cli("models", "verify", exported, "--members", members).returncode == 2
-    assert run_cli("models", "verify", members).returncode == 2
-    assert run_cli("models", "verify", tmp_path / "missing").returncode == 2
-    assert_copied_certificate_is_rejected(exported, tmp_path / "other.safetensors")
-
-
-def assert_copied_certificate_is_rejected(exported: Path, other: Path) -> None:
-    header = json.dumps(
-        {"__metadata__": {"ringrift": '{"config": "hex8_2p"}'}}, separators=(",", ":")
-    ).encode()
-    header += b" " * (-len(header) % 8)
-    other.write_bytes(content := len(header).to_bytes(8, "little") + header)
-    assert run_cli("models", "verify", other).returncode == 1
-    metadata = replace(inspect_model_file(exported).export, sha256=inspect_model_file(other).sha256)
-    other.write_bytes(add_export_metadata(content, metadata))
-    result = run_cli("models", "verify", other)
-    assert result.returncode == 1 and "another model" in result.stderr

@@ -65,6 +65,24 @@ def test_fixed_length_match_plays_all_openings():
     assert result.distinct_games == len({final for block in result.finals for final in block})
 
 
+@pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
+def test_listed_games_replay_the_same_games_as_a_match(config):
+    job = {"config": config, "seed": "2" * 32, "opponent": MODEL}
+    seats, match = int(config[-2]), run_to_completion(openings=4, **job)
+    listed = run(games=tuple(range(4 * seats)), **job)[0].result
+    wins = [sum(listed.wins[at : at + seats]) for at in range(0, 4 * seats, seats)]
+    assert tuple(wins) == match.blocks
+    assert (listed.distinct_openings, listed.distinct_games) == (4, match.distinct_games)
+    sample = (1, 4, 7)
+    replayed = run(games=sample, run_id="3" * 32, **job)[0].result
+    assert replayed.wins == tuple(listed.wins[game] for game in sample)
+
+
+def test_stopped_list_of_games_has_no_result():
+    finished, _ = run(stop_after=3, games=(0, 1))
+    assert finished.partial and finished.result is None
+
+
 def evaluations_per_decision(simulations: int) -> float:
     figures = run(simulations=simulations)[1][-1].figures
     return figures["evaluations_per_s"] / figures["decisions_per_s"]

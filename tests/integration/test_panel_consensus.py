@@ -1,0 +1,107 @@
+"""Four real evaluators behind NAT, one of which falsifies its results, evaluate real models."""
+
+import shutil
+import signal
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from ringrift.engine.caches import cache_directory
+from ringrift.node.state.models import Verdict
+from ringrift.train.base.model_export import inspect_model_file
+from tests.integration.cluster import Cluster, StandaloneNode, is_listening
+from tests.integration.hosts import RINGRIFT, Host, Network, wait_for
+
+CONFIG = "hex8_2p"
+FALSIFIER = Path(__file__).with_name("falsifying_job.py")
+WEAK_MODELS = sorted((Path(__file__).parents[1] / "released/learn/models").glob("*.safetensors"))
+VERDICT_TIMEOUT_S = 1800.0
+OUTAGE_S = 20
+
+
+@pytest.fixture
+def strong_model(network: Network) -> Path:
+    """The first champion of a default node. It is cached, because training takes minutes."""
+    path = cache_directory() / "ringrift-integration" / f"{CONFIG}-champion.safetensors"
+    if not path.exists():
+        node = StandaloneNode(network.add_host("trainer"), "laptop")
+
+        def has_champion() -> bool:
+            return any(row.champion for row in node.state().configs.rows.values())
+
+        wait_for("a model beats the heuristic", has_champion, VERDICT_TIMEOUT_S)
+        node.command("models", "export", "champion", "champion.safetensors")
+        node.host.terminate()
+        path.parent.mkdir(exist_ok=True)
+        shutil.copy(node.host.home / "champion.safetensors", path)
+    return path
+
+
+def start_evaluators(cluster: Cluster) -> list[Host]:
+    hosts = [cluster.add_rented_host(name) for name in ("alpha", "beta", "gamma", "liar")]
+    hosts[-1].env["RINGRIFT_WORKER_COMMAND"] = f"{sys.executable},{FALSIFIER}"
+    for host in hosts:
+        host.env |= {"RINGRIFT_WORKER_KINDS": "evaluation", "RINGRIFT_WORKER_SLOTS": "1"}
+        cluster.start_worker(host, "cpu")
+    wait_for("all evaluators use relays", lambda: all(map(cluster.uses_relays, hosts)))
+    return hosts
+
+
+def import_model(cluster: Cluster, path: Path) -> str:
+    cluster.command("import", str(path))
+    return inspect_model_file(path).sha256
+
+
+def wait_for_second_stage(cluster: Cluster, model: str) -> None:
+    def is_midway() -> bool:
+        panel = cluster.state().panels.find_open(model)
+        return panel is not None and bool(panel.stages) and panel.current is not None
+
+    wait_for("the panel is midway", is_midway, VERDICT_TIMEOUT_S)
+
+
+def wait_for_verdict(cluster: Cluster, model: str) -> Verdict:
+    return wait_for(
+        "a verdict", lambda: cluster.state().models.rows[model].verdict, VERDICT_TIMEOUT_S
+    )
+
+
+def crash_and_restart(host: Host, profile: str) -> None:
+    host.signal_all(signal.SIGKILL)
+    time.sleep(OUTAGE_S)
+    host.start(RINGRIFT, "node", "--profile", profile)
+    wait_for(f"{host.name} restarts", lambda: is_listening(host))
+
+
+def test_panel_outvotes_and_quarantines_a_liar(network: Network, strong_model: Path) -> None:
+    cluster = Cluster(network)
+    cluster.command("config", "set", "promotion.consensus=required")
+    cluster.configure(evaluation_share=1, evaluation_simulations=8)
+    cluster.command("promote", CONFIG, import_model(cluster, WEAK_MODELS[0]))
+    honest, *_, liar = start_evaluators(cluster)
+    leader = cluster.voters[1]
+    cluster.command("operator", "raft", "transfer", leader.name)
+
+    strong = import_model(cluster, strong_model)
+    wait_for_second_stage(cluster, strong)
+    crash_and_restart(leader, "voter")
+    assert wait_for_verdict(cluster, strong).certificate is not None
+
+    weak = import_model(cluster, WEAK_MODELS[1])
+    wait_for("a panel opens", lambda: cluster.state().panels.find_open(weak))
+    crash_and_restart(honest, "cpu")
+    assert wait_for_verdict(cluster, weak).decision == "rejected"
+    assert wait_for_verdict(cluster, import_model(cluster, WEAK_MODELS[2])).decision == "rejected"
+
+    state = cluster.state()
+    assert state.configs.rows[CONFIG].champion == strong
+    assert [row.name for row in state.members.nodes() if row.is_quarantined] == [liar.name]
+    assert len(state.voters) == 3
+    assert "quarantined" in cluster.command("tui", "--once", "--screen", "nodes")
+    cluster.command("models", "export", "champion", "champion.safetensors")
+    (cluster.voters[0].home / "members.json").write_text(cluster.command("members", "--json"))
+    verify = ("models", "verify", "champion.safetensors", "--members", "members.json")
+    print(cluster.voters[0].run(RINGRIFT, *verify))
+    print(cluster.command("events", "--limit", "1000", "--match", "panel"))
