@@ -2,21 +2,31 @@
 
 import sys
 import time
+from contextlib import redirect_stdout
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from cyclopts import Parameter
 
 from ringrift.cli.json_result import json_result
-from ringrift.cli.submit import NodeName, Yes, select_node, submit, submit_with_warnings
+from ringrift.cli.submit import (
+    NodeName,
+    Yes,
+    confirm_warnings,
+    select_node,
+    submit,
+    submit_with_warnings,
+)
 from ringrift.cli.target import (
     LOCAL_NODE,
     AsJson,
     Target,
     fail,
     flag,
+    number,
     open_client,
     parse_duration,
+    print_json,
 )
 from ringrift.wire import actions
 
@@ -26,6 +36,7 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL_S = 0.5
 STALE_POLL_INTERVAL_S = 0.1
+DEFAULT_RESTART_TIMEOUT = "5m"
 
 
 def drain(
@@ -104,11 +115,74 @@ def restart(
     node: NodeName = None,
     /,
     *,
+    all_nodes: Annotated[
+        bool,
+        flag(
+            "Restart every node in turn: non-voters, followers, then the leader. A voter restarts "
+            "only while the others form a quorum.",
+            "--all",
+        ),
+    ] = False,
+    parallel: Annotated[
+        int | None, number("With --all, the non-voters to restart together. Default: 1.", 1, 1000)
+    ] = None,
+    timeout: Annotated[
+        str | None,
+        Parameter(
+            help="With --all, stop if a node is not ready in this time. "
+            f"Default: {DEFAULT_RESTART_TIMEOUT}."
+        ),
+    ] = None,
     yes: Yes = False,
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
     """Shut down a node gracefully so that its sentinel restarts it."""
+    if all_nodes:
+        if node is not None:
+            fail("Specify either a node or --all, not both", 2)
+        duration = DEFAULT_RESTART_TIMEOUT if timeout is None else timeout
+        timeout_s = parse_duration(duration, "--timeout", minimum="1s", maximum="1d")
+        _restart_all(target, timeout_s, parallel or 1, yes=yes, as_json=as_json)
+        return
+    if parallel is not None or timeout is not None:
+        fail("--parallel and --timeout require --all", 2)
     with open_client(target) as client:
         node_id = select_node(client, client.status(), target, node)
         submit_with_warnings(client, actions.RestartNode(node=node_id), yes=yes, as_json=as_json)
+
+
+def _restart_all(
+    target: Target, timeout_s: int, parallel: int, *, yes: bool, as_json: bool
+) -> None:
+    """Run a rolling restart. Exit with code 1 unless every node was restarted."""
+    from ringrift.cli.rolling_restart import RollingRestart, RollingRestartError, check_cluster
+
+    with open_client(target) as client:
+        status = client.status()
+        try:
+            confirm_warnings(check_cluster(status), yes=yes)
+        except RollingRestartError as error:
+            fail(f"{error} No node was restarted", 1)
+        rolling, failure = RollingRestart(client, timeout_s, parallel), None
+        try:
+            with redirect_stdout(sys.stderr if as_json else sys.stdout):
+                rolling.run(status)
+        except RollingRestartError as error:
+            failure = str(error)
+    if as_json:
+        print_json(
+            {
+                "restarted": rolling.restarted,
+                "skipped": rolling.skipped,
+                "remaining": sorted(rolling.remaining),
+                "error": failure,
+            }
+        )
+    summary = f"Restarted {len(rolling.restarted)} of {len(status.nodes)} nodes"
+    if failure is not None:
+        fail(f"{failure} {summary}", 1)
+    if rolling.skipped:
+        fail(f"{summary}; unreachable: {', '.join(rolling.skipped)}", 1)
+    if not as_json:
+        print(f"{summary}.")

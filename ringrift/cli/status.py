@@ -23,6 +23,13 @@ from ringrift.cli.target import (
 )
 from ringrift.cli.work_report import fetch_work
 from ringrift.tui import text
+from ringrift.tui.fleet import (
+    describe_cost,
+    describe_upgrade,
+    format_price,
+    get_upgrade_label,
+    has_hosting,
+)
 from ringrift.tui.summary import build_display_names, event_matches
 from ringrift.wire.setting_names import DISPLAY_NAMES, display_name
 from ringrift.wire.views import EventView, MemberView, StatusView
@@ -73,8 +80,15 @@ def members(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
     if as_json:
         print_json(status.members)
         return
-    rows = (_format_member(member, status) for member in status.members)
-    print("\n".join(format_table(MEMBER_COLUMNS, rows)))
+    columns = MEMBER_COLUMNS + (HOSTING_COLUMNS if has_hosting(status) else ())
+    rows = (_format_member(member, status)[: len(columns)] for member in status.members)
+    print("\n".join(format_table(columns, rows, right=("COST/H",))))
+    totals = {
+        "Cost": describe_cost(status),
+        get_upgrade_label(status): " · ".join(describe_upgrade(status)),
+    }
+    if lines := [f"{label}: {value}" for label, value in totals.items() if value]:
+        print("", *lines, sep="\n")
     if not status.voter_quorum_ok:
         print("This node has no leader, so the list may be out of date.", file=sys.stderr)
 
@@ -91,6 +105,7 @@ MEMBER_COLUMNS = (
     "EPHEMERAL",
     "INSTANCE",
 )
+HOSTING_COLUMNS = ("PROVIDER", "COST/H")
 
 
 def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
@@ -104,6 +119,8 @@ def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
     else:
         liveness = {True: "alive", False: "unreachable", None: "unknown"}[member.alive]
     mode = "quarantined" if member.quarantined else member.mode
+    node = next((node for node in status.nodes if node.id == member.id), None)
+    formats = f"{status.active_format}/{member.supported_format}" if member.supported_format else ""
     return (
         member.id,
         member.role,
@@ -112,9 +129,11 @@ def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
         "revoked" if member.revoked else "left" if member.left else mode,
         member.version or "",
         " ".join(member.addresses),
-        f"{status.active_format}/{member.supported_format}" if member.supported_format else "",
+        f"{status.active_format}/held" if node is not None and node.format_held else formats,
         {True: "yes", False: "no", None: ""}[member.ephemeral],
         member.instance_id or "",
+        "" if node is None else member.provider or text.UNKNOWN,
+        "" if node is None else format_price(member.cost_per_hour),
     )
 
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from ringrift.tui import text
+from ringrift.tui.fleet import describe_cost, describe_upgrade, get_upgrade_label
 from ringrift.tui.summary import summarize_health
 from ringrift.wire.views import NodeView, StatusView, WaitCountView
 
@@ -33,6 +34,7 @@ def list_topics(status: StatusView, names: Mapping[str, str]) -> list[Topic]:
     topics = (
         Topic("Cluster", list(_describe_leadership(status, names))),
         Topic("Nodes", list(_describe_nodes(status, names))),
+        Topic(get_upgrade_label(status), describe_upgrade(status)),
         Topic("Self-play", list(_describe_throughput(status))),
         Topic("Work", list(_describe_queue(status))),
         Topic("Pending", list(_describe_pending(status))),
@@ -90,6 +92,8 @@ def _describe_nodes(status: StatusView, names: Mapping[str, str]) -> Iterator[st
         yield ", ".join(f"{count} {category}" for category, count in totals.items())
     for node in unusual:
         yield f"{names[node.id]}: {', '.join(list_node_conditions(node))}"
+    if cost := describe_cost(status):
+        yield cost
 
 
 def _classify_node(node: NodeView) -> str:

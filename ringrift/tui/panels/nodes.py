@@ -2,7 +2,20 @@
 
 from ringrift.tui import text
 from ringrift.tui.draw import theme
-from ringrift.tui.draw.lines import Line, Span, accent, bad, dim, join, separate, strong, warn
+from ringrift.tui.draw.lines import (
+    Line,
+    Span,
+    accent,
+    bad,
+    dim,
+    fit,
+    good,
+    join,
+    separate,
+    strong,
+    warn,
+)
+from ringrift.tui.fleet import describe_upgrade, format_price, get_upgrade_label
 from ringrift.tui.panels.problems import get_problem_style
 from ringrift.tui.state import ClusterData
 from ringrift.wire.views import NodeView
@@ -123,6 +136,34 @@ def describe_role(data: ClusterData, node: NodeView) -> str:
         node.version or "",
     ]
     return " · ".join(filter(None, parts))
+
+
+def describe_hosting(data: ClusterData, node: NodeView) -> str:
+    """List a node's provider, instance and price, or return an empty string if all are unknown."""
+    instance = next((m.instance_id for m in data.status.members if m.id == node.id), None)
+    if not (node.provider or instance) and node.cost_per_hour is None:
+        return ""
+    parts = [
+        node.provider or "provider unknown",
+        f"instance {instance}" if instance else "",
+        "cost unknown" if node.cost_per_hour is None else f"{format_price(node.cost_per_hour)}/h",
+    ]
+    return " · ".join(filter(None, parts))
+
+
+def format_build(data: ClusterData, node: NodeView) -> Span:
+    """Format a node's build. During an upgrade, mark whether it is the new one."""
+    upgrade, build = data.status.upgrade, node.version or text.UNKNOWN
+    if upgrade is None or upgrade.target is None:
+        return dim(build)
+    return good(f"✓ {build}") if build == upgrade.target else dim(f"○ {build}")
+
+
+def draw_upgrade(data: ClusterData, width: int) -> list[Line]:
+    """Draw the progress of an upgrade, or nothing if there is none."""
+    facts = describe_upgrade(data.status)
+    label = accent(get_upgrade_label(data.status).upper())
+    return [fit(join(" ", label, "  ", separate(facts)), width)] if facts else []
 
 
 def summarize_capacity(data: ClusterData) -> Line:

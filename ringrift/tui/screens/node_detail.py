@@ -127,6 +127,11 @@ def _draw_facts(
             )
         files = f"{detail.files:,}, {text.size(detail.file_bytes)}"
         rows.append([dim("files"), separate([files, sole])])
+    if hosting := nodes.describe_hosting(data, node):
+        rows.append([dim("hosting"), hosting])
+    if data.status.upgrade is not None:
+        hold = dim("holds the state format" if node.format_held else "")
+        rows.append([dim("build"), separate([nodes.format_build(data, node), hold])])
     if node.certificate_expires_s is not None:
         expiry = f"expires in {text.about(node.certificate_expires_s)}"
         rows.append([dim("certificate"), separate([expiry, dim("signer" if node.signer else "")])])

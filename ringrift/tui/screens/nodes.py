@@ -13,6 +13,7 @@ from ringrift.tui.draw.lines import (
     beside,
     dim,
     join,
+    measure,
     panel,
     rule,
     separate,
@@ -21,6 +22,7 @@ from ringrift.tui.draw.lines import (
     strong,
 )
 from ringrift.tui.draw.table import Column, Table
+from ringrift.tui.fleet import describe_cost, format_price, has_hosting, is_upgrading
 from ringrift.tui.page import Frame, Page, toggle_alternate
 from ringrift.tui.panels import nodes
 from ringrift.tui.panels.logs import draw_log_tail
@@ -32,6 +34,8 @@ from ringrift.wire.views import MemberView, NodeView
 
 MAX_GPUS_LISTED: Final = 4
 MAX_JOBS_LISTED: Final = 6
+TITLE_WIDTH: Final = 16
+"""The part of the table's top rule that the title and its margins need."""
 
 
 def draw(frame: Frame) -> list[Line]:
@@ -39,8 +43,10 @@ def draw(frame: Frame) -> list[Line]:
     if frame.state.alternate:
         return frame.draw(frame.arrange(_build_member_table(data)), frame.width, frame.height)
     window = choose_window(frame, HOUR_S)
-    view = frame.arrange(_build_node_table(data, window))
-    table = frame.draw(view, frame.width, frame.height - 3 - frame.gap)
+    view = frame.arrange(_build_node_table(data, window, frame.width))
+    banner = nodes.draw_upgrade(data, frame.width)
+    room = frame.height - 3 - frame.gap - (len(banner) + frame.gap if banner else 0)
+    table = stack(banner, frame.draw(view, frame.width, room), gap=frame.gap)
     if view.current is None or frame.plain:
         return table
     height = frame.height - len(table) - frame.gap
@@ -83,7 +89,14 @@ def _number_column(
     return Column(title, format_cell, value, right=True, drop=drop)
 
 
-def _build_node_table(data: ClusterData, window: Window) -> Table[NodeView]:
+def _summarize_nodes(data: ClusterData, width: int) -> Line:
+    """Total the nodes, their cost and, if it fits beside the title, their capacity."""
+    brief = separate([dim(text.plural(len(data.nodes), "node")), describe_cost(data.status)])
+    full = separate([brief, nodes.summarize_capacity(data)])
+    return full if measure(full) <= width - TITLE_WIDTH else brief
+
+
+def _build_node_table(data: ClusterData, window: Window, width: int) -> Table[NodeView]:
     def format_jobs(node: NodeView) -> Line:
         return join(text.count(node.items), dim(f"/{node.slots}" if node.slots else ""))
 
@@ -91,6 +104,16 @@ def _build_node_table(data: ClusterData, window: Window) -> Table[NodeView]:
         Column("GPU %", _format_gpu_load, nodes.get_gpu_percent, right=True, drop=1),
         Column(
             "GPU GB", _format_gpu_memory, lambda n: (_get_gpu_memory(n) or [None])[0], True, drop=6
+        ),
+    ]
+    hosting_columns: list[Column[NodeView]] = [
+        Column("PROVIDER", lambda node: dim(node.provider or text.UNKNOWN), drop=5),
+        Column(
+            "COST/H",
+            lambda node: nodes.format_optional(format_price(node.cost_per_hour)),
+            lambda node: node.cost_per_hour,
+            right=True,
+            drop=2,
         ),
     ]
     return Table(
@@ -117,6 +140,7 @@ def _build_node_table(data: ClusterData, window: Window) -> Table[NodeView]:
                 lambda node: node.games_per_s,
                 right=True,
             ),
+            *(hosting_columns if has_hosting(data.status) else ()),
             _number_column("RTT", lambda node: node.rtt_ms, 8, " ms"),
             Column(
                 "UP",
@@ -125,12 +149,16 @@ def _build_node_table(data: ClusterData, window: Window) -> Table[NodeView]:
                 right=True,
                 drop=7,
             ),
-            Column("VERSION", lambda node: dim(node.version or text.UNKNOWN), drop=9),
+            Column(
+                "VERSION",
+                lambda node: nodes.format_build(data, node),
+                drop=1 if is_upgrading(data.status) else 9,
+            ),
             Column("HARDWARE", lambda node: dim(nodes.describe_hardware(node)), drop=10),
         ],
         rows=nodes.sort_nodes(data),
         key=lambda node: node.id,
-        note=separate([dim(text.plural(len(data.nodes), "node")), nodes.summarize_capacity(data)]),
+        note=_summarize_nodes(data, width),
         subjects=nodes.list_node_subjects,
         search=lambda node: " ".join(
             (
@@ -139,6 +167,7 @@ def _build_node_table(data: ClusterData, window: Window) -> Table[NodeView]:
                 nodes.format_node_state(data, node).text,
                 nodes.describe_hardware(node),
                 nodes.describe_role(data, node),
+                node.provider or "",
             )
         ),
         is_fault=lambda node: nodes.has_fault(data, node),
@@ -182,6 +211,8 @@ def _draw_preview(frame: Frame, node: NodeView, window: Window, height: int) -> 
     data, width = frame.data, frame.width
     facts = separate([dim(nodes.describe_hardware(node)), dim(nodes.describe_role(data, node))])
     lines = [rule(data.get_name(node.id), width, facts)]
+    if hosting := nodes.describe_hosting(data, node):
+        lines.append(join(" ", dim(hosting)))
     if (problem := data.worst_problems.get(node.id)) is not None:
         lines.append(join(" ", format_problem_title(problem), dim(": "), problem.because))
     if height >= 14:
