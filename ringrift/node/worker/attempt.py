@@ -13,7 +13,6 @@ from pathlib import Path
 import structlog
 import trio
 from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
 
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.health.stages import FETCH_UNIT
@@ -38,7 +37,6 @@ from ringrift.node.state.formats import (
     LEARNING_CONTROLS,
     LOST_FILES,
     REPLICA_TRACKING,
-    SHARD_QUALITY,
 )
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import Item, Payload, SelfplayWork
@@ -54,9 +52,9 @@ from ringrift.node.worker.workspace import (
     InputDownload,
     JobRecovery,
     Workspace,
+    add_shard_metrics,
     claim_directory,
 )
-from ringrift.train.data.shards import read_metrics
 from ringrift.wire.job import (
     Failed,
     Finished,
@@ -412,11 +410,7 @@ class Attempt:
         path = Path(line.path)
         if path.parent != self.claim_dir.out:
             raise JobError(f"shard was written to {path.parent}, outside the output directory")
-        if self._state_format >= SHARD_QUALITY:
-            quality, stats = await self._blocking(partial(read_metrics, path))
-            facts = replace(facts, quality=quality or UNSET)
-            if quality and stats and self._state_format >= LEARNING_CONTROLS:
-                facts = replace(facts, stats=stats)
+        facts = await self._blocking(partial(add_shard_metrics, facts, path, self._state_format))
         command = RegisterShard(item=self.item.id, claim=self.claim, shard=facts)
         _check_bounds(command)
         await self._store_file(path, line.sha256, line.bytes)

@@ -15,6 +15,7 @@ import signal
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -30,7 +31,7 @@ from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
-from ringrift.node.state.formats import encode
+from ringrift.node.state.formats import LEARNING_CONTROLS, SHARD_QUALITY, encode
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Item
@@ -39,7 +40,7 @@ from ringrift.node.worker.inference_server import InferenceServerLauncher
 from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds import HANDLERS
 from ringrift.train.base.artifacts import create_directory
-from ringrift.train.data.shards import RecordError, read_shard
+from ringrift.train.data.shards import RecordError, read_metrics, read_shard
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
 from ringrift.wire.job import JobLine
 
@@ -309,6 +310,17 @@ def read_shard_facts(path: Path) -> ShardFacts:
         raise RecordError(f"shard {path} has invalid metadata: {error}") from error
 
 
+def add_shard_metrics(facts: ShardFacts, path: Path, state_format: int) -> ShardFacts:
+    """Add the quality metrics and game statistics that the shard has and the format allows."""
+    quality, stats = read_metrics(path) if state_format >= SHARD_QUALITY else (None, None)
+    if quality is None:
+        return facts
+    facts = msgspec.structs.replace(facts, quality=quality)
+    if stats is None or state_format < LEARNING_CONTROLS:
+        return facts
+    return msgspec.structs.replace(facts, stats=stats)
+
+
 POLL_INTERVAL_S = 0.1
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("worker")
@@ -318,7 +330,8 @@ class JobRecovery:
     """Recovers unregistered shards from the work directory at boot and after each job.
 
     Shards written before `dedup_horizon_ms(config)` are discarded, because the cluster can no
-    longer determine whether it has already counted them.
+    longer determine whether it has already counted them. `state_format()` limits the metrics
+    that are registered with a shard.
     """
 
     def __init__(
@@ -329,10 +342,11 @@ class JobRecovery:
         blocking: BlockingRunner,
         propose: Callable[[Command], Awaitable[CommitResult]],
         dedup_horizon_ms: Callable[[str], int] = lambda config: 0,
+        state_format: Callable[[], int] = lambda: 1,
     ) -> None:
         self._workspace, self._settings, self._propose = workspace, settings, propose
         self._clock, self._blocking = clock, blocking
-        self._dedup_horizon_ms = dedup_horizon_ms
+        self._dedup_horizon_ms, self._state_format = dedup_horizon_ms, state_format
 
     async def recover_all(self) -> int:
         """Stop orphaned jobs, register their shards and delete their directories.
@@ -390,6 +404,7 @@ class JobRecovery:
             log.warning("recovered shard is too old to register", shard=path.stem)
             await self._blocking(path.unlink)
             return 0
+        facts = await self._blocking(partial(add_shard_metrics, facts, path, self._state_format()))
         await self._blocking(lambda: self._workspace.blobs.add(path, facts.sha256, facts.bytes))
         await self._workspace.publish(facts.sha256)
         command = RegisterShard(item=claim_dir.item, claim=claim_dir.claim, shard=facts)

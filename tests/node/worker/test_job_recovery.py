@@ -19,6 +19,7 @@ from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
+from ringrift.node.state.formats import LEARNING_CONTROLS, SHARD_QUALITY
 from ringrift.node.state.results import Refused, ShardKept
 from ringrift.node.worker.workspace import (
     OFFLINE_ITEM,
@@ -28,7 +29,16 @@ from ringrift.node.worker.workspace import (
     claim_directory,
     list_claim_directories,
 )
-from ringrift.train.data.shards import GameRecord, ShardHeader, write_shard
+from ringrift.train.data.shards import (
+    GameRecord,
+    PackedGame,
+    ShardHeader,
+    pack_as,
+    read_shard,
+    write_packed_shard,
+    write_shard,
+)
+from ringrift.wire.job import GameStats, ShardQuality
 
 FAKE_JOB = Path(__file__).parents[1] / "fake_child.py"
 
@@ -54,11 +64,16 @@ class FakeWorkspace:
         kept = ShardKept(command.shard.sha256, late=True)
         return CommitResult(1, Refused("overlapping games") if self.refuse else kept)
 
-    async def recover_all(self) -> int:
+    async def recover_all(self, state_format: int = 1) -> int:
         settings = WorkerSettings(stop_grace_s=0.3)
         with trio.fail_after(180):
             return await JobRecovery(
-                self, settings, SystemClock(), ThreadRunner(2), self.propose
+                self,
+                settings,
+                SystemClock(),
+                ThreadRunner(2),
+                self.propose,
+                state_format=lambda: state_format,
             ).recover_all()
 
 
@@ -84,6 +99,26 @@ async def test_shards_are_registered_under_original_claim(tmp_path: Path, power:
     assert workspace.proposed[0].shard.steps == 6
     assert all(workspace.blobs.verify(path.stem) for path in paths)
     assert list(list_claim_directories(workspace.directory)) == []
+
+
+@pytest.mark.parametrize("state_format", [SHARD_QUALITY - 1, SHARD_QUALITY, LEARNING_CONTROLS])
+async def test_recovered_shard_has_the_metrics_that_the_format_allows(
+    tmp_path: Path, state_format: int
+) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    claim_dir = claim_directory(workspace.directory, 7, 12)
+    claim_dir.create()
+    plain = write_test_shard(tmp_path, 0)
+    header, games = read_shard(plain, plain.stem)
+    quality = ShardQuality(simulations=8.0, entropy=0.5, repeated=0)
+    stats = GameStats(seat_wins=(3, 0), victories=(3,))
+    write_packed_shard(
+        claim_dir.out, header, [pack_as(PackedGame, game) for game in games], quality, stats
+    )
+    await workspace.recover_all(state_format)
+    facts = workspace.proposed[0].shard
+    assert (facts.quality == quality) == (state_format >= SHARD_QUALITY)
+    assert (facts.stats == stats) == (state_format >= LEARNING_CONTROLS)
 
 
 async def test_interrupted_recovery_is_retried_on_next_boot(tmp_path: Path) -> None:
