@@ -93,7 +93,11 @@ class ViewCache:
             await trio.lowlevel.checkpoint()  # The steps before and after can each take 20 ms.
             status = build_status_view(state, self.models, self.process, observed, problems)
             events = self.changes.detect(status, self.problems.active)
-            self.status = replace(status, election_s=self.changes.election_s)
+            self.status = replace(
+                status,
+                election_s=self.changes.election_s,
+                election_percentiles_s=self.changes.compute_election_percentiles(),
+            )
             self.observed, self._built_at = observed, started
             built.set()
             for event in events:

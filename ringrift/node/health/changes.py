@@ -1,8 +1,10 @@
 """Turn changes in a node's status into events that can be reviewed later. Performs no I/O."""
 
+import math
+from collections import deque
 from collections.abc import Iterable, Iterator
 
-from ringrift.node.health.codes import fetch_circuit_name, link_circuit_name
+from ringrift.node.health.codes import fetch_circuit_name, link_circuit_name, upload_circuit_name
 from ringrift.wire.events import (
     AnyEvent,
     CircuitClosed,
@@ -17,6 +19,9 @@ from ringrift.wire.views import ProblemView, StatusView
 
 MIN_REPORTED_FAILURES = 3
 """Consecutive failures before an open circuit breaker is reported, to ignore transient errors."""
+MAX_ELECTIONS = 100
+"""The number of recent elections from which percentiles are computed."""
+PERCENTILES = (50, 95, 99)
 
 
 class StatusChangeDetector:
@@ -27,11 +32,19 @@ class StatusChangeDetector:
 
     def __init__(self) -> None:
         self.election_s: float | None = None
+        self._elections_s = deque[float](maxlen=MAX_ELECTIONS)
         self._leader: tuple[str, int] | None = None
         self._leader_seen_at: float | None = None
         self._problems: dict[tuple[str, str], ProblemView] = {}
         self._circuit_tiers: dict[str, int | None] = {}
         self._tiers = dict[str, str]()
+
+    def compute_election_percentiles(self) -> dict[str, float] | None:
+        """Return nearest-rank percentiles of recent `election_s` values, or None without any."""
+        ordered = sorted(self._elections_s)
+        if not ordered:
+            return None
+        return {f"p{p}": ordered[math.ceil(p * len(ordered) / 100) - 1] for p in PERCENTILES}
 
     def detect(self, status: StatusView, active: Iterable[ProblemView]) -> list[AnyEvent]:
         """Return the events since the previous call. `active` is `ProblemTracker.active`."""
@@ -41,6 +54,7 @@ class StatusChangeDetector:
             if leader != self._leader and self._leader_seen_at is not None:
                 names = {node.id: node.name for node in status.nodes}
                 self.election_s = max(0.0, status.at - self._leader_seen_at)
+                self._elections_s.append(self.election_s)
                 events.append(
                     LeaderElected(
                         node=names.get(status.leader_id, status.leader_id),
@@ -79,7 +93,8 @@ class StatusChangeDetector:
             yield CircuitClosed(circuit=name)
         may_be_down = [node.id for node in status.nodes if node.restarting]
         may_be_down += [member.id for member in status.members if member.ephemeral]
-        suppressed = {*map(link_circuit_name, may_be_down), *map(fetch_circuit_name, may_be_down)}
+        namers = (link_circuit_name, fetch_circuit_name, upload_circuit_name)
+        suppressed = {name(node) for name in namers for node in may_be_down}
         for name, each in failing.items():
             if name not in self._circuit_tiers:
                 if name in suppressed or each.failures < MIN_REPORTED_FAILURES:

@@ -8,6 +8,7 @@ from enum import StrEnum
 
 _LINK_CIRCUIT_PREFIX = "link to "
 _FETCH_CIRCUIT_PREFIX = "fetch from "
+_UPLOAD_CIRCUIT_PREFIX = "upload to "
 BACKUP_CIRCUIT = "backup"
 RESTART_LOOP = "restart"
 """The background loop that is unhealthy while a fault postpones a restart."""
@@ -64,6 +65,11 @@ def fetch_circuit_name(peer: str) -> str:
     return _FETCH_CIRCUIT_PREFIX + peer
 
 
+def upload_circuit_name(peer: str) -> str:
+    """Return the name of the circuit breaker for uploads to a peer."""
+    return _UPLOAD_CIRCUIT_PREFIX + peer
+
+
 def is_peer_circuit(name: str) -> bool:
-    """Return whether a circuit breaker guards connections to, or downloads from, a peer."""
-    return name.startswith((_LINK_CIRCUIT_PREFIX, _FETCH_CIRCUIT_PREFIX))
+    """Return whether a circuit breaker guards connections to, or file transfers with, a peer."""
+    return name.startswith((_LINK_CIRCUIT_PREFIX, _FETCH_CIRCUIT_PREFIX, _UPLOAD_CIRCUIT_PREFIX))

@@ -106,6 +106,8 @@ class StatusView(View, frozen=True):
         peers: The other current nodes by ID, for monitoring scripts of the previous system.
         upgrade: The progress of an upgrade, or None if all nodes run one build without a hold.
         cost: The cluster's hourly cost, or None if no machine's cost is known.
+        election_percentiles_s: `p50`, `p95` and `p99` of `election_s` over the last 100 elections
+            since this node started, or None if it has observed none.
     """
 
     at: float
@@ -162,3 +164,4 @@ class StatusView(View, frozen=True):
     peers: dict[str, PeerView] | None = None
     upgrade: UpgradeView | None = None
     cost: CostView | None = None
+    election_percentiles_s: dict[str, float] | None = None

@@ -107,3 +107,13 @@ def test_circuit_events_follow_repeated_failures_and_recovery() -> None:
     assert detector.detect(make_status("open", 7, tier=2), ()) == []
     assert detector.detect(make_status("closed", 0), ()) == [CircuitClosed(circuit="training")]
     assert detector.detect(make_status("closed", 0), ()) == []
+
+
+def test_election_percentiles_cover_recent_elections() -> None:
+    detector, at = StatusChangeDetector(), 0.0
+    assert detector.compute_election_percentiles() is None
+    for term, duration_s in enumerate([0, 999, *range(100, 0, -1)]):
+        at += duration_s
+        status = SimpleNamespace(at=at, leader_id="a", term=term, nodes=(), members=(), circuits=())
+        detector.detect(status, ())  # type: ignore[arg-type]
+    assert detector.compute_election_percentiles() == {"p50": 50, "p95": 95, "p99": 99}
