@@ -506,6 +506,7 @@ def _build_member_view(
         port_offset=None if boot is None else _unset_to_none(boot.port_offset),
         quarantined=row.is_quarantined,
         panel_key=row.panel_key,
+        provider_instance_id=hosting.instance_id,
         provider=hosting.provider,
         cost_per_hour=hosting.cost_per_hour,
     )

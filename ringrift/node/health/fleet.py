@@ -15,6 +15,7 @@ class Hosting:
 
     provider: str | None = None
     cost_per_hour: float | None = None
+    instance_id: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +56,8 @@ def summarize_fleet(state: ClusterState, observed: Observation) -> FleetSummary:
         node = node or by_instance_id.get(instance.id)
         if node in nodes:
             joined.add(key)
-            nodes[node] = Hosting(instance.provider, _get_cost(instance, nodes[node].cost_per_hour))
+            cost = _get_cost(instance, nodes[node].cost_per_hour)
+            nodes[node] = Hosting(instance.provider, cost, instance.id)
         else:
             unjoined[key] = _get_cost(instance, unjoined.get(key))
     costs = [hosting.cost_per_hour for hosting in nodes.values()]

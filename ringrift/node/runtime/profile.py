@@ -156,7 +156,7 @@ def _read_profile(path: Path, descendants: tuple[Path, ...] = ()) -> dict[str, _
         ) from error
     except (EOFError, UnicodeDecodeError, zlib.error) as error:
         raise SettingsError(f"the profile {path} is truncated or not a text file") from error
-    text, table = _parse_toml(path, text)
+    text, table = parse_toml(path, text)
     own = {name: fields for name, fields in table.items() if name.lower() != EXTENDS}
     sections = _collect_sections(path, text, own)
     for name in table.keys() - own.keys():
@@ -182,7 +182,7 @@ def _resolve_base(path: Path, where: str, reference: object) -> Path:
         raise SettingsError(f"{where}: {EXTENDS}: {error}") from error
 
 
-def _parse_toml(path: Path, text: str) -> tuple[str, dict[str, object]]:
+def parse_toml(path: Path, text: str) -> tuple[str, dict[str, object]]:
     """Return the parsed text and its table, retrying with word-processor substitutions undone."""
     try:
         return text, _load_bounded_toml(path, text)

@@ -190,6 +190,7 @@ class MemberView(View, frozen=True):
         panel_key: The Ed25519 public key with which it signs evaluation results and votes.
         provider: The name of its hosting provider.
         cost_per_hour: Its price in US dollars.
+        provider_instance_id: The ID of its instance in the latest fleet report.
     """
 
     id: str
@@ -213,6 +214,7 @@ class MemberView(View, frozen=True):
     panel_key: str | None = None
     provider: str | None = None
     cost_per_hour: float | None = None
+    provider_instance_id: str | None = None
 
 
 class SentinelView(View, frozen=True):

@@ -48,6 +48,7 @@ def test_total_counts_each_instance_once_and_reports_unknown_costs():
     }
     status = monitor.run(reports=reports)
     assert status.cost == CostView(per_hour=2.75, known=4, unknown=1)
+    assert {member.provider_instance_id for member in status.members} == {"pod-1", None}
     for views in (status.nodes, status.members):
         assert {view.id: (view.provider, view.cost_per_hour) for view in views} == {
             "n": (None, None),
