@@ -285,4 +285,5 @@ class LocalNode:
             planned_boot=is_planned_restart(self._node.base.options.previous_exit),
             stopping=self._node.exit.requested.is_set(),
             diverged=bool(cluster.divergence),
+            tailnet=cluster.list_tailnet(),
         )

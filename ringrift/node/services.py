@@ -28,6 +28,7 @@ from ringrift.node.leader import build_autopilot_loop
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import build_contact_route, find_witness
 from ringrift.node.lifecycle.role_change import COMPARE_INTERVAL_S, StateDivergence
+from ringrift.node.membership.addresses import TailnetMachine
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.driver import GossipDriver
 from ringrift.node.membership.mdns import Announcement
@@ -112,6 +113,9 @@ class StandaloneServices:
     def soft_states(self) -> Mapping[str, SoftStateRecord]:
         return {}
 
+    def list_tailnet(self) -> Mapping[str, TailnetMachine]:
+        return {}
+
     def loops(self, *_: object) -> list[Loop]:
         return []
 
@@ -128,6 +132,7 @@ class ClusterServices:
     ) -> None:
         identity, replica, clock, bulk = base.identity, base.replica, base.clock, base.bulk
         self._base, self._peers, self._soft_state = base, peers, soft_state
+        self._discovery: Discovery | None = None
         peers.connect(replica, leader_api)
         self.queries = peers.router.queries
         self.gateway, self.key = peers.router.leader_client, peers.key
@@ -169,6 +174,7 @@ class ClusterServices:
             clock=clock,
             blocking=bulk,
             proxy=peers.address.proxy,
+            circuits=base.circuits,
         )
         self.fetch, self.upload = self._fetcher.fetch, self._pusher.try_push
 
@@ -278,7 +284,7 @@ class ClusterServices:
         base, peers = self._base, self._peers
         receipts = UploadReceipts(peers.me, self._state, propose, base.clock)
         port = self._build_peer_app(propose, member_routes, receipts)
-        discovery = self._build_discovery()
+        discovery = self._discovery = self._build_discovery()
         reachability = ReachabilityMonitor(
             peers=peers,
             settings=base.settings.peers,
@@ -323,6 +329,10 @@ class ClusterServices:
             )
             loops.append(Loop("autopilot", pilot, 1.0))
         return loops
+
+    def list_tailnet(self) -> Mapping[str, TailnetMachine]:
+        """Return the machines in the tailnet by IP address, according to the latest poll."""
+        return {} if self._discovery is None else self._discovery.tailnet
 
     def _build_discovery(self) -> Discovery:
         base, peers, at = self._base, self._peers, self._peers.address

@@ -16,8 +16,10 @@ import trio
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.placement import is_ephemeral
+from ringrift.node.health.codes import upload_circuit_name
 from ringrift.node.membership.addresses import Address
 from ringrift.node.net.certificates import read_server_subject
+from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.members import Member
@@ -32,7 +34,10 @@ TIMEOUT = httpx.Timeout(40.0, connect=5.0)
 RETRY_INTERVAL_S = 2.0
 REPORT_INTERVAL_S = 1.0
 FAILURE_TTL_S = 60.0
-"""Seconds for which a failed upload is reported and its target is deprioritized."""
+"""Seconds for which a failed upload is reported and its address is deprioritized."""
+UPLOAD_BACKOFF = BackoffPolicy(first_s=60.0, max_delays_s=(60.0, 300.0), idle_expiry_s=60.0)
+"""How long a node is tried last after all of its addresses failed. It may be the only node that
+can store the file, so it is never skipped."""
 MAX_TARGET_NODES = 8
 
 Target = tuple[str, Address]
@@ -73,7 +78,9 @@ class Pusher:
     clock: Clock
     blocking: BlockingRunner
     proxy: Proxy | None = None
+    circuits: CircuitBreakers = field(default_factory=CircuitBreakers)
     last_error: str = ""
+    _last_error_at: float = -math.inf
     _all_failed: bool = False
     _pushed: int = 0
     _refused: int = 0
@@ -89,7 +96,7 @@ class Pusher:
         while True:
             cutoff = self.clock.now() - FAILURE_TTL_S
             self._failed_at = {key: at for key, at in self._failed_at.items() if at > cutoff}
-            if not self._failed_at:
+            if self._last_error_at <= cutoff:
                 self.last_error, self._all_failed = "", False
             reason = self.last_error or f"files uploaded to peers: {self._pushed}"
             reporter.report(self.metrics(), reason, healthy=not self._all_failed)
@@ -111,7 +118,9 @@ class Pusher:
             self._running.pop(sha256).set()
 
     async def _try_targets(self, sha256: str) -> bool:
-        for target in sorted(self.targets(), key=lambda key: self._failed_at.get(key, -math.inf)):
+        targets = sorted(self.targets(), key=self._rank)
+        last_target = {target[0]: target for target in targets}
+        for target in targets:
             node, address = target[0], Place(*target[1])
             try:
                 failure = await self._upload(sha256, node, address)
@@ -119,14 +128,27 @@ class Pusher:
                 failure = str(error) or type(error).__name__
             if not failure:
                 self._pushed += 1
+                self.circuits.forget(upload_circuit_name(node))
                 self.last_error, self._all_failed = "", False
                 return True
             self._refused += 1
-            self._failed_at[target] = self.clock.now()
+            self._failed_at[target] = self._last_error_at = self.clock.now()
             self.last_error = f"upload to {node} at {address} failed: {failure}"
             log.info("upload failed", sha256=sha256, reason=self.last_error)
+            if target == last_target[node]:
+                self._open_circuit(node, f"{address}: {failure}")
         self._all_failed = bool(self.last_error)
         return False
+
+    def _rank(self, target: Target) -> tuple[bool, float]:
+        state = self.circuits.state(upload_circuit_name(target[0]), self.clock.now())
+        return state == "open", self._failed_at.get(target, -math.inf)
+
+    def _open_circuit(self, node: str, reason: str) -> None:
+        """Replace the failures of a node's addresses with its breaker, which can be reset."""
+        self._failed_at = {key: at for key, at in self._failed_at.items() if key[0] != node}
+        name = upload_circuit_name(node)
+        self.circuits.record_failure(name, reason, self.clock.now(), UPLOAD_BACKOFF)
 
     async def _upload(self, sha256: str, node: str, address: Place) -> str:
         """Upload a file to one address. Return the error, or an empty string on success."""

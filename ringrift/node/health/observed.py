@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from ringrift.node.health.reports import ReceivedReport
+from ringrift.node.membership.addresses import TailnetMachine
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.pipeline.allocation import NO_SHARES, Shares
@@ -56,6 +57,7 @@ class Observation:
         joined: Whether the cluster has recorded this boot.
         planned_boot: Whether this boot follows a planned restart.
         settings: The effective settings, if known.
+        tailnet: The machines that the local Tailscale client knows, by IP address.
     """
 
     me: str
@@ -92,6 +94,7 @@ class Observation:
     unreachable: frozenset[str] = frozenset()
     restarting: frozenset[str] = frozenset()
     settings: Settings | None = None
+    tailnet: Mapping[str, TailnetMachine] = field(default_factory=dict[str, TailnetMachine])
 
     def current_voters(self, state: ClusterState) -> tuple[str, ...]:
         """Return the current voters, even if `state` has not caught up with the Raft log."""

@@ -37,6 +37,7 @@ from ringrift.node.health.stalls import (
     merge_stalls,
     newest_shard_hash,
 )
+from ringrift.node.health.tailscale import find_tailscale_problems
 from ringrift.node.health.upgrade import find_forgotten_holds
 from ringrift.node.pipeline.expiry import TimeoutTracker
 from ringrift.node.state.state import ClusterState
@@ -55,6 +56,7 @@ REPORT_AFTER_S: dict[str, float] = {
     "too_few_evaluators": 60.0,
     "work_waits": 60.0,
     "work_late": 180.0,
+    "tailscale_relayed": 300.0,
 }
 """Reporting delay for each kind of problem, which filters out transient conditions."""
 ESCALATE_AFTER_S: dict[str, float] = {
@@ -304,6 +306,7 @@ def find_problems(
     yield from find_collapses(state, observed)
     yield from find_panel_problems(state, observed, names)
     yield from find_fleet_problems(observed, names)
+    yield from find_tailscale_problems(state, observed, names)
     yield from find_forgotten_holds(state, observed, names)
     explained = set[tuple[str, str]]()
     for found in (

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from ringrift.node.health.names import join_names, member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.reachability import FIRST_CONTACT_S, SILENCE_S
+from ringrift.node.health.tailscale import Outage, explain_outage
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import FixStep, ProblemView
@@ -140,13 +141,14 @@ def diagnose_unreachable_node(
             FixStep(text="Then revoke it", command=revoke, voter=True),
         ]
     standing = observed.standings.get(row.id)
+    outage = explain_outage(observed, row, name) or Outage("it does not respond")
     return ProblemView(
         kind="node_away",
         severity="problem" if critical else "warning",
         what=f"{name} is unreachable",
-        because="it does not respond",
+        because=outage.because,
         so=effect,
-        fix=(_suggest_recovery(observed, row.id, name), *removal),
+        fix=(*outage.fix, _suggest_recovery(observed, row.id, name), *removal),
         subject="node",
         about=row.id,
         since_s=None if standing is None else standing.since_s,

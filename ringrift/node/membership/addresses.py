@@ -14,8 +14,9 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
 from functools import partial
 from typing import Literal, TypeVar
 
@@ -355,6 +356,10 @@ class _Machine(msgspec.Struct):
     online: bool = msgspec.field(default=False, name="Online")
     ips: list[str] | None = msgspec.field(default=None, name="TailscaleIPs")
     name: str = msgspec.field(default="", name="DNSName")
+    active: bool = msgspec.field(default=False, name="Active")
+    direct_address: str | None = msgspec.field(default=None, name="CurAddr")
+    expired: bool = msgspec.field(default=False, name="Expired")
+    key_expiry: str | None = msgspec.field(default=None, name="KeyExpiry")
 
 
 class _Status(msgspec.Struct):
@@ -362,6 +367,23 @@ class _Status(msgspec.Struct):
     tun: bool = msgspec.field(default=True, name="TUN")
     me: _Machine | None = msgspec.field(default=None, name="Self")
     peers: dict[str, _Machine] | None = msgspec.field(default=None, name="Peer")
+
+
+@dataclass(frozen=True, slots=True)
+class TailnetMachine:
+    """One machine in the tailnet.
+
+    Attributes:
+        online: Whether it is connected to Tailscale's coordination server.
+        expired: Whether its node key has expired.
+        key_expires_at: When its node key expires, in Unix seconds, or None if it never does.
+        is_direct: Whether traffic to it avoids Tailscale's relays, or None without recent traffic.
+    """
+
+    online: bool
+    expired: bool = False
+    key_expires_at: float | None = None
+    is_direct: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -374,6 +396,7 @@ class Tailnet:
         online: Number of those machines that are online.
         userspace_ips: This machine's tailnet addresses in userspace mode, where no interface has
             them.
+        by_address: The machines, including this one, by tailnet IP address.
     """
 
     reason: str
@@ -382,6 +405,7 @@ class Tailnet:
     online: int = 0
     userspace: bool = False
     userspace_ips: tuple[str, ...] = ()
+    by_address: Mapping[str, TailnetMachine] = field(default_factory=dict[str, TailnetMachine])
 
 
 def parse_tailscale_status(data: bytes, port: int) -> Tailnet:
@@ -402,7 +426,8 @@ def parse_tailscale_status(data: bytes, port: int) -> Tailnet:
     machines = (status.peers or {}).values()
     online = [machine for machine in machines if machine.online]
     # Skip commercial exit nodes: there can be hundreds, and none run ringrift.
-    candidates = [machine for machine in online if not machine.name.endswith(EXIT_NODE_SUFFIX)]
+    others = [machine for machine in machines if not machine.name.endswith(EXIT_NODE_SUFFIX)]
+    candidates = [machine for machine in others if machine.online]
     hints = tuple(
         Hint(address, port, None, "tailscale")
         for machine in candidates[:MAX_MACHINES]
@@ -410,11 +435,31 @@ def parse_tailscale_status(data: bytes, port: int) -> Tailnet:
         if address not in local
     )
     reason = f"{len(online)} of {len(machines)} other machines in the tailnet are online"
+    by_address = {
+        address: _describe_machine(machine)
+        for machine in (*others[:MAX_MACHINES], *filter(None, [status.me]))
+        for address in _parse_machine_ips(machine)
+    }
+    tailnet = Tailnet(reason, hints, len(machines), len(online), by_address=by_address)
     if status.tun:
-        return Tailnet(reason, hints, len(machines), len(online))
+        return tailnet
     reason += "; in userspace mode they are reachable only through peers.proxy"
     own_ips = tuple(_parse_machine_ips(status.me))
-    return Tailnet(reason, hints, len(machines), len(online), userspace=True, userspace_ips=own_ips)
+    return replace(tailnet, reason=reason, userspace=True, userspace_ips=own_ips)
+
+
+def _describe_machine(machine: _Machine) -> TailnetMachine:
+    try:
+        expires_at = datetime.fromisoformat(machine.key_expiry or "").timestamp()
+    except (ValueError, OverflowError):
+        expires_at = None
+    return TailnetMachine(
+        online=machine.online,
+        expired=machine.expired,
+        # Go encodes a missing time as the year 1.
+        key_expires_at=expires_at if expires_at is not None and expires_at > 0 else None,
+        is_direct=bool(machine.direct_address) if machine.active and machine.online else None,
+    )
 
 
 async def query_tailscale(

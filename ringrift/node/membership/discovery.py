@@ -13,6 +13,7 @@ from ringrift.node.membership import addresses as tailscale
 from ringrift.node.membership.addresses import (
     AddressBook,
     Hint,
+    TailnetMachine,
     TailscaleError,
     list_local_addresses,
     parse_seeds,
@@ -58,6 +59,8 @@ class Discovery:
         self._clock, self._blocking, self._programs = clock, blocking, programs
         self.userspace_ips: tuple[str, ...] = ()
         """This machine's tailnet addresses, if Tailscale runs without a network interface."""
+        self.tailnet: Mapping[str, TailnetMachine] = {}
+        """The machines in the tailnet by IP address, or none if Tailscale is unavailable."""
         book.replace("static", parse_seeds(settings.seeds, me.port), clock.now())
 
     def loops(self) -> list[Loop]:
@@ -75,9 +78,10 @@ class Discovery:
             try:
                 net = await tailscale.query_tailscale(self._me.port, self._clock, self._programs)
             except TailscaleError as error:
+                self.tailnet = {}
                 pulse.report(reason=str(error), healthy=False)
             else:
-                self.userspace_ips = net.userspace_ips
+                self.userspace_ips, self.tailnet = net.userspace_ips, net.by_address
                 self._add_hints(net.hints)
                 pulse.report({"machines": net.machines, "online": net.online}, net.reason)
             await self._clock.sleep(POLL_INTERVAL_S)

@@ -28,6 +28,7 @@ from ringrift.node.runtime.loops import Wakeup
 from ringrift.node.state.members import MAX_RELAYS, Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire import peer as p
+from ringrift.wire.join import Place
 from ringrift.wire.raft import RaftMessage
 
 MIN_VOTER_RELAYS = 2
@@ -181,7 +182,7 @@ class Mesh:
         Returns:
             The stream, or None on failure, and the error to report if no stable link results.
         """
-        reason = f"connection timed out after {DIAL_TIMEOUT_S:g} s"
+        reason = f"connection to {Place(*address)} timed out after {DIAL_TIMEOUT_S:g} s"
         try:
             with self._clock.move_on_after(DIAL_TIMEOUT_S):
                 return await self._policy.dial(peer, address), "the peer closed the connection"

@@ -67,6 +67,13 @@ async def test_upload_falls_back_to_next_target(cluster: BlobCluster) -> None:
         await pusher.push(sha256)
         assert relay.store.has(sha256)
         assert pusher.metrics() == {"pushed": 1, "refused": 1}
+        (circuit,) = pusher.circuits.views(pusher.clock.now())
+        assert (circuit.name, circuit.state) == ("upload to offline", "open")
+        await pusher.push(sha256)  # The open breaker moves the node to the end.
+        assert pusher.metrics() == {"pushed": 2, "refused": 1}
+        pusher.circuits.reset(circuit.name)
+        await pusher.push(sha256)
+        assert pusher.metrics() == {"pushed": 3, "refused": 2}
 
 
 async def test_blob_is_not_uploaded_to_wrong_node(cluster: BlobCluster) -> None:
@@ -89,6 +96,7 @@ async def test_blob_is_not_uploaded_to_wrong_node(cluster: BlobCluster) -> None:
         await pusher.push(sha256)
     assert (other.store.has(sha256), relay.store.has(sha256)) == (False, True)
     assert pusher.metrics() == {"pushed": 1, "refused": 1}
+    assert pusher.circuits.counts(0.0) == (0, 0)  # Another address of the node worked.
 
 
 async def test_invalid_uploads_are_rejected_and_cleaned_up(cluster: BlobCluster) -> None:
