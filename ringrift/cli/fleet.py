@@ -9,7 +9,42 @@ from cyclopts import App
 
 from ringrift.cli.commands import Command
 
-SUBCOMMANDS: Final[tuple[Command, ...]] = ()
+SUBCOMMANDS: Final = (
+    Command(
+        "deploy",
+        "fleet_deploy:deploy",
+        "Install ringrift over SSH and run the hosts as one cluster.",
+        "Creates the cluster if needed, joins new hosts, installs their services and applies "
+        "changed settings. A second run changes nothing. Exits 1 if a host failed or is "
+        "unreachable; the other hosts are still deployed.",
+    ),
+    Command(
+        "status",
+        "fleet_status:status",
+        "Show the service, readiness and release of each host.",
+        "Uses SSH, so it works when nodes do not respond. Exits 1 unless every node is ready.",
+    ),
+    Command(
+        "restart",
+        "fleet_upgrade:restart",
+        "Restart or start services over SSH.",
+        "Restarts one host at a time, and stops before a restart that would lose the quorum.",
+    ),
+    Command(
+        "upgrade",
+        "fleet_upgrade:upgrade",
+        "Upgrade all hosts without losing the quorum.",
+        "Installs side by side, then restarts a canary, the workers, the followers and the leader. "
+        "A node that does not become ready is switched back, and the upgrade stops. Run the "
+        "command again to resume. The state format is held until `ringrift fleet finalize`.",
+    ),
+    Command(
+        "finalize",
+        "fleet_upgrade:finalize",
+        "End an upgrade by adopting the newest state format.",
+        "Releases that do not support that format can no longer run in the cluster.",
+    ),
+)
 
 app = App(name="fleet")
 for command in SUBCOMMANDS:

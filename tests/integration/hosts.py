@@ -49,6 +49,7 @@ class Host:
         self.launcher: tuple[str, ...] = ()
         self._stack = network.stack
         self._namespace = namespace = network.create_namespace(name)
+        self.enter = ("ip", "netns", "exec", namespace)
         ip(f"-n {network.switch} link add port{number} type veth peer name eth0 netns {namespace}")
         ip(f"-n {network.switch} link set port{number} master br0 up")
         ip(f"-n {namespace} address add {self.address}/24 dev eth0")
@@ -57,7 +58,7 @@ class Host:
 
     def run(self, *command: str | Path, stdin: str = "") -> str:
         result = subprocess.run(
-            ["ip", "netns", "exec", self._namespace, *command],
+            [*self.enter, *command],
             input=stdin,
             env=self.env,
             cwd=self.home,
@@ -71,7 +72,7 @@ class Host:
     def start(self, *command: str | Path) -> None:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                ["ip", "netns", "exec", self._namespace, *self.launcher, *command],
+                [*self.enter, *self.launcher, *command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -1,0 +1,87 @@
+"""`ringrift fleet deploy`: take SSH-reachable hosts to a running cluster."""
+
+from typing import Annotated
+
+from cyclopts import Parameter
+
+from ringrift.build import PACKAGE
+from ringrift.cli.fleet_hosts import (
+    DEFAULT_INVENTORY,
+    DEFAULT_TIMEOUT,
+    DryRun,
+    InventoryFile,
+    ReadyTimeout,
+    exit_on_fleet_error,
+    log,
+    parse_timeout,
+    require_inventory,
+    run_and_report,
+)
+from ringrift.cli.table import format_table
+from ringrift.cli.target import AsJson, flag, print_json
+from ringrift.deploy.fleet import Fleet, RefusedRequestError
+from ringrift.deploy.inventory import Inventory
+from ringrift.deploy.provision import Deployment
+from ringrift.deploy.release import Release, build_release, load_release
+
+
+def deploy(
+    inventory: InventoryFile = DEFAULT_INVENTORY,
+    *,
+    source: Annotated[
+        str | None,
+        Parameter(
+            help="Wheel, checkout or git URL to install on new hosts. Default: the release of the "
+            "deployed hosts, or else the checkout that this command runs from."
+        ),
+    ] = None,
+    check: Annotated[bool, flag("Only validate the inventory. No host is contacted.")] = False,
+    dry_run: DryRun = False,
+    timeout: ReadyTimeout = DEFAULT_TIMEOUT,
+    as_json: AsJson = False,
+) -> None:
+    """Install ringrift on the inventory's hosts, and run them as one cluster."""
+    timeout_s, hosts = parse_timeout(timeout), require_inventory(inventory)
+    if check:
+        _print_inventory(hosts, as_json)
+        return
+    had_root_key = hosts.root_key.exists()
+
+    def run(fleet: Fleet) -> None:
+        deployment = Deployment(fleet, hosts, release, _build_own_checkout, timeout_s)
+        if dry_run:
+            deployment.preview()
+        else:
+            deployment.run()
+
+    with exit_on_fleet_error():
+        release = None if source is None else load_release(source)
+        succeeded = run_and_report(hosts, run, as_json=as_json)
+    if not had_root_key and hosts.root_key.exists():
+        log(
+            f"\nThe root key is in {hosts.root_key}. Keep it secret and back it up.\n"
+            "Next: `ringrift fleet status`, or `~/.local/bin/ringrift tui` on any host."
+        )
+    if not succeeded:
+        raise SystemExit(1)
+
+
+def _build_own_checkout() -> Release:
+    checkout = PACKAGE.parent
+    if not (checkout / "pyproject.toml").is_file():
+        raise RefusedRequestError(
+            "This ringrift does not run from a checkout. Pass a wheel or git URL with --source"
+        )
+    log(f"Building a wheel from {checkout}")
+    return build_release(checkout)
+
+
+def _print_inventory(inventory: Inventory, as_json: bool) -> None:
+    """Print the hosts, without their variables, which may hold secrets."""
+    fields = ("name", "role", "address", "user", "port", "profile")
+    hosts = [{field: getattr(host, field) for field in fields} for host in inventory.hosts]
+    if as_json:
+        print_json({"timing": inventory.timing, "hosts": hosts})
+        return
+    rows = [[str(value or "default") for value in host.values()] for host in hosts]
+    print("\n".join(format_table([field.upper() for field in fields], rows)))

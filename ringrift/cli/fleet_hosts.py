@@ -1,0 +1,112 @@
+"""Options, connections and reports shared by the `ringrift fleet` commands that use SSH."""
+
+import sys
+import textwrap
+import time
+from collections.abc import Callable, Generator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Annotated, Final
+
+from cyclopts import Parameter
+
+from ringrift.cli.table import format_table
+from ringrift.cli.target import fail, flag, parse_duration, print_json
+from ringrift.deploy.fleet import Fleet, FleetError, HostReport, RefusedRequestError, Runtime
+from ringrift.deploy.inventory import Inventory, InventoryError
+from ringrift.deploy.inventory_file import load_inventory
+from ringrift.deploy.ssh import SshTransport
+from ringrift.wire.text import printable_lines
+
+DEFAULT_INVENTORY: Final = Path("hosts.toml")
+DEFAULT_TIMEOUT: Final = "5m"
+
+InventoryFile = Annotated[
+    Path, Parameter(help="Inventory: a TOML file, or the previous system's distributed_hosts.yaml.")
+]
+DryRun = Annotated[bool, flag("Connect and show the planned changes, but make none.")]
+ReadyTimeout = Annotated[str, Parameter(help="Time that each node has to become ready.")]
+
+
+def log(message: str) -> None:
+    """Print progress on standard error, in one write because hosts run in parallel."""
+    print(f"{printable_lines(message)}\n", end="", file=sys.stderr, flush=True)
+
+
+RUNTIME: Final = Runtime(time.monotonic, time.sleep, log)
+
+
+def parse_timeout(text: str) -> int:
+    """Parse `--timeout` into seconds, or exit with code 2."""
+    return parse_duration(text, "--timeout", minimum="10s", maximum="2h")
+
+
+def require_inventory(path: Path) -> Inventory:
+    """Load an inventory, or exit with code 2."""
+    try:
+        return load_inventory(path, log)
+    except InventoryError as error:
+        fail(str(error), 2)
+
+
+@contextmanager
+def exit_on_fleet_error() -> Generator[None]:
+    """Exit with code 2 for an invalid request, or 1 if the command could not be completed."""
+    try:
+        yield
+    except FleetError as error:
+        fail(str(error), 2 if isinstance(error, RefusedRequestError) else 1)
+
+
+def open_fleet(inventory: Inventory) -> closing[Fleet]:
+    """Return a context manager for the inventory's hosts, which are contacted on first use."""
+    return closing(Fleet({host.name: SshTransport(host) for host in inventory.hosts}, RUNTIME))
+
+
+def run_and_report(
+    inventory: Inventory, command: Callable[[Fleet], object], *, as_json: bool
+) -> bool:
+    """Run a command and print the result for each host. Return whether no host failed.
+
+    Raises:
+        FleetError: The command stopped. The results so far are printed first.
+    """
+    with open_fleet(inventory) as fleet:
+        reports = list(fleet.reports.values())
+        try:
+            command(fleet)
+        except FleetError as error:
+            if any(report.outcome != "unchanged" for report in reports) or as_json:
+                _print_reports(reports, str(error), as_json)
+            raise
+        except KeyboardInterrupt:
+            log("Interrupted. Run the same command again to resume.")
+            raise
+    _print_reports(reports, None, as_json)
+    return not any(report.error for report in reports)
+
+
+def print_errors(reports: list[HostReport]) -> None:
+    """Print the full error of each host that has one."""
+    for report in reports:
+        if report.error is not None:
+            print(f"\n{report.host}:\n{textwrap.indent(printable_lines(report.error), '  ')}")
+
+
+def _print_reports(reports: list[HostReport], error: str | None, as_json: bool) -> None:
+    if as_json:
+        changed = any(report.changes for report in reports)
+        ok = error is None and not any(report.error for report in reports)
+        print_json({"ok": ok, "changed": changed, "error": error, "hosts": reports})
+    else:
+        rows = [(report.host, report.outcome, _summarize(report)) for report in reports]
+        print("\n".join(format_table(("HOST", "RESULT", "DETAILS"), rows)))
+        print_errors(reports)
+    sys.stdout.flush()
+
+
+def _summarize(report: HostReport) -> str:
+    """Return the pending changes or else the last change. Progress has shown the other changes."""
+    if report.pending:
+        return f"to do: {', '.join(report.pending)}"
+    return report.changes[-1].partition("\n")[0] if report.changes else ""

@@ -1,0 +1,59 @@
+"""A host's configuration and the paths that follow from it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from ringrift.deploy.agent.system import AgentError, read_json
+
+DEFAULT_DATA_PARENT = "~/.local/share/ringrift"
+
+
+class Layout:
+    """The files of one host, given its entry in the inventory."""
+
+    def __init__(self, config: dict[str, Any]) -> None:
+        self.name: str = config["name"]
+        self.scope: str = config["service"]
+        self.port_offset: int = config["port_offset"]
+        self.env: dict[str, str] = config["env"]
+        self.install_env: dict[str, str] = config["install_env"]
+        self.profile: str | None = config["profile"] and str(Path(config["profile"]).expanduser())
+
+        self.root = Path(config["install_dir"]).expanduser()
+        self.releases = self.root / "releases"  # one virtual environment for each release
+        self.current = self.root / "current"  # a link to the release that the service starts
+        self.previous = self.root / "previous"  # a link to the release before the last upgrade
+        self.tools = self.root / "tools"  # uv, if the host has none
+        self.snapshots = self.root / "snapshots"
+        self.lock = self.root / "lock"
+        self.env_file = self.root / "node.env"
+        self.applied = self.root / "service.json"  # the options of the installed service
+        self.trial = self.root / "trial.json"  # how to undo a switch that is not yet confirmed
+        self.stale = self.root / "restart-needed"  # the invocation that has outdated settings
+        self.root_key = self.root / "root-key.pem"  # until the operator's machine has saved it
+        self.executable = self.current / "bin" / "ringrift"
+
+        data = config["data"] or read_json(self.applied).get("data")
+        self.data = Path(data).expanduser() if data else _find_data_directory()
+        self.format_hold = self.data / "format-hold"
+
+    def linked_release(self, link: Path) -> str | None:
+        """Return the name of the release that `link` points to, if any."""
+        return link.readlink().name if link.is_symlink() else None
+
+
+def is_member(data: Path) -> bool:
+    """Return whether a data directory holds a cluster member, and not a standalone node."""
+    return (data / "identity.json").exists() and (data / "tls" / "node.pem").exists()
+
+
+def _find_data_directory() -> Path:
+    """Return the directory of this user's existing member, or the default for a new member."""
+    parent = Path(DEFAULT_DATA_PARENT).expanduser()
+    members = sorted(filter(is_member, parent.glob("*")))
+    if len(members) > 1:
+        found = ", ".join(map(str, members))
+        raise AgentError(f"found several members ({found}); choose one with the field `data`")
+    return members[0] if members else parent / "node"

@@ -1,0 +1,114 @@
+"""Run commands and replace files on the host."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+COMMAND_TIMEOUT_S = 300
+MAX_ERROR_LINES = 8
+
+
+class AgentError(Exception):
+    """An operation failed. `exit_code` is set if a command caused the failure."""
+
+    def __init__(self, message: str, exit_code: int | None = None) -> None:
+        super().__init__(message)
+        self.exit_code = exit_code
+
+
+def run(
+    description: str,
+    command: Sequence[str | Path],
+    *,
+    env: Mapping[str, str] | None = None,
+    stdin: str = "",
+    timeout_s: int = COMMAND_TIMEOUT_S,
+) -> str:
+    """Run a command without a shell and return its output.
+
+    Args:
+        description: What the command does, as the subject of an error message.
+        command: The program and its arguments. Other users can see these, so they hold no secrets.
+        env: Variables to add to the environment.
+        stdin: The command's input.
+        timeout_s: Seconds until the command is killed.
+
+    Raises:
+        AgentError: The command is missing, timed out or failed.
+    """
+    try:
+        result = subprocess.run(
+            command,
+            env={**os.environ, **(env or {})},
+            input=stdin,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            timeout=timeout_s,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise AgentError(f"{description} timed out after {timeout_s} s") from None
+    except OSError as error:
+        raise AgentError(f"{description} failed: {command[0]}: {error.strerror}") from None
+    if result.returncode != 0:
+        lines = (result.stderr.strip() or result.stdout.strip()).splitlines()[-MAX_ERROR_LINES:]
+        reason = "\n".join(lines) or f"exit code {result.returncode}"
+        raise AgentError(f"{description} failed: {reason}", result.returncode)
+    return result.stdout
+
+
+def write_file(path: Path, content: str | bytes) -> None:
+    """Atomically and durably replace a file that only this user can read."""
+    partial = path.with_name(f"{path.name}.partial")
+    with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+        file.write(content.encode() if isinstance(content, str) else content)
+        file.flush()
+        os.fsync(file.fileno())
+    _rename_durably(partial, path)
+
+
+def write_link(path: Path, target: Path) -> None:
+    """Atomically and durably replace a symbolic link."""
+    partial = path.with_name(f"{path.name}.partial")
+    partial.unlink(missing_ok=True)
+    partial.symlink_to(target)
+    _rename_durably(partial, path)
+
+
+def read_text(path: Path) -> str | None:
+    """Return the contents of a file, or None if it does not exist."""
+    try:
+        return path.read_text(encoding="utf-8", errors="replace")
+    except FileNotFoundError:
+        return None
+
+
+def read_json(path: Path) -> dict[str, Any]:
+    """Return the object in a JSON file, which is empty if the file does not exist."""
+    try:
+        return json.loads(read_text(path) or "{}")
+    except ValueError as error:
+        raise AgentError(f"{path} is damaged: {error}") from None
+
+
+def read_arguments(pid: int) -> list[str]:
+    """Return the command line of a process, which is empty if the process has exited."""
+    try:
+        return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).split("\0")[:-1]
+    except OSError:
+        return []
+
+
+def _rename_durably(source: Path, destination: Path) -> None:
+    source.replace(destination)
+    directory = os.open(destination.parent, os.O_RDONLY)
+    try:
+        os.fsync(directory)
+    finally:
+        os.close(directory)

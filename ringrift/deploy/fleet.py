@@ -1,0 +1,192 @@
+"""Run operations on the inventory's hosts in parallel, and record the result for each host."""
+
+import threading
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, Literal
+
+import msgspec
+
+from ringrift.deploy.host import HostError, HostState, Transport, UnreachableError
+from ringrift.wire.actions import ActionReply, ActionRequest
+from ringrift.wire.decoding import convert
+
+POLL_INTERVAL_S: Final = 1.0
+LOCK_TIMEOUT_S: Final = 150.0
+"""Long enough for a host to finish the restart of a command that was just interrupted."""
+CALL_TIMEOUT_S: Final = 900.0
+TIMEOUTS_S: Final = {"inspect": 60.0, "install": 7_500.0}
+
+Outcome = Literal["unchanged", "changed", "pending", "failed", "unreachable"]
+
+
+class FleetError(Exception):
+    """A command cannot continue."""
+
+
+class RefusedRequestError(FleetError):
+    """A request is invalid for this fleet, and repeating it will not help."""
+
+
+class HostReport(msgspec.Struct):
+    """What a command did on one host.
+
+    Attributes:
+        host: The host's name.
+        outcome: `pending` means that changes remain, as after a dry run or a stopped rollout.
+        changes: The changes that were made.
+        pending: The changes that were not made.
+        error: Why the host failed or is unreachable.
+    """
+
+    host: str
+    outcome: Outcome = "unchanged"
+    changes: list[str] = msgspec.field(default_factory=list[str])
+    pending: list[str] = msgspec.field(default_factory=list[str])
+    error: str | None = None
+
+
+def run_in_threads(tasks: Sequence[Callable[[], None]]) -> None:
+    """Run tasks concurrently and raise the first exception. Ctrl-C does not wait for them."""
+    errors = list[BaseException]()
+
+    def run(task: Callable[[], None]) -> None:
+        try:
+            task()
+        except BaseException as error:  # noqa: BLE001 - raised again below
+            errors.append(error)
+
+    threads = [threading.Thread(target=run, args=(task,), daemon=True) for task in tasks]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    if errors:
+        raise errors[0]
+
+
+@dataclass(frozen=True, slots=True)
+class Runtime:
+    """The clock, output and concurrency that fleet commands use."""
+
+    now: Callable[[], float]
+    sleep: Callable[[float], None]
+    log: Callable[[str], None]
+    run_all: Callable[[Sequence[Callable[[], None]]], None] = run_in_threads
+
+
+class Fleet:
+    """The hosts during one command. A host that has failed gets no further work."""
+
+    def __init__(self, transports: Mapping[str, Transport], runtime: Runtime) -> None:
+        self.runtime = runtime
+        self.reports = {name: HostReport(name) for name in transports}
+        self._transports = transports
+
+    def close(self) -> None:
+        """Disconnect from all hosts."""
+        self.runtime.run_all([transport.close for transport in self._transports.values()])
+
+    def call(self, host: str, operation: str, /, **arguments: object) -> Any:
+        """Run one of the agent's operations. Raises `HostError`."""
+        timeout_s = TIMEOUTS_S.get(operation, CALL_TIMEOUT_S)
+        return self._transports[host].call(operation, arguments, timeout_s)
+
+    def inspect(self, host: str) -> HostState:
+        """Return a host's current state. Raises `HostError`."""
+        try:
+            return convert(self.call(host, "inspect"), HostState)
+        except msgspec.ValidationError as error:
+            raise HostError(f"the node's status is invalid: {error}") from None
+
+    def act(self, host: str, action: ActionRequest) -> ActionReply:
+        """Submit an action through a host's node. Raises `HostError`."""
+        reply = self.call(host, "submit_action", action=msgspec.to_builtins(action))
+        return convert(reply, ActionReply)
+
+    def observe(self) -> dict[str, HostState]:
+        """Return the state of each host that can be inspected, in the order of the inventory."""
+        states = dict[str, HostState]()
+
+        def inspect(host: str) -> None:
+            states[host] = self.inspect(host)
+
+        hosts = [name for name, report in self.reports.items() if report.outcome != "unreachable"]
+        while True:
+            states.clear()
+            self.runtime.run_all([partial(self._attempt, inspect, host) for host in hosts])
+            if len(states) == len(hosts):
+                return {host: states[host] for host in hosts}
+            # The other states became outdated while the failed hosts timed out.
+            hosts = [host for host in hosts if host in states]
+
+    def begin(self, *, lock: bool) -> dict[str, HostState]:
+        """Observe the hosts and check that they are one cluster. Lock them if `lock` is set.
+
+        Raises:
+            RefusedRequestError: The hosts belong to different clusters.
+            FleetError: Another command holds a lock.
+        """
+        states = self.observe()
+        clusters = {state.cluster[:8]: name for name, state in states.items() if state.cluster}
+        if len(clusters) > 1:
+            found = ", ".join(f"{name} to {cluster}" for cluster, name in clusters.items())
+            raise RefusedRequestError(
+                f"The hosts belong to different clusters: {found}. List each cluster in its own "
+                "inventory, or set `data` to a new directory to join again"
+            )
+        for name, state in states.items():
+            if state.obstacle is not None:
+                self.fail(name, HostError(state.obstacle))
+        if not lock:
+            return states
+        self.run_on(states, self._lock)
+        return self.observe()
+
+    def run_on(self, hosts: Iterable[str], task: Callable[[str], None]) -> None:
+        """Run a task for each usable host in parallel. A `HostError` fails only its own host."""
+        self.runtime.run_all([partial(self._attempt, task, host) for host in self.usable(hosts)])
+
+    def usable(self, hosts: Iterable[str]) -> list[str]:
+        """Return those of `hosts` that have not failed."""
+        return [host for host in hosts if self.reports[host].error is None]
+
+    def record(self, host: str, change: str) -> None:
+        """Record and print a change."""
+        report = self.reports[host]
+        report.changes.append(change)
+        if report.error is None:
+            report.outcome = "changed"
+        self.runtime.log(f"{host}: {change}")
+
+    def defer(self, hosts: Collection[str], change: str) -> None:
+        """Record a change that was not made."""
+        for host in self.usable(hosts):
+            self.reports[host].pending.append(change)
+            self.reports[host].outcome = "pending"
+
+    def fail(self, host: str, error: HostError) -> None:
+        """Record that a host failed. Its first error is kept."""
+        report = self.reports[host]
+        if report.outcome != "unreachable":
+            report.outcome = "unreachable" if isinstance(error, UnreachableError) else "failed"
+        if report.error is None:
+            report.error = str(error)
+            self.runtime.log(f"{host}: {report.outcome}: {report.error.splitlines()[0]}")
+
+    def _attempt(self, task: Callable[[str], None], host: str) -> None:
+        try:
+            task(host)
+        except HostError as error:
+            self.fail(host, error)
+
+    def _lock(self, host: str) -> None:
+        if self.call(host, "lock"):
+            return
+        self.runtime.log(f"{host}: waiting for another fleet command to finish")
+        deadline = self.runtime.now() + LOCK_TIMEOUT_S
+        while not self.call(host, "lock"):
+            if self.runtime.now() >= deadline:
+                raise FleetError(f"Another `ringrift fleet` command is changing {host}")
+            self.runtime.sleep(POLL_INTERVAL_S)

@@ -1,0 +1,271 @@
+"""The hosts of a cluster, and the validation of their fields."""
+
+import difflib
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Literal, cast, get_args
+
+import msgspec
+
+from ringrift.node.runtime.profile import is_path, load_settings, sanitize_name
+from ringrift.node.runtime.settings import SECTIONS, SettingsError
+from ringrift.node.runtime.variables import SETTINGS, variable_name
+from ringrift.wire.decoding import convert
+from ringrift.wire.join import Timing
+from ringrift.wire.text import escape_controls
+
+MAX_VOTERS: Final = 7
+MAX_PORT_OFFSET: Final = 50_000
+MAX_ECHOED_CHARS: Final = 80
+DEFAULT_ROOT_KEY: Final = "ringrift-root.pem"
+
+# Neither may start with a hyphen or hold shell syntax, because a ProxyCommand expands them.
+_ADDRESS = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*|[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*")
+_USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*")
+_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+
+Table = dict[str, object]
+
+
+class InventoryError(ValueError):
+    """An inventory is invalid. Each line of the message names a host and a field."""
+
+
+class HostSpec(msgspec.Struct, frozen=True, kw_only=True):
+    """A host in the inventory.
+
+    Attributes:
+        name: The name of the host and of its cluster member.
+        address: The host name, IP address or `~/.ssh/config` alias to connect to.
+        user: The SSH user, which also runs the node.
+        port: The SSH port.
+        identity_file: The SSH private key on the operator's machine.
+        role: The role with which the host joins.
+        profile: A built-in profile, or a profile's path on the host.
+        data: The data directory. By default, that of an existing member, or a new one.
+        install_dir: The directory for releases.
+        service: The scope of the systemd service.
+        port_offset: The node's `--port-offset`.
+        env: The node's environment variables, including those that stand for `settings`.
+        install_env: Environment variables for uv and pip.
+    """
+
+    name: str
+    address: str
+    user: str | None = None
+    port: int | None = None
+    identity_file: str | None = None
+    role: Literal["voter", "node"] = "node"
+    profile: str | None = None
+    data: str | None = None
+    install_dir: str = "~/.local/opt/ringrift"
+    service: Literal["system", "user"] = "system"
+    port_offset: int = 0
+    env: dict[str, str] = msgspec.field(default_factory=dict[str, str])
+    install_env: dict[str, str] = msgspec.field(default_factory=dict[str, str])
+
+
+@dataclass(frozen=True, slots=True)
+class Inventory:
+    """A valid inventory. `root_key` is a file on the operator's machine."""
+
+    hosts: tuple[HostSpec, ...]
+    timing: Timing
+    root_key: Path
+
+
+_TABLE_FIELDS: Final = ("settings", "env", "install_env")
+_HOST_FIELDS: Final = (*HostSpec.__struct_fields__[1:], "settings")
+_CHOICES: Final = {"role": ("voter", "node"), "service": ("system", "user")}
+_RANGES: Final = {"port": (1, 65_535), "port_offset": (0, MAX_PORT_OFFSET)}
+
+
+class _FieldError(ValueError):
+    def __init__(self, field: str, problem: str) -> None:
+        super().__init__(f"field {field}: {problem}")
+
+
+def build_inventory(document: Mapping[str, object], directory: Path) -> Inventory:
+    """Validate a parsed inventory.
+
+    Args:
+        document: The tables `cluster`, `defaults` and `hosts`.
+        directory: The base of relative paths on the operator's machine.
+
+    Raises:
+        InventoryError: Lists the first mistake of each host.
+    """
+    try:
+        _reject_unknown(document, ("cluster", "defaults", "hosts"))
+        timing, root_key = _read_cluster(_require_table("cluster", document.get("cluster", {})))
+        defaults = _require_table("defaults", document.get("defaults", {}))
+        _reject_unknown(defaults, _HOST_FIELDS, "defaults.")
+        entries = _require_table("hosts", document.get("hosts", {}))
+    except _FieldError as error:
+        raise InventoryError(str(error)) from None
+    hosts, errors = list[HostSpec](), list[str]()
+    for name, entry in entries.items():
+        try:
+            hosts.append(_build_host(name, defaults, _require_table("hosts", entry), directory))
+        except _FieldError as error:
+            errors.append(f"host {quote(name)}, {error}")
+    if errors := errors or _find_conflicts(hosts):
+        raise InventoryError("\n".join(errors))
+    return Inventory(tuple(hosts), timing, _resolve_local(root_key, directory))
+
+
+def quote(value: object) -> str:
+    """Format a value from the inventory for a message."""
+    if isinstance(value, dict | list):
+        return "a table" if isinstance(value, dict) else "a list"
+    return repr(value)[:MAX_ECHOED_CHARS]
+
+
+def _read_cluster(table: Table) -> tuple[Timing, str]:
+    _reject_unknown(table, ("timing", "root_key"), "cluster.")
+    timing = _require_choice("cluster.timing", table.get("timing", "lan"), get_args(Timing))
+    root_key = _require_text("cluster.root_key", table.get("root_key", DEFAULT_ROOT_KEY))
+    return cast(Timing, timing), root_key
+
+
+def _build_host(name: str, defaults: Table, entry: Table, directory: Path) -> HostSpec:
+    if sanitize_name(name) != name:
+        example = sanitize_name(name)
+        raise _FieldError("name", f"use up to 48 letters, digits, - and _, as in {example!r}")
+    _reject_unknown(entry, _HOST_FIELDS)
+    given = {"address": name, **defaults, **entry}
+    fields = {
+        field: _check_field(field, value, directory)
+        for field, value in given.items()
+        if field not in _TABLE_FIELDS
+    }
+    env, install_env = dict[str, str](), dict[str, str]()
+    for table in (defaults, entry):
+        env |= _read_settings(table.get("settings", {})) | _read_variables("env", table)
+        install_env |= _read_variables("install_env", table)
+    host = convert({**fields, "name": name, "env": env, "install_env": install_env}, HostSpec)
+    _check_node_settings(host)
+    return host
+
+
+def _check_field(field: str, value: object, directory: Path) -> object:
+    if field in _CHOICES:
+        return _require_choice(field, value, _CHOICES[field])
+    if field in _RANGES:
+        low, high = _RANGES[field]
+        number = str(value).strip() if isinstance(value, int | str) else ""
+        if not (re.fullmatch("[0-9]{1,5}", number) and low <= int(number) <= high):
+            raise _FieldError(field, f"expected a number from {low} to {high}, got {quote(value)}")
+        return int(number)
+    text = _require_text(field, value)
+    if field == "address" and not _ADDRESS.fullmatch(text):
+        expected = "expected a host name or IP address, without the user and port"
+        raise _FieldError(field, f"{expected}, got {quote(text)}")
+    if field == "user" and not _USER.fullmatch(text):
+        raise _FieldError(field, f"expected a user name, got {quote(text)}")
+    is_remote_path = field in ("data", "install_dir") or (field == "profile" and is_path(text))
+    if is_remote_path and not text.startswith(("/", "~/")):
+        expected = "expected a path on the host that starts with / or ~/"
+        raise _FieldError(field, f"{expected}, got {quote(text)}")
+    return str(_resolve_local(text, directory)) if field == "identity_file" else text
+
+
+def _read_settings(value: object) -> dict[str, str]:
+    """Convert `settings.SECTION.FIELD` values to the variables that override them."""
+    env, sections = dict[str, str](), _require_table("settings", value)
+    _reject_unknown(sections, SECTIONS, "settings.")
+    for section, table in sections.items():
+        prefix = variable_name(section, "")
+        known = [name.removeprefix(prefix).lower() for name in SETTINGS if name.startswith(prefix)]
+        fields = _require_table(f"settings.{section}", table)
+        _reject_unknown(fields, known, f"settings.{section}.")
+        for field, setting in fields.items():
+            items = cast("list[object]", setting) if isinstance(setting, list) else [setting]
+            texts = [_format_scalar(f"settings.{section}.{field}", item) for item in items]
+            env[variable_name(section, field)] = ",".join(texts)
+    return env
+
+
+def _read_variables(field: str, entry: Table) -> dict[str, str]:
+    variables = _require_table(field, entry.get(field, {}))
+    for name in variables:
+        if not _VARIABLE.fullmatch(name):
+            raise _FieldError(field, f"{quote(name)} is not a valid variable name")
+    return {name: _format_scalar(f"{field}.{name}", value) for name, value in variables.items()}
+
+
+def _format_scalar(field: str, value: object) -> str:
+    """Format a variable's value. Errors do not show it, because it may be a secret."""
+    if not isinstance(value, str | int | float):
+        raise _FieldError(field, "expected a string, a number, true or false")
+    text = str(value).lower() if isinstance(value, bool) else str(value)
+    if escape_controls(text) != text:
+        raise _FieldError(field, "contains a control character or invalid UTF-8")
+    return text
+
+
+def _check_node_settings(host: HostSpec) -> None:
+    """Load the node's settings. A profile that is stored on the host is checked there."""
+    profile = "laptop" if host.profile is None or is_path(host.profile) else host.profile
+    field = "profile"
+    try:
+        load_settings(profile, {})
+        field = "settings"
+        settings = load_settings(profile, host.env)
+    except SettingsError as error:
+        raise _FieldError(field, str(error)) from None
+    if host.role == "voter" and (settings.peers.inbound is False or settings.node.ephemeral):
+        raise _FieldError("role", "a voter must accept inbound connections and cannot be ephemeral")
+
+
+def _find_conflicts(hosts: list[HostSpec]) -> list[str]:
+    if not hosts:
+        return ["field hosts: no host is listed; add a table such as [hosts.gpu-1]"]
+    errors, seen = list[str](), dict[tuple[str, int], str]()
+    for host in hosts:
+        first = seen.setdefault((host.address.lower(), host.port or 22), host.name)
+        if first != host.name:
+            errors.append(f"host {host.name!r}, field address: the same as that of {first!r}")
+    voters = [host.name for host in hosts if host.role == "voter"]
+    if not voters:
+        errors.append('field role: no host is a voter; set role = "voter" on three hosts')
+    errors += [
+        f"host {name!r}, field role: a cluster has at most {MAX_VOTERS} voters"
+        for name in voters[MAX_VOTERS:]
+    ]
+    return errors
+
+
+def _resolve_local(text: str, directory: Path) -> Path:
+    return Path.home() / text[2:] if text.startswith("~/") else directory / text
+
+
+def _require_table(field: str, value: object) -> Table:
+    if not isinstance(value, dict):
+        raise _FieldError(field, "expected a table of fields")
+    return cast(Table, value)
+
+
+def _require_text(field: str, value: object) -> str:
+    if not isinstance(value, str) or not value.strip() or escape_controls(value) != value:
+        raise _FieldError(field, f"expected one line of text, got {quote(value)}")
+    return value.strip()
+
+
+def _require_choice(field: str, value: object, choices: tuple[str, ...]) -> str:
+    choice = value.strip().lower() if isinstance(value, str) else ""
+    if choice not in choices:
+        raise _FieldError(field, f"expected {' or '.join(choices)}, got {quote(value)}")
+    return choice
+
+
+def _reject_unknown(table: Mapping[str, object], known: Iterable[str], prefix: str = "") -> None:
+    names = sorted(known)
+    for field in table:
+        if field not in names:
+            close = difflib.get_close_matches(field.lower(), names, n=1)
+            hint = f"did you mean {close[0]}?" if close else f"expected one of {', '.join(names)}"
+            shown = escape_controls(field[:MAX_ECHOED_CHARS])
+            raise _FieldError(f"{prefix}{shown}", f"unknown field; {hint}")

@@ -1,0 +1,50 @@
+"""Read an inventory from a TOML file, or from the previous system's YAML file."""
+
+import zlib
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from ringrift.bounded import MIB
+from ringrift.deploy.inventory import Inventory, InventoryError, build_inventory
+from ringrift.deploy.inventory_legacy import convert_legacy, rename_fields
+from ringrift.engine.terminal.textfile import open_text
+from ringrift.node.runtime.profile import _parse_toml as parse_toml
+from ringrift.node.runtime.settings import SettingsError
+
+MAX_INVENTORY_BYTES: Final = MIB
+LEGACY_SUFFIXES: Final = (".yaml", ".yml")
+
+
+def load_inventory(path: Path, notify: Callable[[str], None]) -> Inventory:
+    """Read and validate an inventory, without contacting any host.
+
+    Args:
+        path: The file. Its suffix selects the format.
+        notify: Receives messages about the parts of a legacy file that are ignored.
+
+    Raises:
+        InventoryError: The file is unreadable or invalid. Each line starts with the path.
+    """
+    is_legacy = path.suffix.lower() in LEGACY_SUFFIXES
+    try:
+        with open_text(path, MAX_INVENTORY_BYTES) as file:
+            text = file.read()
+        if is_legacy:
+            conversion = convert_legacy(text)
+            document = conversion.document
+            for note in conversion.notes:
+                notify(note)
+        else:
+            _, document = parse_toml(path, text)
+        return build_inventory(document, path.absolute().parent)
+    except OSError as error:
+        reason = error.strerror or error
+        raise InventoryError(f"Cannot read the inventory {path}: {reason}") from None
+    except (EOFError, UnicodeError, zlib.error):
+        raise InventoryError(f"The inventory {path} is truncated or not a text file") from None
+    except SettingsError as error:
+        raise InventoryError(str(error)) from None
+    except InventoryError as error:
+        message = rename_fields(str(error)) if is_legacy else str(error)
+        raise InventoryError("\n".join(f"{path}: {line}" for line in message.split("\n"))) from None

@@ -1,0 +1,228 @@
+"""Take the inventory's hosts to a running cluster. Each step can be repeated safely."""
+
+import os
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final
+
+from ringrift.bounded import MIB, read_bounded
+from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, RefusedRequestError
+from ringrift.deploy.host import HostError, HostState, find_cluster_status
+from ringrift.deploy.inventory import Inventory
+from ringrift.deploy.provision_plan import (
+    Plan,
+    Step,
+    find_fleet_release,
+    find_obstacle,
+    plan_deployment,
+)
+from ringrift.deploy.release import Release
+from ringrift.deploy.rollout import await_ready, restart_hosts
+from ringrift.deploy.staging import fetch_release, install_release
+from ringrift.node.net.credentials import write_private_file
+from ringrift.wire.actions import CreateToken
+
+TOKEN_LIFETIME_S: Final = 900
+JOIN_RETRY_S: Final = 3.0
+RETRYABLE_EXIT_CODE: Final = 1
+
+
+class Deployment:
+    """One run of `ringrift fleet deploy`.
+
+    Args:
+        fleet: The hosts.
+        inventory: Their desired configuration.
+        release: The release for hosts that have none. Default: the release of the other hosts.
+        build_default: Returns the release if no host has one.
+        timeout_s: The time that each node has to join, and then to become ready.
+    """
+
+    def __init__(
+        self,
+        fleet: Fleet,
+        inventory: Inventory,
+        release: Release | None,
+        build_default: Callable[[], Release],
+        timeout_s: float,
+    ) -> None:
+        self._fleet, self._inventory, self._timeout_s = fleet, inventory, timeout_s
+        self._release, self._build_default = release, build_default
+        self._specs = {host.name: host for host in inventory.hosts}
+
+    def preview(self) -> None:
+        """Record the steps as pending, without changing anything. Raises `FleetError`."""
+        plan = self._start(self._fleet.begin(lock=False))
+        for host, steps in plan.steps.items():
+            for step in steps:
+                self._fleet.defer([host], step.value)
+
+    def run(self) -> None:
+        """Deploy all hosts that can be deployed. Raises `FleetError`."""
+        fleet = self._fleet
+        states = fleet.begin(lock=True)
+        plan = self._start(states)
+        if hosts := _select(plan, Step.INSTALL):
+            fleet.run_on(hosts, partial(self._install, release=self._choose_release(states)))
+
+        # Each phase is planned again, so that another voter signs if the chosen voter fails.
+        plan = self._plan(fleet.observe())
+        self._apply(plan, [host for host in plan.steps if host not in _select(plan, Step.JOIN)])
+        for role in ("voter", "node"):  # A token holds only the addresses of the current voters.
+            plan = self._plan(fleet.observe())
+            hosts = [host for host in _select(plan, Step.JOIN) if self._specs[host].role == role]
+            self._apply(plan, hosts)
+        plan = self._plan(fleet.observe())
+        self._apply(plan, _select(plan, Step.AUTHORIZE))
+
+        restart_hosts(fleet, _select(plan, Step.RESTART), self._timeout_s)
+        fleet.run_on(plan.steps, self._await_member)
+
+    def _start(self, states: Mapping[str, HostState]) -> Plan:
+        for host, state in states.items():
+            if obstacle := find_obstacle(state):
+                self._fleet.fail(host, HostError(obstacle))
+        plan = self._plan(states)
+        directory = self._inventory.root_key.parent
+        if _select(plan, Step.SAVE_ROOT_KEY) and not os.access(directory, os.W_OK | os.X_OK):
+            raise RefusedRequestError(
+                f"Cannot write the root key to {directory}. Set cluster.root_key to a file in a "
+                "writable directory"
+            )
+        for warning in plan.warnings:
+            self._fleet.runtime.log(f"Warning: {warning}")
+        current = find_fleet_release(states)
+        if self._release is not None and current not in (None, self._release.name):
+            self._fleet.runtime.log(
+                f"Warning: deployed hosts keep their release, {current}. To change it, run "
+                "`ringrift fleet upgrade`."
+            )
+        return plan
+
+    def _plan(self, states: Mapping[str, HostState]) -> Plan:
+        has_root_key = os.path.lexists(self._inventory.root_key)
+        usable = self._fleet.usable(states)
+        return plan_deployment(self._inventory, states, usable, has_root_key=has_root_key)
+
+    def _choose_release(self, states: Mapping[str, HostState]) -> Release:
+        if self._release is not None:
+            return self._release
+        name = find_fleet_release(states)
+        return self._build_default() if name is None else fetch_release(self._fleet, states, name)
+
+    def _install(self, host: str, release: Release) -> None:
+        install_release(self._fleet, host, release)
+        self._fleet.call(host, "self_test", release=release.name, state_format=1)
+        self._fleet.call(host, "select", release=release.name)
+
+    def _apply(self, plan: Plan, hosts: list[str]) -> None:
+        """Run the steps of some hosts, except restarts, which need the quorum guard."""
+        fleet = self._fleet
+        # The other hosts' steps may need the root key.
+        fleet.run_on(_select(plan, Step.CREATE, hosts), self._create_cluster)
+        fleet.run_on(_select(plan, Step.SAVE_ROOT_KEY, hosts), self._save_root_key)
+        joining = _select(plan, Step.JOIN, hosts)
+        tokens = self._create_tokens(joining)
+
+        def apply(host: str) -> None:
+            steps = plan.steps[host]
+            if Step.JOIN in steps:
+                self._join(host, tokens[host])
+            if Step.CONFIGURE in steps:
+                fleet.call(host, "configure")
+                fleet.record(host, "configured the service")
+            try:
+                if Step.AUTHORIZE in steps:
+                    self._authorize(host)
+            finally:  # The cluster needs this voter even if it cannot sign.
+                if Step.START in steps:
+                    fleet.call(host, "restart")
+                    fleet.record(host, "started")
+
+        fleet.run_on(hosts, apply)
+        fleet.run_on(joining, self._await_member)
+
+    def _create_cluster(self, host: str) -> None:
+        self._fleet.call(host, "create_cluster", timing=self._inventory.timing)
+        self._fleet.record(host, "created the cluster")
+
+    def _save_root_key(self, host: str) -> None:
+        key, path = self._fleet.call(host, "read_root_key"), self._inventory.root_key
+        if not os.path.lexists(path):
+            try:
+                write_private_file(path, key.encode())
+            except OSError as error:
+                raise HostError(f"cannot write {path}: {error.strerror}") from None
+        elif self._read_root_key() != key:
+            raise HostError(f"{path} holds another root key; move it away or set cluster.root_key")
+        self._fleet.call(host, "delete_root_key")
+        self._fleet.record(host, f"moved the root key to {path}")
+
+    def _read_root_key(self) -> str:
+        path = self._inventory.root_key
+        try:
+            return read_bounded(path, MIB).decode(errors="replace")
+        except OSError as error:
+            raise HostError(
+                f"a signer needs the root key, but {path} cannot be read ({error.strerror}); "
+                "put it there or set cluster.root_key"
+            ) from None
+
+    def _authorize(self, host: str) -> None:
+        self._fleet.call(host, "authorize_signer", root_key=self._read_root_key())
+        self._fleet.record(host, "authorized as a signer")
+
+    def _create_tokens(self, hosts: list[str]) -> dict[str, str]:
+        """Return a single-use token for each host, waiting for a leader. Other hosts fail."""
+        fleet, tokens = self._fleet, dict[str, str]()
+        deadline = fleet.runtime.now() + self._timeout_s
+        while missing := [host for host in fleet.usable(hosts) if host not in tokens]:
+            states = fleet.observe()
+            try:
+                if (view := find_cluster_status(states)) is None:
+                    raise HostError("the cluster has no leader")
+                for host in missing:
+                    request = CreateToken(role=self._specs[host].role, lifetime_s=TOKEN_LIFETIME_S)
+                    tokens[host] = fleet.act(view[0], request).token or ""
+            except HostError as error:
+                is_running = any(state.has_process for state in states.values())
+                if not is_running or fleet.runtime.now() >= deadline:
+                    for host in (host for host in missing if host not in tokens):
+                        fleet.fail(host, HostError(f"cannot create a join token: {error}"))
+                else:
+                    fleet.runtime.sleep(POLL_INTERVAL_S)
+        return tokens
+
+    def _join(self, host: str, token: str) -> None:
+        runtime = self._fleet.runtime
+        deadline, reported = runtime.now() + self._timeout_s, False
+        while True:
+            try:
+                self._fleet.call(host, "join_cluster", token=token)
+                break
+            except HostError as error:
+                if error.exit_code != RETRYABLE_EXIT_CODE or runtime.now() >= deadline:
+                    raise
+                if not reported:
+                    runtime.log(f"{host}: retrying. {error}")
+                reported = True
+            runtime.sleep(JOIN_RETRY_S)
+        self._fleet.record(host, f"joined as a {self._specs[host].role}")
+
+    def _await_member(self, host: str) -> None:
+        """Wait until a node is ready and, if it is meant to vote, is one of the Raft voters."""
+        fleet = self._fleet
+        deadline = fleet.runtime.now() + self._timeout_s
+        while True:
+            await_ready(fleet, host, self._timeout_s)
+            state = fleet.inspect(host)
+            if not state.votes or (state.status and state.node_id in state.status.voters):
+                return
+            if fleet.runtime.now() >= deadline:
+                raise HostError("it has not become a voter; check that its peer port is open")
+            fleet.runtime.sleep(POLL_INTERVAL_S)
+
+
+def _select(plan: Plan, step: Step, among: list[str] | None = None) -> list[str]:
+    hosts = plan.steps if among is None else among
+    return [host for host in hosts if step in plan.steps[host]]

@@ -1,0 +1,156 @@
+"""Decide what each host needs in order to match the inventory."""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from ringrift.deploy.fleet import FleetError, RefusedRequestError
+from ringrift.deploy.host import HostState, find_cluster_status
+from ringrift.deploy.inventory import Inventory
+
+MIN_SIGNERS: Final = 2
+
+
+class Step(StrEnum):
+    """A change to one host, in the order of execution."""
+
+    INSTALL = "install ringrift"
+    CREATE = "create the cluster"
+    SAVE_ROOT_KEY = "move the root key to this machine"
+    JOIN = "join the cluster"
+    AUTHORIZE = "authorize as a signer"
+    CONFIGURE = "configure the service"
+    START = "start"
+    RESTART = "restart"
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The steps of each usable host, and warnings about what a deployment does not change."""
+
+    steps: dict[str, list[Step]]
+    warnings: list[str]
+
+
+def find_obstacle(state: HostState) -> str | None:
+    """Return why a deployment must leave a host alone, or None."""
+    if state.trial is not None:
+        return "an upgrade was interrupted; run `ringrift fleet upgrade` to finish it"
+    if state.service == "manual" and state.node_id is None:
+        return f"a standalone node is running in {state.data}; stop it, or change `data`"
+    if state.service == "manual":
+        return "the node was started manually; `ringrift fleet upgrade` turns it into a service"
+    return None
+
+
+def plan_deployment(
+    inventory: Inventory,
+    states: Mapping[str, HostState],
+    usable: Collection[str],
+    *,
+    has_root_key: bool,
+) -> Plan:
+    """Plan the remaining steps. A fleet that matches the inventory needs none.
+
+    Args:
+        inventory: The desired hosts.
+        states: The observed hosts.
+        usable: The hosts that may be changed.
+        has_root_key: Whether the root key file exists on the operator's machine.
+
+    Raises:
+        FleetError: No cluster was found, and creating one is not safe.
+    """
+    founder = _choose_founder(inventory, states, usable, has_root_key)
+    voters = [
+        host.name
+        for host in inventory.hosts
+        if host.name in states
+        and (states[host.name].votes if states[host.name].node_id else host.role == "voter")
+    ]
+    wanted = sum(host.role == "voter" for host in inventory.hosts)
+    signers = _count_signers(states) + (founder is not None)
+    # Every quorum then includes a signer, provided that the number of voters is odd.
+    missing = max(min(MIN_SIGNERS, wanted), (wanted + 1) // 2) - signers
+    candidates = [host for host in voters if host in usable and host != founder]
+    candidates = [host for host in candidates if not states[host].signs]
+    candidates.sort(key=lambda host: states[host].has_process)  # A running node must restart.
+    new_signers = candidates[: max(0, missing)]
+    warnings = _describe_role_changes(inventory, states)
+    key_is_coming = founder is not None or any(state.has_root_key for state in states.values())
+    if new_signers and not (has_root_key or key_is_coming) and signers >= MIN_SIGNERS:
+        warnings.append(f"To add a signer, put the root key in {inventory.root_key}.")
+        new_signers = []
+    if wanted < MIN_SIGNERS:
+        warnings.append("The only voter is also the only signer. Use three voters if you can.")
+    steps = {
+        host: _plan_host(state, creates=host == founder, authorizes=host in new_signers)
+        for host, state in states.items()
+        if host in usable
+    }
+    return Plan(steps, warnings)
+
+
+def find_fleet_release(states: Mapping[str, HostState]) -> str | None:
+    """Return the release for new hosts: that of the leader, which is upgraded last."""
+    view = find_cluster_status(states)
+    ordered = sorted(states.values(), key=lambda state: not state.votes)
+    candidates = ordered if view is None else [states[view[0]], *ordered]
+    return next((state.release for state in candidates if state.release and not state.trial), None)
+
+
+def _plan_host(state: HostState, *, creates: bool, authorizes: bool) -> list[Step]:
+    needed = {
+        Step.INSTALL: state.release is None,
+        Step.CREATE: creates,
+        Step.SAVE_ROOT_KEY: creates or (state.has_root_key and state.node_id is not None),
+        Step.JOIN: state.node_id is None and not creates,
+        Step.AUTHORIZE: authorizes,
+        Step.CONFIGURE: not state.configured,
+        Step.START: not state.has_process,
+        Step.RESTART: state.has_process and (state.stale or authorizes or not state.configured),
+    }
+    return [step for step in Step if needed[step]]
+
+
+def _choose_founder(
+    inventory: Inventory,
+    states: Mapping[str, HostState],
+    usable: Collection[str],
+    has_root_key: bool,
+) -> str | None:
+    """Return the host that creates the cluster, or None if the cluster exists."""
+    if any(state.node_id is not None for state in states.values()):
+        return None
+    voters = [host.name for host in inventory.hosts if host.role == "voter"]
+    candidates = [host for host in voters if host in usable]
+    if not candidates or 2 * sum(host in states for host in voters) < len(voters):
+        raise FleetError(
+            "No reachable host is a cluster member, and the other voters may already form a "
+            "cluster. A new cluster is created only if at least half of the voters can be deployed"
+        )
+    if has_root_key:
+        raise RefusedRequestError(
+            f"No reachable host is a cluster member, but the root key {inventory.root_key} exists. "
+            "To create a new cluster, move that file away or set cluster.root_key"
+        )
+    return candidates[0]
+
+
+def _count_signers(states: Mapping[str, HostState]) -> int:
+    signers = {state.node_id for state in states.values() if state.signs and state.votes}
+    if view := find_cluster_status(states):
+        signers |= {node.id for node in view[1].nodes if node.signer and node.votes}
+    return len(signers)
+
+
+def _describe_role_changes(inventory: Inventory, states: Mapping[str, HostState]) -> list[str]:
+    return [
+        f"{host.name} is a {'voter' if state.votes else 'non-voter'}, unlike in the inventory. To "
+        f"change that, run `ringrift operator role {state.node_id} {host.role}` on a voter."
+        for host in inventory.hosts
+        if (state := states.get(host.name)) is not None
+        and state.node_id is not None
+        and state.votes != (host.role == "voter")
+    ]
