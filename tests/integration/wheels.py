@@ -4,6 +4,8 @@ import hashlib
 import subprocess
 import sys
 import tomllib
+import zipfile
+from collections.abc import Mapping
 from pathlib import Path
 
 from tests.integration.root_tree import cached_directory
@@ -31,3 +33,18 @@ def build_wheel(source: Path, directory: Path) -> Path:
     subprocess.run([*PIP, "wheel", *options, source], check=True)
     (wheel,) = directory.glob("*.whl")
     return wheel
+
+
+def modify_wheel(wheel: Path, commit: str, edits: Mapping[str, tuple[str, str]]) -> Path:
+    """Copy a wheel under another commit ID, replacing one text in each of some modules."""
+    copy = wheel.parent / commit / wheel.name
+    copy.parent.mkdir()
+    with zipfile.ZipFile(wheel) as source, zipfile.ZipFile(copy, "w") as target:
+        contents = {name: source.read(name) for name in source.namelist()}
+        contents["ringrift/COMMIT"] = commit.encode()
+        for name, (old, new) in edits.items():
+            assert old.encode() in contents[name], name
+            contents[name] = contents[name].replace(old.encode(), new.encode(), 1)
+        for name, content in contents.items():
+            target.writestr(name, content)
+    return copy
