@@ -9,7 +9,7 @@ from ringrift.bounded import MIB
 from ringrift.deploy.inventory import Inventory, InventoryError, build_inventory
 from ringrift.deploy.inventory_legacy import convert_legacy, rename_fields
 from ringrift.engine.terminal.textfile import open_text
-from ringrift.node.runtime.profile import _parse_toml as parse_toml
+from ringrift.node.runtime.profile import parse_toml
 from ringrift.node.runtime.settings import SettingsError
 
 MAX_INVENTORY_BYTES: Final = MIB
