@@ -163,10 +163,7 @@ class Deployment:
         try:
             return read_bounded(path, MIB).decode(errors="replace")
         except OSError as error:
-            raise HostError(
-                f"a signer needs the root key, but {path} cannot be read ({error.strerror}); "
-                "put it there or set cluster.root_key"
-            ) from None
+            raise HostError(f"cannot read the root key {path}: {error.strerror}") from None
 
     def _authorize(self, host: str) -> None:
         self._fleet.call(host, "authorize_signer", root_key=self._read_root_key())

@@ -60,7 +60,7 @@ def plan_deployment(
         has_root_key: Whether the root key file exists on the operator's machine.
 
     Raises:
-        FleetError: No cluster was found, and creating one is not safe.
+        FleetError: Creating a cluster is not safe, or a required signer needs the missing root key.
     """
     founder = _choose_founder(inventory, states, usable, has_root_key)
     voters = [
@@ -79,7 +79,12 @@ def plan_deployment(
     new_signers = candidates[: max(0, missing)]
     warnings = _describe_role_changes(inventory, states)
     key_is_coming = founder is not None or any(state.has_root_key for state in states.values())
-    if new_signers and not (has_root_key or key_is_coming) and signers >= MIN_SIGNERS:
+    if new_signers and not (has_root_key or key_is_coming):
+        if signers < MIN_SIGNERS:
+            raise RefusedRequestError(
+                f"The cluster needs a second signer, but the root key {inventory.root_key} is "
+                "missing. Put it there, or set cluster.root_key"
+            )
         warnings.append(f"To add a signer, put the root key in {inventory.root_key}.")
         new_signers = []
     if wanted < MIN_SIGNERS:

@@ -20,6 +20,7 @@ BUILD_INPUTS = (
     "README.md",
     "LICENSE",
     "hatch_build.py",
+    "constraints.txt",
     ".gitignore",
     "profiles/laptop.toml",
     "ringrift/__init__.py",

@@ -1,0 +1,132 @@
+"""Deployments against simulated hosts."""
+
+import itertools
+from pathlib import Path
+
+import pytest
+from fake_fleet import NEW, OLD, Interrupted, World, list_outcomes
+
+from ringrift.deploy.fleet import Fleet, FleetError, RefusedRequestError
+from ringrift.deploy.host import HostError
+from ringrift.deploy.inventory import HostSpec, Inventory
+from ringrift.deploy.provision import Deployment
+
+
+def prepare(world: World, root_key: Path) -> tuple[Fleet, Deployment]:
+    hosts = tuple(
+        HostSpec(name=name, address=name, role="voter" if name < "x" else "node")
+        for name in world.hosts
+    )
+    fleet = world.open_fleet()
+    return fleet, Deployment(fleet, Inventory(hosts, "lan", root_key), None, lambda: NEW, 10)
+
+
+def deploy(world: World, root_key: Path) -> str:
+    fleet, deployment = prepare(world, root_key)
+    deployment.run()
+    return list_outcomes(fleet)
+
+
+def list_signers(world: World) -> str:
+    return "".join(host.name for host in world if host.signs and not host.stale)
+
+
+@pytest.fixture
+def root_key(tmp_path: Path) -> Path:
+    return tmp_path / "root.pem"
+
+
+@pytest.mark.parametrize(("names", "signers"), [("ax", "a"), ("xabc", "ab"), ("abcde", "abc")])
+def test_one_run_deploys_and_the_next_changes_nothing(
+    names: str, signers: str, root_key: Path
+) -> None:
+    world = World(names)
+    assert set(deploy(world, root_key)) == {"c"}
+    assert (list_signers(world), sorted(world.restarts)) == (signers, sorted(names))
+    assert (root_key.read_text(), world["a"].root_key) == ("key", None)
+    world.changes.clear()
+    root_key.unlink()
+    assert (set(deploy(world, root_key)), world.changes) == ({"u"}, [])
+
+
+def test_dry_run_changes_nothing(root_key: Path) -> None:
+    world = World("abcx")
+    fleet, deployment = prepare(world, root_key)
+    deployment.preview()
+    assert (list_outcomes(fleet), world.changes, root_key.exists()) == ("pppp", [], False)
+
+
+def test_interruption_at_every_step_is_recovered(root_key: Path) -> None:
+    for step in itertools.count(1):
+        root_key.unlink(missing_ok=True)
+        world = World("abcx")
+        world.interrupt_at = step
+        try:
+            deploy(world, root_key)
+            break
+        except Interrupted:
+            assert set(deploy(world, root_key)) <= {"c", "u"}, step
+        assert all(host.is_caught_up and not host.root_key for host in world), step
+        assert (len(list_signers(world)), root_key.read_text()) == (2, "key"), step
+    assert step > 40
+
+
+@pytest.mark.parametrize("name", "abx")
+def test_unreachable_host_does_not_block_the_others(name: str, root_key: Path) -> None:
+    world = World("abcx")
+    world[name].reachable = False
+    assert deploy(world, root_key) == "".join("!" if n == name else "c" for n in "abcx")
+    assert len(list_signers(world)) == 2
+    world[name].reachable = True
+    assert deploy(world, root_key) == "".join("c" if n == name else "u" for n in "abcx")
+
+
+def test_another_voter_signs_if_the_chosen_voter_cannot_join(root_key: Path) -> None:
+    world = World("abc")
+    world["b"].failures["join_cluster"] = [HostError("busy", 1), HostError("refused", 2)]
+    world["c"].failures["join_cluster"] = [HostError("busy", 1)]
+    assert (deploy(world, root_key), list_signers(world)) == ("cfc", "ac")
+
+
+def test_second_cluster_is_never_created(root_key: Path) -> None:
+    world = World("abcx")
+    world["a"].reachable = world["b"].reachable = False
+    with pytest.raises(FleetError):
+        deploy(world, root_key)
+    world["b"].reachable = True
+    root_key.write_text("key")
+    with pytest.raises(RefusedRequestError):
+        deploy(world, root_key)
+    assert world.changes == []
+
+
+def test_hosts_of_different_clusters_are_refused(root_key: Path) -> None:
+    world = World.deployed()
+    world["x"].cluster = "another"
+    with pytest.raises(RefusedRequestError):
+        deploy(world, root_key)
+    assert world.changes == []
+
+
+def test_new_host_gets_the_release_of_the_others(root_key: Path) -> None:
+    world = World.deployed(workers="x")
+    world.hosts["y"] = type(world["x"])(world, "y")
+    assert (deploy(world, root_key), world["y"].running) == ("uuuuc", OLD.name)
+
+
+def test_changed_settings_are_applied_with_the_quorum_guard(root_key: Path) -> None:
+    world = World.deployed()
+    for host in world:
+        host.configured = False
+    deploy(world, root_key)
+    assert (world.restarts, world.outages) == (list("xybca"), [])
+
+
+def test_second_signer_requires_the_root_key(root_key: Path) -> None:
+    world = World.deployed()
+    world["b"].signs = False
+    with pytest.raises(RefusedRequestError):
+        deploy(world, root_key)
+    assert world.changes == []
+    root_key.write_text("key")
+    assert (deploy(world, root_key), list_signers(world)) == ("ucuuu", "ab")

@@ -1,0 +1,205 @@
+"""Rolling upgrades, restarts and finalization against simulated hosts."""
+
+import itertools
+from contextlib import nullcontext
+
+import pytest
+from fake_fleet import NEW, OLD, Interrupted, World, list_outcomes, make_release
+
+from ringrift.deploy.fleet import Fleet, FleetError, RefusedRequestError, Runtime
+from ringrift.deploy.follow import follow_branch
+from ringrift.deploy.host import HostError, UnreachableError
+from ringrift.deploy.release import Release
+from ringrift.deploy.rollout import restart_fleet
+from ringrift.deploy.rollout_plan import Restart, plan_step
+from ringrift.deploy.upgrade import BadReleaseError, Upgrade, UpgradeOptions, finalize_format
+
+
+def upgrade(world: World, release: Release = NEW, raises: type | None = None, **options) -> Fleet:
+    fleet = world.open_fleet()
+    settings = UpgradeOptions(timeout_s=8, min_uptime_s=3, **options)
+    with pytest.raises(raises) if raises else nullcontext():
+        Upgrade(fleet, release, settings).run(fleet.begin(lock=True))
+    return fleet
+
+
+def list_running(world: World) -> set[str | None]:
+    return {host.running for host in world}
+
+
+def test_workers_restart_first_and_the_leader_last() -> None:
+    world = World.deployed()
+    assert list_outcomes(upgrade(world)) == "ccccc"
+    assert (world.restarts, world.outages) == (list("xybca"), [])
+    operations = [operation for _, operation in world.changes]
+    assert operations.index("save_snapshot") < operations.index("begin_switch")
+    world.changes.clear()
+    assert (list_outcomes(upgrade(world)), world.changes) == ("uuuuu", [])
+
+
+def test_dry_run_changes_nothing() -> None:
+    world = World.deployed()
+    assert (list_outcomes(upgrade(world, dry_run=True)), world.changes) == ("ppppp", [])
+
+
+def test_canary_restarts_alone_and_voters_never_restart_together() -> None:
+    world = World.deployed(workers="xyz")
+    states = world.open_fleet().observe()
+    assert plan_step(states, "abyz", max_workers=9) == Restart(("y", "z"))
+    assert plan_step(states, "abc", max_workers=9) == Restart(("b",))
+    world.crashes.add(NEW.name)
+    upgrade(world, raises=BadReleaseError, max_workers=9)
+    assert set(world.restarts) == {"x"}
+
+
+@pytest.mark.parametrize("defect", ["fails_self_test", "crashes", "never_ready"])
+@pytest.mark.parametrize(("workers", "outcomes"), [("xy", "pppfp"), ("", "pfp")])
+def test_bad_release_stops_at_the_canary(defect: str, workers: str, outcomes: str) -> None:
+    world = World.deployed(workers=workers)
+    getattr(world, defect).add(NEW.name)
+    assert list_outcomes(upgrade(world, raises=BadReleaseError)) == outcomes
+    assert len(set(world.restarts)) == (defect != "fails_self_test")
+    assert list_running(world) == {OLD.name}
+    assert not any(host.held or host.trial for host in world)
+
+
+@pytest.mark.parametrize("reachable", [True, False])
+def test_no_other_voter_restarts_while_one_is_down(reachable: bool) -> None:
+    world = World.deployed()
+    world["c"].stop()
+    world["c"].reachable = reachable
+    world.sleep(0 if reachable else 10)
+    assert list_outcomes(upgrade(world, raises=FleetError)) == f"pp{'f' if reachable else '!'}cc"
+    assert world.restarts == ["x", "y"]
+
+
+def test_stopped_voter_is_noticed_before_gossip_reports_it() -> None:
+    world = World.deployed(workers="")
+    world["c"].stop()
+    with pytest.raises(FleetError):
+        restart_fleet(world.open_fleet(), ["b"], 8, force=False)
+    assert world.restarts == []
+    restart_fleet(world.open_fleet(), ["b", "c"], 8, force=False)
+    assert (world.restarts, world.outages) == (["c", "b"], [])
+
+
+@pytest.mark.parametrize("voters", ["a", "ab", "abcde"])
+def test_other_cluster_sizes_are_upgraded(voters: str) -> None:
+    world = World.deployed(voters)
+    upgrade(world)
+    assert (list_running(world), world.outages) == ({NEW.name}, [])
+    assert any(line.startswith("Warning") for line in world.log) == (len(voters) < 3)
+
+
+def test_unreachable_or_uninstallable_host_does_not_block_the_others() -> None:
+    world = World.deployed()
+    world["x"].reachable = False
+    world["y"].failures["install"] = [HostError("No space left on device")]
+    assert list_outcomes(upgrade(world)) == "ccc!f"
+
+
+def test_failed_node_is_upgraded_and_cannot_stop_the_upgrade() -> None:
+    world = World.deployed()
+    for name in "xy":
+        world[name].stop("failed")
+    world["y"].failures["self_test"] = [HostError("ImportError")]
+    assert list_outcomes(upgrade(world)) == "ccccf"
+    assert world["x"].running == NEW.name
+
+
+def test_upgrade_stops_if_a_host_disappears_during_its_switch() -> None:
+    world = World.deployed()
+    world["x"].failures["begin_switch"] = [UnreachableError("Connection closed")]
+    assert list_outcomes(upgrade(world, raises=FleetError)) == "ppp!p"
+
+
+@pytest.mark.parametrize("scenario", ["resume", "downgrade", "bad release"])
+def test_interruption_at_every_step_is_recovered(scenario: str) -> None:
+    for step in itertools.count(1):
+        world = World.deployed(workers="x")
+        world.interrupt_at = step
+        if scenario == "bad release":
+            world.crashes.add(NEW.name)
+        try:
+            upgrade(world, raises=BadReleaseError if world.crashes else None)
+            break
+        except Interrupted:
+            target = NEW if scenario == "resume" else OLD
+            upgrade(world, target)
+        assert list_running(world) == {target.name}, step
+        assert (world.outages, world.format) == ([], 14), step
+        assert not any(host.trial for host in world), step
+        if scenario == "resume":
+            assert sorted(world.restarts) == list("abcx"), step
+    assert step > 20
+
+
+def test_format_is_held_until_finalize() -> None:
+    world = World.deployed()
+    upgrade(world)
+    upgrade(world, OLD)
+    upgrade(world)
+    assert world.format == 14
+    assert finalize_format(world.open_fleet()) == 15
+    world.changes.clear()
+    upgrade(world, OLD, raises=RefusedRequestError)
+    assert world.changes == []
+
+
+def test_incomplete_upgrade_cannot_be_finalized() -> None:
+    world = World.deployed()
+    world["y"].failures["install"] = [HostError("No space left on device")]
+    upgrade(world)
+    with pytest.raises(FleetError):
+        finalize_format(world.open_fleet())
+    assert [host.name for host in world if host.held] == list("abcx")
+
+
+def test_cluster_without_a_quorum_is_started_together() -> None:
+    world = World.deployed()
+    for host in world:
+        host.stop()
+    fleet = world.open_fleet()
+    restart_fleet(fleet, list(world.hosts), 8, force=False)
+    assert (list_outcomes(fleet), list_running(world)) == ("ccccc", {OLD.name})
+
+
+def test_restart_stops_when_a_node_does_not_return() -> None:
+    world = World.deployed()
+    world.crashes.add(OLD.name)
+    with pytest.raises(FleetError):
+        restart_fleet(world.open_fleet(), list(world.hosts), 8, force=False)
+    assert world.restarts == ["x"]
+
+
+def test_concurrent_command_is_waited_for_then_refused() -> None:
+    world = World.deployed()
+    world.locked_until = 200
+    upgrade(world, raises=FleetError)
+    assert world.changes == []
+    assert list_outcomes(upgrade(world)) == "ccccc"
+
+
+def test_follow_retries_outages_but_not_bad_commits() -> None:
+    heads = ["1", "1", FleetError("network"), "bad", "bad", "blocked", "blocked", "blocked"]
+    results = [True, BadReleaseError("canary"), FleetError("quorum"), True]
+    built, attempts = [], []
+
+    def take(items: list):
+        item = items.pop(0) if items else Interrupted()
+        if isinstance(item, BaseException):
+            raise item
+        return item
+
+    def build(commit: str) -> Release:
+        built.append(commit)
+        return make_release(commit)
+
+    def roll_out(release: Release) -> bool:
+        attempts.append(release.build.partition("+")[2])
+        return take(results)
+
+    runtime = Runtime(lambda: 0.0, lambda _: None, lambda _: None)
+    with pytest.raises(Interrupted):
+        follow_branch(lambda: take(heads), build, roll_out, 60, runtime)
+    assert (built, attempts) == (["1", "bad", "blocked"], ["1", "bad", "blocked", "blocked"])

@@ -1,0 +1,138 @@
+"""Reading inventories. No test here runs ssh."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from ringrift.deploy.inventory import InventoryError
+from ringrift.deploy.inventory_file import load_inventory
+
+LEGACY = Path(__file__).with_name("legacy_hosts.yaml")
+VALID = """
+[defaults]
+user = "ops"
+settings.worker.slots = 2
+env.TOKEN = "secret"
+
+[hosts.one]
+role = "voter"
+
+[hosts.two]
+address = "two.invalid"
+"""
+
+
+def load(tmp_path: Path, content: str | bytes, name: str = "hosts.toml"):
+    path = tmp_path / name
+    path.write_bytes(content.encode() if isinstance(content, str) else content)
+    return load_inventory(path, print)
+
+
+def test_host_fields_override_defaults(tmp_path: Path) -> None:
+    extra = 'identity_file = "keys/two"\nsettings.worker.kinds = ["selfplay", "training"]\n'
+    inventory = load(tmp_path, VALID + extra + 'env.RINGRIFT_WORKER_SLOTS = 3\nport = "2222"')
+    one, two = inventory.hosts
+    assert (one.address, one.user, one.role, two.role, two.port) == (
+        *("one", "ops", "voter", "node"),
+        2222,
+    )
+    assert one.env == {"RINGRIFT_WORKER_SLOTS": "2", "TOKEN": "secret"}
+    assert two.env == {
+        "RINGRIFT_WORKER_SLOTS": "3",
+        "RINGRIFT_WORKER_KINDS": "selfplay,training",
+        "TOKEN": "secret",
+    }
+    assert two.identity_file == str(tmp_path / "keys/two")
+    assert inventory.root_key == tmp_path / "ringrift-root.pem"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_windows_files_are_read(tmp_path: Path, encoding: str) -> None:
+    assert load(tmp_path, VALID.replace("\n", "\r\n").encode(encoding)) == load(tmp_path, VALID)
+
+
+@pytest.mark.parametrize(
+    ("line", "field"),
+    [
+        ('address = "-oProxyCommand=x"', "address"),
+        ('address = "ops@three.invalid"', "address"),
+        ('address = "three.invalid:22"', "address"),
+        ('address = "TWO.invalid"', "address"),
+        ('adress = "three"', "adress"),
+        ('user = "$(id)"', "user"),
+        ("port = 70000", "port"),
+        ("port = true", "port"),
+        ('role = "leader"', "role"),
+        ('profile = "h1000"', "profile"),
+        ('profile = "own.toml"', "profile"),
+        ('data = "relative"', "data"),
+        ('install_dir = "/a\\nb"', "install_dir"),
+        ("settings = 3", "settings"),
+        ("settings.worker.slot = 1", "settings.worker.slot"),
+        ('settings.worker.slots = "many"', "settings"),
+        ('env."A B" = "x"', "env"),
+        ('env.KEY = "secret\\n"', "env.KEY"),
+        ('role = "voter"\nsettings.peers.inbound = false', "role"),
+    ],
+)
+def test_invalid_field_is_reported_with_its_host(tmp_path: Path, line: str, field: str) -> None:
+    with pytest.raises(InventoryError) as raised:
+        load(tmp_path, f"{VALID}\n[hosts.three]\n{line}")
+    assert f"host 'three', field {field}:" in str(raised.value)
+    assert "secret" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "",
+        "[hosts",
+        "[hosts.a]",
+        "[[hosts]]\nname = 'a'",
+        "[hosts.'a b']\nrole = 'voter'",
+        "[cluster]\ntiming = 'fast'\n" + VALID,
+        "".join(f"[hosts.h{number}]\nrole = 'voter'\n" for number in range(8)),
+        b"\x00\xff\x80",
+    ],
+)
+def test_invalid_file_is_rejected(tmp_path: Path, content: str | bytes) -> None:
+    with pytest.raises(InventoryError):
+        load(tmp_path, content)
+
+
+def test_legacy_inventory_is_converted_and_ignored_fields_are_listed() -> None:
+    notes = []
+    head, trainer, spot = load_inventory(LEGACY, notes.append).hosts
+    assert (head.role, head.user, head.env) == ("voter", "ops", {"RINGRIFT_WORKER_KINDS": ""})
+    assert head.identity_file == str(Path.home() / ".ssh/fleet")
+    assert trainer.address == "trainer.invalid"
+    assert trainer.env == {"RINGRIFT_WORKER_KINDS": "training,evaluation"}
+    assert (spot.role, spot.port) == ("node", 40022)
+    assert spot.env == {
+        "RINGRIFT_PEERS_INBOUND": "false",
+        "RINGRIFT_NODE_EPHEMERAL": "true",
+        "RINGRIFT_NODE_INSTANCE_ID": "42",
+        "RINGRIFT_NODE_PROVIDER": "vast",
+        "RINGRIFT_WORKER_KINDS": "selfplay,evaluation",
+    }
+    for word in ("auto_sync", "venv_activate", "gpu", "spare", "gateway", "forgotten"):
+        assert word in json.dumps(notes)
+    assert "ssh_port" not in json.dumps(notes)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ("40022", "ssh", "host 'spot', field ssh_port"),
+        ("nat_blocked: true", "nat_blocked: maybe", "host 'spot', field nat_blocked"),
+        ("    ssh_host: spot.invalid\n", "", "host 'spot', field ssh_host"),
+        ("- forgotten", "- spot", "host 'spot', field p2p_voters"),
+        ("- head\n- trainer\n", "", "field p2p_voters"),
+        ("  spare:", "  spot:", "'spot' is listed twice"),
+        ("hosts:", "hosts: [", "invalid YAML"),
+    ],
+)
+def test_legacy_error_names_the_legacy_field(tmp_path: Path, old, new, expected) -> None:
+    with pytest.raises(InventoryError, match=expected):
+        load(tmp_path, LEGACY.read_text().replace(old, new), "hosts.yaml")
