@@ -44,6 +44,21 @@ SUBCOMMANDS: Final = (
         "End an upgrade by adopting the newest state format.",
         "Releases that do not support that format can no longer run in the cluster.",
     ),
+    Command(
+        "scale",
+        "fleet_scale:scale",
+        "Keep a pool of Slurm or dstack workers at a target size within a budget.",
+        "Only shows the plan unless --apply is given. Workers keep running when the command "
+        "exits, until their time limit. Exits 1 if a request in the last round failed.",
+    ),
+    Command(
+        "providers",
+        "fleet_providers:providers",
+        "Compare RunPod, Lambda, Vast and Tailscale with the cluster's members.",
+        "Checks each provider whose key is in RUNPOD_API_KEY, LAMBDA_API_KEY or VAST_API_KEY, or "
+        "in a file named by the same variable with _FILE appended. Changes nothing at a provider. "
+        "Exits 1 if there is a finding or the cluster is unavailable.",
+    ),
 )
 
 app = App(name="fleet")

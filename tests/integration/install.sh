@@ -11,6 +11,7 @@ missing=
 for entry in ip:iproute2 nft:nftables tinyproxy:tinyproxy-bin microsocks:microsocks \
     debootstrap:debootstrap systemd-nspawn:systemd-container ssh:openssh-client \
     podman:podman buildah:buildah runc:runc catatonit:catatonit \
+    slurmctld:slurmctld slurmd:slurmd sbatch:slurm-client munged:munge \
     prometheus:prometheus; do
     command -v "${entry%:*}" >/dev/null || missing="$missing ${entry#*:}"
 done
@@ -39,3 +40,8 @@ case "$missing" in
     *podman*) systemctl --quiet disable podman.socket podman.service podman-restart.service \
         podman-auto-update.service podman-auto-update.timer || true ;;
 esac
+for service in munge slurmctld slurmd; do
+    case "$missing" in
+        *"$service"*) systemctl --quiet disable "$service" || true ;;
+    esac
+done

@@ -1,0 +1,184 @@
+"""`ringrift fleet scale` and `fleet providers`, with a fake node, Slurm and provider."""
+
+import json
+import os
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from types import SimpleNamespace
+
+import dashboard
+import msgspec
+import pytest
+from fake_node import FakeNode, fake_node
+from in_process import CommandResult, ringrift
+from msgspec.structs import replace
+
+from ringrift.capacity.api_keys import KEY_VARIABLES
+from ringrift.capacity.cluster import ClusterConnection, JoinToken
+from ringrift.capacity.ledger_file import lock_ledger
+from ringrift.client import Client
+from ringrift.wire.fleet import FleetReport
+from ringrift.wire.views import ProblemView
+
+POOL = """
+name = "cpu"
+target = 2
+max_duration = "1h"
+interval = "1s"
+state_directory = "state"
+[budget]
+max_price = 1
+hourly = 5
+total = 100
+[slurm]
+directory = "jobs"
+"""
+PROGRAMS = {
+    "sbatch": """case "$*" in *--test-only*) exit ;; esac
+        grep -q "${1#*=}" state/ledger.json && echo "$$ RUNNING 30:00 ${1#*=}" >> queue""",
+    "squeue": "cat queue",
+    "scancel": """sed "/${2#*=}/s/RUNNING/CANCELLED/" queue > new && mv new queue""",
+}
+
+
+@pytest.fixture(autouse=True)
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeNode]:
+    for variable in KEY_VARIABLES.values():  # A developer's key would select a real provider.
+        monkeypatch.delenv(variable, raising=False)
+        monkeypatch.delenv(f"{variable}_FILE", raising=False)
+    for name, body in PROGRAMS.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{body}\n")
+        (tmp_path / name).chmod(0o755)
+    (tmp_path / "queue").touch()
+    (tmp_path / "pool.toml").write_text(POOL)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.defpath}")
+    monkeypatch.setattr(ClusterConnection, "create_token", lambda _: JoinToken("abcd", "secret"))
+    with (
+        tempfile.TemporaryDirectory() as data,  # A socket needs a short path.
+        fake_node(Path(data, "node.sock")) as server,
+    ):
+        (tmp_path / "data").symlink_to(data)
+        yield server
+
+
+@pytest.fixture
+def reports(monkeypatch: pytest.MonkeyPatch) -> list[FleetReport]:
+    received: list[FleetReport] = []
+
+    def report_fleet(_: Client, report: FleetReport) -> None:
+        received.append(msgspec.json.decode(msgspec.json.encode(report), type=FleetReport))
+
+    monkeypatch.setattr(Client, "report_fleet", report_fleet)
+    return received
+
+
+def replace_sleep(monkeypatch: pytest.MonkeyPatch, sleep, module: str = "fleet_scale") -> None:
+    clock = SimpleNamespace(time=time.time, sleep=sleep)
+    monkeypatch.setattr(f"ringrift.cli.{module}.time", clock)
+
+
+def fleet(*arguments: str) -> CommandResult:
+    return ringrift("fleet", *arguments, "--data", Path("data").resolve())
+
+
+def scale(*options: str) -> dict:
+    result = fleet("scale", "pool.toml", "--json", *options)
+    assert result.returncode == 0, result
+    return json.loads(result.stdout.splitlines()[-1])
+
+
+def test_dry_run_changes_nothing(node: FakeNode, reports: list[FleetReport]) -> None:
+    result = fleet("scale", "pool.toml")
+    assert (result.returncode, result.stdout.count("Would launch")) == (0, 2)
+    assert not (Path("queue").read_text() or Path("state").exists() or node.actions or reports)
+
+
+def test_spending_survives_restarts(reports: list[FleetReport], monkeypatch) -> None:
+    Path("pool.toml").write_text('join_timeout = "1h"' + POOL)
+    assert [action["kind"] for action in scale("--apply", "--once")["actions"]] == ["launch"] * 2
+    running = scale("--apply", "--once")
+    assert (running["actions"], running["spent"], running["cost_per_hour"]) == ([], 1, 2)
+    assert [instance.cost_per_hour for instance in reports[-1].instances] == [1, 1]
+    assert fleet("scale", "pool.toml").stdout.count("30m of 1h00m") == 2
+
+    replace_sleep(monkeypatch, lambda _: None)
+    assert scale("--apply", "--size", "0")["workers"] == []
+    assert (scale()["spent"], scale()["reserved"], list(Path("jobs").iterdir())) == (1, 0, [])
+
+
+def test_invalid_edit_keeps_the_previous_settings(reports, monkeypatch) -> None:
+    edits = ["target = ", POOL.replace("cpu", "other"), POOL.replace("= 2", "= 3")]
+
+    def edit(_: float) -> None:
+        if not edits:
+            raise KeyboardInterrupt
+        Path("pool.toml").write_text(edits.pop(0))
+
+    replace_sleep(monkeypatch, edit)
+    result = fleet("scale", "pool.toml", "--apply", "--json")
+    rounds = [json.loads(line) for line in result.stdout.splitlines()]
+    assert [(r["target"], len(r["warnings"])) for r in rounds] == [(2, 0), (2, 1), (2, 1), (3, 0)]
+    assert result.returncode == 130
+
+
+def test_second_autoscaler_is_refused() -> None:
+    with lock_ledger(Path("state/ledger.json")):
+        assert fleet("scale", "pool.toml", "--apply", "--once").returncode == 2
+        assert scale()["dry_run"]
+    assert not Path("queue").read_text()
+
+
+@pytest.mark.parametrize("content", ["", "{}", '{"pool":"x","id":"1","settled":0,"launches":[]}'])
+def test_unusable_ledger_is_never_reset(content: str) -> None:
+    Path("state").mkdir()
+    Path("state/ledger.json").write_text(content)
+    assert fleet("scale", "pool.toml", "--apply", "--once").returncode == 2
+    assert (Path("state/ledger.json").read_text(), Path("queue").read_text()) == (content, "")
+
+
+@pytest.mark.parametrize("change", [{"leader_id": None}, {"cluster": "another"}])
+def test_workers_are_kept_while_their_cluster_is_unavailable(node, reports, change) -> None:
+    scale("--apply", "--once")
+    node.status = replace(dashboard.STATUS, **change)
+    result = fleet("scale", "pool.toml", "--apply", "--once", "--size", "0", "--json")
+    assert (result.returncode, json.loads(result.stdout)["actions"]) == (1, [])
+
+
+class ProviderHandler(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        pods = [{"id": "pod-1", "name": "\x1b[2Jbox", "status": "RUNNING", "cost": 0.5}]
+        self.send_response(200 if self.path == "/v2/pods" else 401)
+        self.end_headers()
+        self.wfile.write(json.dumps({"pods": pods}).encode())
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+def test_providers_are_checked_and_published(node: FakeNode, reports, monkeypatch) -> None:
+    def interrupt(_: float) -> None:
+        raise KeyboardInterrupt
+
+    relayed = ProblemView("tailscale_relayed", "warning", "Mostly relayed", "No direct path")
+    node.status = replace(dashboard.STATUS, problems=(relayed,))
+    with HTTPServer(("127.0.0.1", 0), ProviderHandler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        for provider in ("RUNPOD", "VAST"):
+            monkeypatch.setenv(f"{provider}_API_URL", f"http://127.0.0.1:{server.server_port}")
+            monkeypatch.setenv(f"{provider}_API_KEY", "the-api-key")
+        monkeypatch.setenv("no_proxy", "*")
+        text, as_json = fleet("providers"), fleet("providers", "--json")
+        assert not reports
+        replace_sleep(monkeypatch, interrupt, "fleet_providers")
+        fleet("providers", "--watch", "1m")
+        server.shutdown()
+    assert (text.returncode, "pod-1" in text.stdout, "\x1b" in text.stdout) == (1, True, False)
+    kinds = ["provider_unreachable", "instance_not_joined"]
+    assert [f["kind"] for f in json.loads(as_json.stdout)["findings"]] == [*kinds, relayed.kind]
+    assert [finding.kind for finding in reports[0].findings] == kinds
+    assert "the-api-key" not in f"{text}{as_json}{reports}"
