@@ -4,24 +4,14 @@ The settings reference is generated from these types. Field names are in the rep
 must not change; `ringrift.wire.setting_names` gives some fields a different name for users.
 """
 
-import re
-from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass
-from functools import cache
-from typing import Annotated, Literal, get_type_hints
-from urllib.parse import urlsplit
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
 
-from ringrift.engine.config import CONFIGS
-from ringrift.node.runtime.listen import is_listen_address
 from ringrift.train.stats.window import MAX_SAMPLES_PER_GAME
-from ringrift.wire.address import parse_address
 from ringrift.wire.job import ConfigName, Preset, Teacher
 from ringrift.wire.proxy import parse_proxy
-from ringrift.wire.setting_names import display_field
 from ringrift.wire.work_kinds import WORK_KINDS, Kind
 
 Seconds = Annotated[float, Meta(gt=0, le=1e7)]
@@ -47,7 +37,6 @@ WeightingName = Literal[
 ]
 """The strategies of `train.data.sampling` whose inputs a node can supply."""
 REDACTED = "***"
-_DOMAIN_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,253}")
 
 
 class SettingsError(ValueError):
@@ -721,186 +710,3 @@ def redact_settings(settings: Settings) -> dict[str, object]:
         "peers.proxy": str(parse_proxy(settings.peers.proxy) or ""),
         "alerts.webhook_url": REDACTED if settings.alerts.webhook_url else "",
     }
-
-
-FACTOR_RANGE = 0.25, 4.0
-"""The minimum and maximum multiplier for a self-play share or simulation count."""
-
-
-def get_config_factor(config: str, entries: tuple[str, ...]) -> float:
-    """Return a game configuration's multiplier from `CONFIG=FACTOR` entries, or 1 by default."""
-    for item in entries:
-        # Skip entries that only a newer release accepts.
-        with suppress(ValueError):
-            name, factor = _parse_factor(item)
-            if name == config:
-                return factor
-    return 1.0
-
-
-def _parse_factor(item: str) -> tuple[str, float]:
-    """Parse an entry such as `hexagonal_4p=2`. Raises `ValueError` if it is invalid."""
-    config, _, factor = (part.strip() for part in item.lower().partition("="))
-    known = [each.name for each in CONFIGS]
-    if config not in known:
-        raise ValueError(f"{config!r} is unknown; expected one of {', '.join(known)}")
-    low, high = FACTOR_RANGE
-    try:
-        number = float(factor)
-    except ValueError:
-        number = 0.0
-    if not low <= number <= high:
-        raise ValueError(
-            f"{item!r} needs a number from {low:g} to {high:g} after '=', as in {config}=2"
-        )
-    return config, number
-
-
-def _check_peers(peers: PeersSettings, origin: Callable[..., str]) -> None:
-    try:
-        for entry in peers.advertise:
-            parse_address(entry, peers.port)
-    except ValueError as error:
-        where = origin("peers", "advertise")
-        raise SettingsError(f"{where}: [peers] advertise: {error}") from error
-    try:
-        parse_proxy(peers.proxy)
-    except ValueError as error:
-        raise SettingsError(f"{origin('peers', 'proxy')}: [peers] proxy: {error}") from error
-
-
-def _check_http(http: HttpSettings, origin: Callable[..., str]) -> None:
-    if not is_listen_address(http.listen):
-        raise SettingsError(
-            f"{origin('http', 'listen')}: [http] listen: invalid address {http.listen!r}: expected "
-            "an IP address of this machine without a port, or :: or 0.0.0.0 for all addresses"
-        )
-    for name in http.allowed_hosts:
-        if not _DOMAIN_NAME.fullmatch(name):
-            raise SettingsError(
-                f"{origin('http', 'allowed_hosts')}: [http] allowed_hosts: invalid name "
-                f"{name[:80]!r}: expected a name such as gpu-1.example.com, without a port or "
-                "wildcards"
-            )
-
-
-def _is_http_url(text: str) -> bool:
-    if not (text.isascii() and text.isprintable()) or " " in text:
-        return False
-    try:
-        url = urlsplit(text)
-        host = (url.hostname or "").encode("idna")
-        return url.scheme in ("http", "https") and bool(host) and url.port != 0
-    except ValueError:
-        return False
-
-
-def _check_alerts(alerts: AlertsSettings, origin: Callable[..., str]) -> None:
-    url = alerts.webhook_url.strip()
-    if alerts.webhook_url and not _is_http_url(url):  # The message must not include the secret.
-        raise SettingsError(
-            f"{origin('alerts', 'webhook_url')}: [alerts] webhook_url: invalid URL: expected "
-            "https://HOST[:PORT]/PATH or http://HOST[:PORT]/PATH, with spaces and non-ASCII "
-            "characters percent-encoded"
-        )
-
-
-def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
-    """Check constraints that field types cannot express, raising `SettingsError`.
-
-    `origin(section, *fields)` returns the location to cite in the error.
-    """
-    tiers = settings.node.memory_tiers
-    if list(tiers) != sorted(set(tiers)):
-        where = origin("node", "memory_tiers")
-        raise SettingsError(f"{where}: [node] memory_tiers: must be strictly increasing")
-    if settings.http.port == settings.http.sentinel_port:
-        where = origin("http", "sentinel_port", "port")
-        raise SettingsError(f"{where}: [http] sentinel_port: must differ from port")
-    http = settings.http
-    if http.probe_port in (http.port, http.sentinel_port, settings.peers.port):
-        where = origin("http", "probe_port")
-        raise SettingsError(f"{where}: [http] probe_port: must differ from the node's other ports")
-    if settings.peers.port in (settings.http.port, settings.http.sentinel_port):
-        where = origin("peers", "port")
-        raise SettingsError(f"{where}: [peers] port: must differ from the [http] ports")
-    _check_http(http, origin)
-    _check_peers(settings.peers, origin)
-    _check_alerts(settings.alerts, origin)
-    pipeline = settings.pipeline
-    for kind in ("full", "cheap"):
-        considered: int = getattr(pipeline, f"{kind}_considered")
-        if considered > getattr(pipeline, f"{kind}_simulations"):
-            where = origin("pipeline", f"{kind}_considered", f"{kind}_simulations")
-            raise SettingsError(
-                f"{where}: [pipeline] {kind}_root_moves: must not exceed {kind}_simulations"
-            )
-
-    if bool(pipeline.opponent) != (pipeline.opponent_share > 0):
-        where = origin("pipeline", "opponent", "opponent_share")
-        raise SettingsError(
-            f"{where}: [pipeline] opponent and opponent_share must be set together, as in "
-            "pipeline.opponent=heuristic-2 pipeline.opponent_share=0.1, or cleared together"
-        )
-
-    def parse_config_names(field: str) -> tuple[str, ...]:
-        try:
-            return tuple(_parse_factor(item)[0] for item in getattr(pipeline, field))
-        except ValueError as error:
-            where, label = origin("pipeline", field), display_field("pipeline", field)
-            raise SettingsError(f"{where}: [pipeline] {label}: {error}") from error
-
-    for section, field, names in (
-        ("pipeline", "configs", pipeline.configs),
-        ("pipeline", "priorities", parse_config_names("priorities")),
-        ("pipeline", "searches", parse_config_names("searches")),
-        ("worker", "kinds", settings.worker.kinds),
-    ):
-        repeated = [name for name in names if names.count(name) > 1]
-        if repeated:
-            where, label = origin(section, field), display_field(section, field)
-            raise SettingsError(f"{where}: [{section}] {label}: lists {repeated[0]} more than once")
-
-
-_OPERATORS = (("gt", ">"), ("ge", "≥"), ("lt", "<"), ("le", "≤"))
-
-
-@dataclass(frozen=True, slots=True)
-class FieldDoc:
-    """The documentation of a field. `default` is JSON, and `bounds` is empty if there are none."""
-
-    field: str
-    default: str
-    bounds: str
-    description: str
-
-
-@cache
-def describe_fields(kind: type[Section]) -> tuple[FieldDoc, ...]:
-    """Return the documentation of a section's fields, in declaration order."""
-    hints = get_type_hints(kind, include_extras=True)
-    return tuple(
-        FieldDoc(
-            field=field.name,
-            default=msgspec.json.encode(field.default).decode(),
-            bounds=_format_bounds(metas),
-            description=next((meta.description for meta in metas if meta.description), ""),
-        )
-        for field in msgspec.structs.fields(kind)
-        for metas in [_get_metadata(hints[field.name])]
-    )
-
-
-def _get_metadata(hint: object) -> list[Meta]:
-    return [m for m in getattr(hint, "__metadata__", ()) if isinstance(m, Meta)]
-
-
-def _format_bounds(metas: list[Meta]) -> str:
-    given = ((symbol, getattr(meta, name)) for name, symbol in _OPERATORS for meta in metas)
-    return ", ".join(
-        f"{symbol} {_format_number(value)}" for symbol, value in given if value is not None
-    )
-
-
-def _format_number(value: float) -> str:
-    return f"{int(value):,}" if value == int(value) else f"{value:g}"
