@@ -28,12 +28,12 @@ from ringrift.node.leader import build_autopilot_loop
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.duplicates import build_contact_route, find_witness
 from ringrift.node.lifecycle.role_change import COMPARE_INTERVAL_S, StateDivergence
-from ringrift.node.membership.addresses import TailnetMachine
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.driver import GossipDriver
 from ringrift.node.membership.mdns import Announcement
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
+from ringrift.node.membership.tailnet import TailnetMachine
 from ringrift.node.membership.timing import derive_gossip_timing
 from ringrift.node.net.access import AccessControl
 from ringrift.node.net.credentials import (

@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from ringrift.node.health.reports import ReceivedReport
-from ringrift.node.membership.addresses import TailnetMachine
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
+from ringrift.node.membership.tailnet import TailnetMachine
 from ringrift.node.pipeline.allocation import NO_SHARES, Shares
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.state import ClusterState

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from ringrift.node.health.observed import Observation
-from ringrift.node.membership.addresses import TailnetMachine
+from ringrift.node.membership.tailnet import TailnetMachine
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import FixStep, ProblemView

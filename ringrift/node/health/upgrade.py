@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from ringrift.node.health.names import join_names
 from ringrift.node.health.observed import Observation
-from ringrift.node.runtime.directory import FORMAT_HOLD_FILE
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.reports import FormatHoldReport
 from ringrift.wire.views import FixStep, ProblemView, UpgradeView
@@ -70,7 +69,7 @@ def find_forgotten_holds(
         fix=(
             FixStep(
                 text="If you no longer need to downgrade, run `ringrift fleet finalize` with your "
-                f"inventory, or delete {FORMAT_HOLD_FILE} in the data directory of {holders}"
+                f"inventory, or delete format-hold in the data directory of {holders}"
             ),
         ),
     )

@@ -24,6 +24,7 @@ import msgspec
 import psutil
 import trio
 
+from ringrift.node.membership.tailnet import TailnetMachine
 from ringrift.node.runtime.clock import Clock
 from ringrift.wire.decoding import json_decoder
 
@@ -367,23 +368,6 @@ class _Status(msgspec.Struct):
     tun: bool = msgspec.field(default=True, name="TUN")
     me: _Machine | None = msgspec.field(default=None, name="Self")
     peers: dict[str, _Machine] | None = msgspec.field(default=None, name="Peer")
-
-
-@dataclass(frozen=True, slots=True)
-class TailnetMachine:
-    """One machine in the tailnet.
-
-    Attributes:
-        online: Whether it is connected to Tailscale's coordination server.
-        expired: Whether its node key has expired.
-        key_expires_at: When its node key expires, in Unix seconds, or None if it never does.
-        is_direct: Whether traffic to it avoids Tailscale's relays, or None without recent traffic.
-    """
-
-    online: bool
-    expired: bool = False
-    key_expires_at: float | None = None
-    is_direct: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,12 +13,12 @@ from ringrift.node.membership import addresses as tailscale
 from ringrift.node.membership.addresses import (
     AddressBook,
     Hint,
-    TailnetMachine,
     TailscaleError,
     list_local_addresses,
     parse_seeds,
 )
 from ringrift.node.membership.mdns import Announcement, Mdns, MdnsError, ServiceCache
+from ringrift.node.membership.tailnet import TailnetMachine
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import DiscoverySettings
