@@ -26,6 +26,7 @@ import trio
 
 from ringrift.node.membership.tailnet import TailnetMachine
 from ringrift.node.runtime.clock import Clock
+from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.wire.decoding import json_decoder
 
 Source = Literal["mdns", "tailscale", "static", "members", "seeds"]
@@ -455,10 +456,10 @@ async def query_tailscale(
         return Tailnet("not installed")
     with clock.move_on_after(TAILSCALE_TIMEOUT_S):
         try:
-            code, data = await _capture_output((program, "status", "--json"))
-        except* OSError as errors:
-            reason = errors.exceptions[0]
-            raise TailscaleError(f"cannot run {program}: {reason}") from reason
+            with unwrap_errors(OSError):
+                code, data = await _capture_output((program, "status", "--json"))
+        except OSError as error:
+            raise TailscaleError(f"cannot run {program}: {error}") from error
         # If the daemon is not running, the command fails and writes only to stderr.
         if code != 0 and not data:
             return Tailnet("daemon is not running")

@@ -18,6 +18,7 @@ import msgspec
 import trio
 
 from ringrift.node.runtime.clock import Clock
+from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.wire import peer as p
 from ringrift.wire.peer import PeerMessage
 
@@ -208,7 +209,7 @@ class Link:
         `receive` is called in order for every message except `KeepAlive`, and must not block.
         """
         try:
-            with self._scope:
+            with unwrap_errors(LinkError), self._scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._write_loop)
                     nursery.start_soon(self._enforce_idle_timeout)
@@ -218,8 +219,6 @@ class Link:
                         for message in await self._receive():
                             if not isinstance(message, p.KeepAlive):
                                 receive(message)
-        except* LinkError as errors:
-            raise LinkError(str(errors.exceptions[0])) from None
         finally:
             self._space_available.unpark_all()
 

@@ -19,6 +19,7 @@ from ringrift.node.raft.observer import FeedError, Observer
 from ringrift.node.raft.replica import FeedBehindError, Replica, ReplicaStoppedError
 from ringrift.node.raft.timing import Timing
 from ringrift.node.runtime.clock import Clock
+from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.node.runtime.loops import Wakeup
 from ringrift.node.state.results import Applied
 from ringrift.node.state.snapshot import SnapshotError
@@ -114,13 +115,12 @@ class LogStream:
     async def run(self) -> None:
         """Serve subscribers until cancelled. Raises `ReplicaStoppedError` if the replica stops."""
         try:
-            async with trio.open_nursery() as nursery:
-                self._nursery = nursery
-                for subscriber in self._subscribers.values():
-                    nursery.start_soon(subscriber.run)
-                await self._notify_subscribers()
-        except* ReplicaStoppedError as stopped:
-            raise ReplicaStoppedError(str(stopped.exceptions[0])) from None
+            with unwrap_errors(ReplicaStoppedError):
+                async with trio.open_nursery() as nursery:
+                    self._nursery = nursery
+                    for subscriber in self._subscribers.values():
+                        nursery.start_soon(subscriber.run)
+                    await self._notify_subscribers()
         finally:
             self._nursery = None
 

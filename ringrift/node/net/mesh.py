@@ -24,6 +24,7 @@ from ringrift.node.membership.addresses import Address
 from ringrift.node.net.link import Link, LinkClosedError, LinkError
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import Clock
+from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.node.runtime.loops import Wakeup
 from ringrift.node.state.members import MAX_RELAYS, Member
 from ringrift.node.state.state import ClusterState
@@ -224,13 +225,11 @@ class Mesh:
                     link_circuit_name(link.peer), self._clock.now()
                 )
 
-        try:
+        with unwrap_errors(LinkError):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(close_circuit)
                 await link.run(lambda message: self._receive(link, message))
                 nursery.cancel_scope.cancel()
-        except* LinkError as errors:
-            raise LinkError(str(errors.exceptions[0])) from None
 
     def _register_link(self, link: Link) -> None:
         """Replace the peer's link, or raise `LinkError` if the existing link takes precedence."""
