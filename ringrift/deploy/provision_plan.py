@@ -60,7 +60,7 @@ def plan_deployment(
         has_root_key: Whether the root key file exists on the operator's machine.
 
     Raises:
-        FleetError: Creating a cluster is not safe, or a required signer needs the missing root key.
+        FleetError: Creating a cluster is not safe, or a second signer needs the missing root key.
     """
     founder = _choose_founder(inventory, states, usable, has_root_key)
     voters = [

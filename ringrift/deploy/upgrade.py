@@ -55,6 +55,7 @@ class Upgrade:
         if interrupted and not self._options.dry_run:
             fleet.run_on(interrupted, lambda host: self._resume(host, states[host]))
             states = fleet.observe()
+        self._canary_passed = any(s.running == name and not s.trial for s in states.values())
         pending = [host for host in fleet.usable(states) if self._is_pending(host, states[host])]
         if self._options.dry_run:
             for position, host in enumerate(order_hosts(states, pending), start=1):
@@ -172,7 +173,7 @@ class Upgrade:
     def _describe_failure(self, host: str, states: Mapping[str, HostState]) -> str:
         name, previous = self._release.name, states[host].release
         message = f"Stopped, because {host} failed on {name}."
-        if self._canary_passed or any(state.running == name for state in states.values()):
+        if self._canary_passed:
             message += " Other hosts already run that release."
             if previous is not None:
                 message += f" To switch them back, run `ringrift fleet upgrade {previous}`"
@@ -212,7 +213,7 @@ def _require_complete_upgrade(fleet: Fleet, states: Mapping[str, HostState]) -> 
     if view is None:
         raise FleetError("The cluster has no leader. Nothing was changed")
     releases = {
-        host: None if state.trial else state.release
+        host: None if state.trial or state.service == "manual" else state.release
         for host, state in states.items()
         if state.node_id is not None
     }

@@ -169,7 +169,7 @@ def test_upgrade_under_load_keeps_games_and_writes(servers: Servers, wheel: Path
 
 def test_no_other_voter_restarts_while_one_is_down(servers: Servers) -> None:
     previous = servers.fleet("status")["hosts"]["worker"]["previous_release"]
-    down = next(name for name in VOTERS if name != find_leader(servers))
+    down = min(set(VOTERS) - {find_leader(servers)})
     servers[down].power_off()
     before = read_pids(servers)
     report = servers.fleet("upgrade", previous, *QUICKLY, code=1)

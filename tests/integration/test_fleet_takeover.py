@@ -1,0 +1,112 @@
+"""The documented upgrade of a cluster that was started manually with version 0.1.0."""
+
+import shlex
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from ringrift.node.state.formats import NEWEST
+from tests.integration.fleet_checks import (
+    NAMES,
+    VOTERS,
+    check_games_are_kept,
+    list_upgraded,
+    read_builds,
+    read_pids,
+    wait_for_new_games,
+)
+from tests.integration.hosts import wait_for
+from tests.integration.servers import INSTALL_ENV, SHARED, Server, Servers, open_servers
+from tests.integration.wheels import ROOT, build_wheel, modify_wheel
+
+RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "93622d3", "0.1.0", 9
+ENV = {
+    "RINGRIFT_DISCOVERY_MDNS": "false",
+    "RINGRIFT_DISCOVERY_TAILSCALE": "false",
+    "RINGRIFT_NODE_DISK_FLOOR_BYTES": "0",
+    "RINGRIFT_NODE_MEMORY_TIERS": "96,97,98,99",
+    "RINGRIFT_WORKER_SLOTS": "1",
+}
+HOSTS = {name: {"role": "voter" if name in VOTERS else "node"} for name in NAMES}
+
+
+def export(env: dict[str, str]) -> str:
+    return f"export {shlex.join(f'{name}={value}' for name, value in env.items())}"
+
+
+def run_old(server: Server, arguments: str, suffix: str = "") -> str:
+    profile = "voter" if server.name in VOTERS else "laptop"
+    command = f"setsid old/bin/ringrift {arguments} --profile {profile} {suffix}"
+    return server.ssh(f"{export(ENV)}; {command}").stdout.strip()
+
+
+def start_old(server: Server) -> None:
+    run_old(server, "node", "</dev/null >>node.log 2>&1 &")
+    wait_for(f"{server.name} has a leader", lambda: (s := server.status()) and s.leader_id)
+
+
+@pytest.fixture
+def servers(tmp_path: Path) -> Iterator[Servers]:
+    archive = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, capture_output=True)
+    if archive.returncode != 0:
+        pytest.skip(f"commit {RELEASE} is not available; use a clone with full history")
+    source = tmp_path / RELEASE
+    source.mkdir()
+    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=source, check=True)
+    wheel = build_wheel(source, tmp_path / "old")
+    with open_servers(tmp_path, NAMES) as servers:
+        shutil.copy(wheel, servers.shared)
+        first = servers["voter1"]
+        for server in servers:
+            # The hosts share a mount and a Python version, so one host's uv serves them all.
+            venv = f"{SHARED}/{server.name}/old"
+            install = f"uv venv -q {venv} && uv pip install -q -p {venv} {SHARED}/{wheel.name}"
+            first.ssh(f"{export(INSTALL_ENV)}; {install}")
+            if server is first:
+                run_old(first, "init --root root.pem")
+            else:
+                token = run_old(first, f"token create --role {HOSTS[server.name]['role']}")
+                run_old(server, f"join {token}")
+            start_old(server)
+        wait_for("three voters", lambda: len(first.status().voters) == 3)
+        run_old(first, "config set pipeline.games_per_shard=16")
+        wait_for_new_games(first)
+        yield servers
+
+
+def test_manually_started_release_is_upgraded(servers: Servers, tmp_path: Path) -> None:
+    first, worker = servers["voter1"], servers["worker"]
+    wheel = build_wheel(ROOT, tmp_path / "new")
+    servers.write_inventory(HOSTS, settings={})
+    assert {host["service"] for host in servers.fleet("status")["hosts"].values()} == {"manual"}
+    refused = servers.fleet("upgrade", wheel, "--dry-run", code=1)["hosts"]["worker"]
+    assert "RINGRIFT_WORKER_SLOTS" in refused["error"]
+    servers.write_inventory(HOSTS, settings={}, env=ENV)
+
+    edit = {"ringrift/node/lifecycle/sentinel.py": ("import ", "import import ")}
+    report = servers.fleet("upgrade", modify_wheel(wheel, "bad", edit), code=1)
+    assert "switched back" in report["hosts"]["worker"]["changes"]
+    assert read_builds(servers) == {RELEASE_VERSION}
+
+    with check_games_are_kept(servers):
+        assert sorted(list_upgraded(servers.fleet("upgrade", wheel)["log"])) == sorted(NAMES)
+        wait_for_new_games(first)
+    assert servers.fleet("status")["format"] == RELEASE_FORMAT
+
+    worker.ssh("sudo .local/bin/ringrift service uninstall --yes")
+    start_old(worker)
+    assert worker.status().version == RELEASE_VERSION
+    servers.fleet("finalize", code=1)
+    assert list_upgraded(servers.fleet("upgrade", wheel)["log"]) == ["worker"]
+
+    before = read_pids(servers)
+    servers.fleet("finalize")
+    assert (servers.fleet("status")["format"], read_pids(servers)) == (NEWEST, before)
+
+    shutil.move(first.home / "root.pem", servers.operator.home / "ringrift-root.pem")
+    servers.fleet("deploy")
+    wait_for("two signers", lambda: sum(bool(node.signer) for node in first.status().nodes) == 2)
+    assert not servers.fleet("deploy")["changed"]
