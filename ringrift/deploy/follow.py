@@ -1,6 +1,7 @@
 """Upgrade a fleet whenever a git branch moves."""
 
 from collections.abc import Callable
+from functools import lru_cache
 from typing import NoReturn
 
 from ringrift.deploy.fleet import FleetError, RefusedRequestError, Runtime
@@ -32,14 +33,13 @@ def follow_branch(
     """
     head: str | None = find_head()
     finished: str | None = None
-    built = dict[str, Release]()
+    build = lru_cache(maxsize=1)(build)
     while True:
         try:
             head = head or find_head()
             if head != finished:
                 runtime.log(f"Upgrading to commit {head[:7]}")
-                built = {head: built.get(head) or build(head)}
-                if upgrade(built[head]):
+                if upgrade(build(head)):
                     finished = head
         except FleetError as error:
             is_final = head is not None and isinstance(error, BadReleaseError | RefusedRequestError)

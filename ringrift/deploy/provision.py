@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from ringrift.bounded import MIB, read_bounded
-from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, RefusedRequestError
+from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
 from ringrift.deploy.inventory import Inventory
 from ringrift.deploy.provision_plan import (
@@ -70,6 +70,8 @@ class Deployment:
         self._apply(plan, [host for host in plan.steps if host not in _select(plan, Step.JOIN)])
         for role in ("voter", "node"):  # A token holds only the addresses of the current voters.
             plan = self._plan(fleet.observe())
+            if _select(plan, Step.CREATE):
+                raise FleetError("The cluster could not be created")
             hosts = [host for host in _select(plan, Step.JOIN) if self._specs[host].role == role]
             self._apply(plan, hosts)
         plan = self._plan(fleet.observe())
@@ -113,6 +115,9 @@ class Deployment:
     def _install(self, host: str, release: Release) -> None:
         install_release(self._fleet, host, release)
         self._fleet.call(host, "self_test", release=release.name, state_format=1)
+        if self._fleet.inspect(host).node_id is not None:  # The member ran other code until now.
+            self._fleet.call(host, "hold_format", build=release.build)
+            self._fleet.record(host, "holds the state format until `ringrift fleet finalize`")
         self._fleet.call(host, "select", release=release.name)
 
     def _apply(self, plan: Plan, hosts: list[str]) -> None:

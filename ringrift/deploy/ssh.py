@@ -148,7 +148,13 @@ class _Connection:
     @contextmanager
     def _deadline(self, timeout_s: float) -> Generator[None]:
         """Stop ssh after a timeout, and report any connection failure as `UnreachableError`."""
-        timer = threading.Timer(timeout_s, self._process.kill)
+        timed_out = threading.Event()
+
+        def expire() -> None:
+            timed_out.set()
+            self._process.kill()
+
+        timer = threading.Timer(timeout_s, expire)
         timer.daemon = True
         timer.start()
         try:
@@ -156,7 +162,7 @@ class _Connection:
         except (OSError, EOFError, ValueError):
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(CLOSE_TIMEOUT_S)
-            if timer.finished.is_set():
+            if timed_out.is_set():
                 raise UnreachableError(f"no response over SSH within {timeout_s:g} s") from None
             raise UnreachableError(self._explain_exit()) from None
         finally:

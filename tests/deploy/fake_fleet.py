@@ -192,6 +192,9 @@ class FakeHost:
         self.world.pass_checkpoint()
         self.held, self.trial = self.trial["held"], None
 
+    def hold_format(self, build: str) -> None:
+        self.held = True
+
     def release_hold(self) -> None:
         self.held = False
 

@@ -130,3 +130,18 @@ def test_second_signer_requires_the_root_key(root_key: Path) -> None:
     assert world.changes == []
     root_key.write_text("key")
     assert (deploy(world, root_key), list_signers(world)) == ("ucuuu", "ab")
+
+
+def test_stopped_member_is_adopted_with_a_format_hold(root_key: Path) -> None:
+    world = World.deployed()
+    world["c"].stop("missing")
+    world["c"].release, world["c"].configured = None, False
+    assert (deploy(world, root_key), world["c"].held) == ("uucuu", True)
+
+
+def test_failed_creation_is_not_repeated_on_another_voter(root_key: Path) -> None:
+    world = World("abc")
+    world["a"].failures["create_cluster"] = [HostError("No space left on device")]
+    with pytest.raises(FleetError):
+        deploy(world, root_key)
+    assert not any(host.cluster for host in world)

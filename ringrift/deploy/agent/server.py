@@ -73,6 +73,7 @@ CHANGES: dict[str, Callable[..., object]] = {
     "authorize_signer": authorize_signer,
     "submit_action": node.submit_action,
     "save_snapshot": node.save_snapshot,
+    "hold_format": switch.hold_format,
     "begin_switch": switch.begin,
     "confirm_switch": switch.confirm,
     "undo_switch": switch.undo,

@@ -14,6 +14,11 @@ from ringrift.deploy.agent.service import Service
 from ringrift.deploy.agent.system import AgentError, read_json, read_text, write_file, write_link
 
 
+def hold_format(layout: Layout, build: str) -> None:
+    """Keep the cluster on its state format during the upgrade to `build`."""
+    write_file(layout.format_hold, f"{build}\n")
+
+
 def begin(layout: Layout, release: str, build: str) -> None:
     """Hold the state format and restart the node on an installed release."""
     if layout.trial.exists():
@@ -27,7 +32,7 @@ def begin(layout: Layout, release: str, build: str) -> None:
         "process": None if sentinel is None else manual.describe(sentinel),
     }
     write_file(layout.trial, json.dumps(trial))
-    write_file(layout.format_hold, f"{build}\n")
+    hold_format(layout, build)
     releases.select(layout, release)
     if sentinel is None:
         service.reinstall()
