@@ -84,12 +84,15 @@ REPLACEMENTS: dict[tuple[str, ...], str] = {
     ("DISCORD_WEBHOOK*", "SMTP_*", "ALERT_EMAILS"): (
         "No replacement: alerts are sent only as Slack-compatible JSON."
     ),
-    ("P2P_AUTO_UPDATE", "P2P_GIT_*", "SSH_*"): (
-        "No replacement: ringrift does not install code or run commands on other machines."
+    ("P2P_AUTO_UPDATE", "P2P_GIT_*"): "Use `ringrift fleet upgrade --follow` with a git URL.",
+    (
+        "SSH_*",
+    ): "Use `ringrift fleet deploy`, which reads its inventory and your SSH configuration.",
+    ("LAMBDA_*", "VAST_*", "RUNPOD_*"): (
+        "Use `ringrift fleet providers`, which reads LAMBDA_API_KEY, VAST_API_KEY and "
+        "RUNPOD_API_KEY."
     ),
-    ("LAMBDA_*", "VAST_*", "RUNPOD_*", "SCALE_UP_*", "SCALE_DOWN_*"): (
-        "No replacement: ringrift does not start or stop cloud instances."
-    ),
+    ("SCALE_UP_*", "SCALE_DOWN_*"): "Use `ringrift fleet scale`, with a target size and a budget.",
 }
 """The advice for each group of shell-style patterns. Patterns omit the prefix."""
 
