@@ -47,6 +47,9 @@ def convert_legacy(text: str) -> Conversion:
         top = _copy_table(yaml.load(text, _Loader), "the file")
     except InventoryError:
         raise
+    except yaml.MarkedYAMLError as error:
+        line = "" if error.problem_mark is None else f"line {error.problem_mark.line + 1}: "
+        raise InventoryError(f"{line}invalid YAML: {error.problem}") from None
     except (yaml.YAMLError, RecursionError, ValueError) as error:
         raise InventoryError(f"invalid YAML: {error}") from None
     entries = _copy_table(top.pop("hosts", None), "field hosts")

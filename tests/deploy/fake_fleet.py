@@ -266,7 +266,7 @@ class World:
     def describe(self, viewer: FakeHost):
         """Return a node's status, in which a stopped node still looks alive for a while."""
         leader, members = self.find_leader(), [host for host in self if host.cluster]
-        active = [host for host in members if host.running or host.votes]
+        active = [host for host in members if host.release and (host.running or host.votes)]
         if leader and not any(host.held for host in active):
             supported = min(host.installed[host.release].newest_format for host in active)
             self.format = max(self.format, supported)
