@@ -111,7 +111,7 @@ def record_writes(cluster: Cluster):
 
     def write(node) -> None:
         with Client(node.data / "node.sock") as client:
-            while not done.wait(0.1):
+            while not done.wait(0.25):
                 try:
                     client.act(ResetCircuits(node="worker"))
                 except ClientError:
