@@ -75,8 +75,9 @@ def measure_write_pauses(servers: Servers) -> Iterator[list[float]]:
         with Client(server.data / "node.sock") as client:
             while not stopped.wait(WRITE_INTERVAL_S):
                 with suppress(ClientError):
-                    client.act(action)
-                    commits.append(time.monotonic())
+                    if server.is_listening():
+                        client.act(action)
+                        commits.append(time.monotonic())
 
     threads = [threading.Thread(target=write, args=(servers[name],)) for name in VOTERS]
     for thread in threads:

@@ -13,6 +13,7 @@ import os
 import shlex
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import zipfile
@@ -135,9 +136,14 @@ class Server:
         found = (path.parent for pattern in patterns for path in self.home.glob(pattern))
         return next(found, None)
 
+    def is_listening(self) -> bool:
+        """Check this before connecting, because httpcore leaks a socket that fails to connect."""
+        with socket.socket(socket.AF_UNIX) as probe:
+            return self.data is not None and probe.connect_ex(str(self.data / "node.sock")) == 0
+
     def status(self) -> StatusView | None:
-        if (data := self.data) is not None:
-            with suppress(ClientError), Client(data / "node.sock") as client:
+        if self.is_listening():
+            with suppress(ClientError), Client(self.data / "node.sock") as client:
                 return client.status()
         return None
 

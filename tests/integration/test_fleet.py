@@ -47,6 +47,9 @@ HOSTS = {
 SYNTAX_ERROR = ("import ", "import import ")
 QUICKLY = ("--min-uptime", "2s")
 
+# A node can stop between `Server.is_listening` and the connection.
+pytestmark = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")
+
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
