@@ -99,7 +99,9 @@ def scale(
                 file=sys.stderr,
             )
         raise
-    if result.backend_error or result.cluster_error or any(a.error for a in result.actions):
+    needs_cluster = pool.target > 0 or bool(result.ledger.launches)
+    has_failed_action = any(action.error for action in result.actions)
+    if result.backend_error or has_failed_action or (result.cluster_error and needs_cluster):
         raise SystemExit(1)
 
 
@@ -176,21 +178,19 @@ class _ScaleCommand:
         return DstackBackend(pool.dstack, api_token, self._http, time.time)
 
     def _print_changes(self, pool: Pool, result: Round, warnings: list[str]) -> None:
-        ledger = result.ledger
-        # A worker alternates between busy and idle, so both are printed as one state.
-        states = [
-            f"{launch.name} is "
-            + ("running" if launch.condition in ("busy", "idle") else launch.condition)
-            for launch in ledger.launches
-            if launch.condition not in ("unlisted", "ended")
+        states = [*filter(None, map(_describe_state, result.ledger.launches))]
+        notices = [*_format_notices(pool, result), *warnings]
+        size = _format_size(pool, result.ledger)
+        lines = [line for line in states if line not in self._printed]
+        lines += [
+            _format_action(action, is_dry_run=False)
+            for action in result.actions
+            if action.reason != "ended" or action.error  # That stop only deletes the join token.
         ]
-        size = f"Pool {pool.name}: {len(ledger.launches)} instances, target {pool.target}"
-        current = [*states, *_format_notices(pool, result), *warnings]
-        lines = [_format_action(action, is_dry_run=False) for action in result.actions]
-        lines += [line for line in current if line not in self._printed]
+        lines += [line for line in notices if line not in self._printed]
         if size not in self._printed:
-            lines.append(_format_totals(pool, ledger))
-        self._printed = {*current, size}
+            lines.append(_format_totals(pool, result.ledger))
+        self._printed = {*states, *notices, size}
         for line in lines:
             print(f"{dt.datetime.now():%Y-%m-%d %H:%M:%S}  {printable(line)}")
 
@@ -214,9 +214,27 @@ def _summarize(pool: Pool, result: Round, *, is_dry_run: bool) -> dict[str, obje
     }
 
 
+def _describe_state(launch: Launch) -> str | None:
+    match launch.condition:
+        case "unlisted" | "unknown":
+            return None
+        case "busy" | "idle":  # A healthy worker alternates between these.
+            return f"{launch.name} is running"
+        case "silent":
+            return f"{launch.name} is not responding"
+        case "ended":
+            return f"{launch.name} has ended ({launch.detail})"
+        case _:
+            return f"{launch.name} is {launch.condition}"
+
+
+def _format_size(pool: Pool, ledger: Ledger) -> str:
+    count = sum(launch.condition != "ended" for launch in ledger.launches)
+    return f"Pool {pool.name}: {count} instance{'s' * (count != 1)}, target {pool.target}"
+
+
 def _format_totals(pool: Pool, ledger: Ledger) -> str:
-    count = len(ledger.launches)
-    size = f"Pool {pool.name}: {count} instance{'s' * (count != 1)}, target {pool.target}"
+    size = _format_size(pool, ledger)
     if pool.budget is None:
         return f"{size}, no budget"
     return (
@@ -255,7 +273,7 @@ def _format_action(action: Action, *, is_dry_run: bool) -> str:
         return f"Cannot {action.kind} {subject}: {action.error}"
     if is_dry_run:
         return f"Would {action.kind} {subject}"
-    verb = {"launch": "Launched", "drain": "Draining", "stop": "Stopped"}[action.kind]
+    verb = {"launch": "Launched", "drain": "Draining", "stop": "Stopping"}[action.kind]
     return f"{verb} {subject}"
 
 

@@ -68,6 +68,8 @@ def start_slurm(host: Host) -> None:
 
 def test_pool_scales_up_and_down_through_a_preemption(network: Network, tmp_path: Path) -> None:
     cluster, login = Cluster(network), network.add_host("login")
+    # Slurm kills a suspended job without SIGTERM, so its member leaves only by expiring.
+    cluster.configure(ephemeral_timeout_s=45)
     start_slurm(login)
     login.run(RINGRIFT, "join", stdin=cluster.command("token", "create", "--role", "operator"))
     login.env["RUNPOD_API_KEY"] = "provider-secret"
