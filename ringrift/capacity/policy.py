@@ -109,6 +109,7 @@ def plan_round(
         now: The time in Unix seconds.
     """
     ledger = _adopt_untracked(pool, ledger, instances, overhead_s, now)
+    ledger = _assume_max_price(pool.budget, ledger)
     ledger = _observe(ledger, instances, cluster, now)
     ledger, closed = _close_finished(ledger, now)
     ledger = _retire_unfit(pool, ledger, cluster, now)
@@ -173,10 +174,18 @@ def _adopt_untracked(
                 launched_at=now - instance.billed_s,
                 duration_s=pool.max_duration_s,
                 overhead_s=overhead_s,
-                price=None if pool.budget is None else pool.budget.max_price,
+                price=None,
                 since=now,
             )
             ledger = ledger.with_launch(_retire(launch, "untracked", now))
+    return ledger
+
+
+def _assume_max_price(budget: Budget | None, ledger: Ledger) -> Ledger:
+    """Price the launches that were adopted, or started before the pool had a budget."""
+    for launch in ledger.launches:
+        if budget is not None and launch.price is None:
+            ledger = ledger.with_launch(replace(launch, price=budget.max_price))
     return ledger
 
 

@@ -118,6 +118,11 @@ def test_lowered_budget_retires_workers(hourly: float, total: float) -> None:
     assert plan(ONE, RUNNING, seen=cluster(), budget=budget).drain[0].reason == "budget"
 
 
+def test_new_budget_covers_running_workers() -> None:
+    unpriced = EMPTY.with_launch(replace(LAUNCH, price=None))
+    assert plan(unpriced, RUNNING, seen=cluster()).ledger.committed == 26
+
+
 def test_voter_is_never_drained_or_stopped() -> None:
     overdue = Instance(NAME, "running", 13 * HOUR)
     ledger = ONE

@@ -126,5 +126,4 @@ def test_pool_scales_up_and_down_through_a_preemption(network: Network, tmp_path
     assert not list(jobs.glob("*.token"))
     assert len(list(scratch.iterdir())) <= 1  # Only the killed job may leave its data behind.
     assert "Traceback" not in "".join(path.read_text() for path in jobs.glob("*.log"))
-    games = sum(shard.games for shard in state.shards.rows.values())
-    print(f"{games} games in {len(state.shards.rows)} shards are on the voters")
+    print(f"All {len(state.shards.rows)} registered shards are on the voters")
