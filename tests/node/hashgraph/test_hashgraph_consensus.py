@@ -69,6 +69,9 @@ def compare_with_oracle(seed: int, graph_type=Graph, consensus_type=Consensus):
     keys, coin_interval, events = generate_events(seed)
     consensus = consensus_type(graph_type(GRAPH_ID, keys, verify), coin_interval)
     received = shuffle_topologically(events, random.Random(seed))
+    if seed % 4 == 1:  # A first-round witness that arrives after every witness that can vote on it.
+        late = Event(GRAPH_ID, 0, 0, 0, NO_PARENT, NO_PARENT, b"late").sign(sign_as(keys[0]))
+        events, received = [*events, late], [*received, late]
     for event in received:
         consensus.add(event)
     if seed not in ORACLE_RESULTS:
