@@ -57,8 +57,7 @@ def run(
     except OSError as error:
         raise AgentError(f"{description} failed: {command[0]}: {error.strerror}") from None
     if result.returncode != 0:
-        lines = (result.stderr.strip() or result.stdout.strip()).splitlines()[-MAX_ERROR_LINES:]
-        reason = "\n".join(lines) or f"exit code {result.returncode}"
+        reason = _summarize(result.stderr or result.stdout) or f"exit code {result.returncode}"
         raise AgentError(f"{description} failed: {reason}", result.returncode)
     return result.stdout
 
@@ -103,6 +102,14 @@ def read_arguments(pid: int) -> list[str]:
         return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).split("\0")[:-1]
     except OSError:
         return []
+
+
+def _summarize(output: str) -> str:
+    """Return the end of a command's output, starting with the exception if it is a traceback."""
+    lines = output.strip().splitlines()[-MAX_ERROR_LINES:]
+    if "Traceback (most recent call last)" in output:
+        lines = [lines[-1], *lines[-4:-1]]
+    return "\n".join(lines)
 
 
 def _rename_durably(source: Path, destination: Path) -> None:
