@@ -15,7 +15,7 @@ def unwrap_errors(kind: type[Exception]) -> Generator[None]:
     try:
         yield
     except ExceptionGroup as group:
-        errors = _flatten(cast("ExceptionGroup[Exception]", group))
+        errors = _flatten(group)
         if all(isinstance(error, kind) for error in errors):
             raise errors[0] from None
         raise
