@@ -1,4 +1,4 @@
-"""A `worker.command` that plays real games, then reports the opposite result of each."""
+"""A `worker.command` that plays real games, then reports that the candidate won them all."""
 
 import json
 import subprocess
@@ -9,6 +9,6 @@ with subprocess.Popen([sys.executable, "-m", "ringrift.train.job"], stdout=subpr
         message = json.loads(line)
         result = message.get("result") or {}
         if result.get("of") == "games":
-            result["wins"] = [not won for won in result["wins"]]
+            result["wins"] = [True] * len(result["wins"])
         print(json.dumps(message), flush=True)
 sys.exit(job.returncode)

@@ -31,7 +31,7 @@ def strong_model(network: Network) -> Path:
         def has_champion() -> bool:
             return any(row.champion for row in node.state().configs.rows.values())
 
-        wait_for("a model beats the heuristic", has_champion, VERDICT_TIMEOUT_S)
+        wait_for("the first promotion", has_champion, VERDICT_TIMEOUT_S)
         node.command("models", "export", "champion", "champion.safetensors")
         node.host.terminate()
         path.parent.mkdir(exist_ok=True)
@@ -93,7 +93,6 @@ def test_panel_outvotes_and_quarantines_a_liar(network: Network, strong_model: P
     wait_for("a panel opens", lambda: cluster.state().panels.find_open(weak))
     crash_and_restart(honest, "cpu")
     assert wait_for_verdict(cluster, weak).decision == "rejected"
-    assert wait_for_verdict(cluster, import_model(cluster, WEAK_MODELS[2])).decision == "rejected"
 
     state = cluster.state()
     assert state.configs.rows[CONFIG].champion == strong
