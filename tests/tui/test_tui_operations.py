@@ -65,7 +65,7 @@ def find_why_an_item_waits(terminal: Terminal, voter: NodeProcess) -> None:
     terminal.type("\r")
     terminal.wait_for(r"PLACEMENT[\s\S]*anvil .* never .*does not run")
     terminal.escape(until="WORK ━")
-    terminal.escape(until=r"pending( · \d+ failed)? ━")
+    terminal.escape(until=r" \d+ pending( · \d+ failed)? ━")  # Does not match the filter.
 
 
 def read_remote_traceback(terminal: Terminal, voter: NodeProcess) -> None:
