@@ -71,14 +71,13 @@ def verify(
 
 
 def _read_member_keys(path: Path) -> dict[str, str | None]:
-    import msgspec
-
     from ringrift.bounded import open_bounded
+    from ringrift.wire.decoding import json_decoder
     from ringrift.wire.views import MemberView
 
     try:
         with open_bounded(path, MAX_MEMBER_LIST_BYTES) as file:
-            listed = msgspec.json.decode(file.read(), type=list[MemberView])
+            listed = json_decoder(list[MemberView]).decode(file.read())
     except OSError as error:
         fail(f"Cannot read {path}: {error.strerror or error}", 2)
     except (ValueError, RecursionError) as error:

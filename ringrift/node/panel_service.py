@@ -203,9 +203,10 @@ class PanelService:
 
     async def _agree(self, local: _LocalStage, scope: trio.CancelScope) -> None:
         terms, stage = local.panel.terms, local.stage
+        agreement = None
         with scope:
             agreement = await local.session.wait_for_consensus()
-        if scope.cancel_called:
+        if agreement is None or scope.cancel_called:
             return
         self._counts["agreements"] += 1
         await self._report_forks(local)

@@ -177,7 +177,7 @@ def test_match_saves_its_results(tmp_path: Path) -> None:
 def test_wheel_contains_all_runtime_files(tmp_path: Path) -> None:
     source, installed = tmp_path / "source", tmp_path / "installed"
     source.mkdir()
-    for name in ("pyproject.toml", "README.md", "LICENSE", "hatch_build.py"):
+    for name in ("pyproject.toml", "README.md", "LICENSE", "hatch_build.py", "constraints.txt"):
         shutil.copy(ROOT / name, source)
     for name in ("ringrift", "profiles"):
         shutil.copytree(ROOT / name, source / name, ignore=shutil.ignore_patterns("__pycache__"))

@@ -166,7 +166,9 @@ def file_was_created_with_sudo(site: Site) -> None:
 @fault("socket-path", "failed", "too long")
 def directory_path_is_too_long(site: Site) -> None:
     site.stop_node()
+    site.uninstall_service()
     site.data = site.data.rename(site.directory / ("x" * 100))
+    site.install_service("system")
 
 
 @fault("socket", "failed", "not a socket")

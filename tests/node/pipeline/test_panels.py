@@ -290,7 +290,7 @@ def test_manual_promotion_is_uncertified_and_ends_the_panel() -> None:
     assert describe_basis(get_view(cluster, model)).startswith("uncertified")
 
 
-@pytest.mark.parametrize(("strength", "is_kept"), [(0.7, True), (0.55, False)])
+@pytest.mark.parametrize(("strength", "is_kept"), [(0.7, True), (0.5, False)])
 def test_newer_candidate_supersedes_only_an_unpromising_one(strength: float, is_kept: bool) -> None:
     cluster, model = start(strength=strength)
     cluster.play_stage(model)

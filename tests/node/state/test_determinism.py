@@ -45,7 +45,8 @@ def test_replay_digest_is_independent_of_hash_seed(ledger: Ledger, tmp_path: Pat
 
 def test_random_log_covers_every_table_with_successes_and_refusals(ledger: Ledger) -> None:
     state = ledger.state
-    assert all(len(table) >= 1 for table in state.tables().values())
+    # Panels need signed commands. `tests/released` pins their digests instead.
+    assert [name for name, table in state.tables().items() if not table] == ["panels"]
     assert len(state.models.rows) >= 5
     kept = [kept.result for kept in state.sessions.rows[1].kept]
     refused = sum(isinstance(result, Refused) for result in kept)

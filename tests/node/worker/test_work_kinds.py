@@ -97,7 +97,7 @@ def test_every_kind_has_a_handler_and_structs() -> None:
     assert tuple(HANDLERS) == WORK_KINDS
     for union in (Payload, JobSpec, Outcome):
         tags = {struct.__struct_config__.tag for struct in get_args(union)}
-        assert tags == {*WORK_KINDS, "transfer"}
+        assert tags == {*WORK_KINDS, "transfer"} | ({"panel_task"} if union is Outcome else set())
     for kind, handler in HANDLERS.items():
         assert handler.result_type.__struct_config__.tag == kind
 
