@@ -54,6 +54,7 @@ def test_every_area_has_several_mutants() -> None:
 
 
 @pytest.mark.parametrize("name", list(MUTANTS))
+@pytest.mark.slow
 def test_mutant_is_caught_by_documented_seed(name: str) -> None:
     catch = CATCHES[name]
     violation = find_violation(catch.seed, MUTANTS[name])

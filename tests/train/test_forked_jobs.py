@@ -46,6 +46,7 @@ def close_and_wait(process: subprocess.Popen[bytes]) -> int:
     return process.wait(TIMEOUT_S)
 
 
+@pytest.mark.slow
 def test_forked_and_spawned_jobs_play_same_games(forkserver: Path) -> None:
     shards = []
     for name, command in (("1-1", ()), ("2-1", SPAWN_COMMAND)):

@@ -259,6 +259,7 @@ async def run_job_process(spec: TrainingJob, directory: Path, *, stops: bool) ->
     return end
 
 
+@pytest.mark.slow
 async def test_two_rank_job_resumes_from_checkpoint(make_shard: MakeShard, tmp_path: Path) -> None:
     shard = make_shard(tmp_path, games=4)
     network = initial_network(HEX8, seed=1, blocks=1, channels=16)

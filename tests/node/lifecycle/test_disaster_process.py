@@ -140,6 +140,7 @@ def is_quiescent(statuses: list[StatusView]) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_recovery_from_last_voter_keeps_games_and_members_rejoin() -> None:
     with create_machines(*"123456") as (first, second, third, observer, new, restored):
         root = first.profile.parent / "root.pem"
@@ -249,6 +250,7 @@ def list_blobs(machine: Machine) -> set[str]:
     return BlobStore(machine.data / "blobs").hashes()
 
 
+@pytest.mark.slow
 def test_losing_a_machine_loses_no_files() -> None:
     with create_machines(*"abc") as (first, second, third):
         root = first.profile.parent / "root.pem"

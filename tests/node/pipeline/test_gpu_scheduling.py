@@ -7,6 +7,7 @@ Job durations and match results are simulated.
 from collections import Counter
 from collections.abc import Sequence
 
+import pytest
 from cluster_support import (
     SELFPLAY_DONE,
     Ledger,
@@ -231,6 +232,7 @@ def test_large_models_train_on_gpus_and_fall_back_to_cpus() -> None:
     assert back and set(back) <= set(GPU_NODES)
 
 
+@pytest.mark.slow
 def test_gpu_nodes_that_claim_nothing_do_not_block_training() -> None:
     full, busy = Fleet(LARGE, GPU_NODES[0]), Fleet(LARGE, GPU_NODES[0])
     full.full = busy.busy = frozenset(GPU_NODES)

@@ -158,6 +158,7 @@ def test_operator_can_repeat_a_match_on_new_openings() -> None:
 
 
 @pytest.mark.parametrize("players", [2, 4])
+@pytest.mark.slow
 def test_intervals_cover_the_true_ratings_after_30_promotions(players: int) -> None:
     """A slice of `benchmarks/ratings.py`."""
     runs = [Run(Scenario(players, "large"), seed).run() for seed in range(4)]
