@@ -2,8 +2,8 @@
 
 Usage: python benchmarks/panel_statistics.py [--trials N] [--sizes 4 7 13] [--config hex8_2p]
 
-The liars collude. Each cell shows the worst of nine strategies. The peer for the number of games is
-the sequential test on a single node.
+The liars collude. Each cell shows the worst of nine strategies. The peer for the cost is the
+sequential test without a panel. The cost counts games, plus a fixed overhead for each job.
 """
 
 import argparse
@@ -17,9 +17,11 @@ from ringrift.train.stats.rating import build_histogram
 from ringrift.wire.panels import count_tolerated_faults
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
-from tests.node.hashgraph.panel_trials import Trial, list_attacks, make_terms
+from tests.node.hashgraph.panel_trials import Trial, TrialResult, list_attacks, make_terms
 
 CHUNK_OPENINGS = 20
+JOB_OVERHEAD_GAMES = 3.5
+"""Measured with `scout` on `hex8_2p`: startup, and the small batches at the end of a job."""
 
 
 def count_uncertified_games(seed: int, elo: float, seats: int, nodes: int) -> int:
@@ -37,15 +39,21 @@ def count_uncertified_games(seed: int, elo: float, seats: int, nodes: int) -> in
             return seats * (len(blocks) + CHUNK_OPENINGS * (verdict == "accepted"))
 
 
+def estimate_cost(result: TrialResult) -> float:
+    return result.games + JOB_OVERHEAD_GAMES * sum(len(stage.tasks) for stage in result.stages)
+
+
 def report_cost(size: int, config: str, trials: int) -> None:
     terms = make_terms(size, config)
     for elo in (0, 50, 100):
         peer = mean(count_uncertified_games(s, elo, terms.seats, size) for s in range(trials))
+        peer_cost = peer * (1 + JOB_OVERHEAD_GAMES / (CHUNK_OPENINGS * terms.seats))
         cells = [f"n={size:<2} honest {elo:+4} Elo: without a panel {peer:4.0f} games"]
         for name, mixed in (("same backend", False), ("mixed", True)):
             results = [Trial(seed, terms, elo, mixed=mixed).run() for seed in range(trials)]
             cells.append(
-                f"{name} x{mean(it.games for it in results) / peer:.2f}, "
+                f"{name} games x{mean(it.games for it in results) / peer:.2f}, "
+                f"cost x{mean(map(estimate_cost, results)) / peer_cost:.2f}, "
                 f"{mean(it.promoted for it in results):.1%} promoted, "
                 f"{sum(len(it.accused) for it in results)} accused"
             )

@@ -70,12 +70,14 @@ def plan_audit(
     """
     terms = evidence.terms
     members = range(len(terms.members))
-    # A single liar has no accomplice, so two auditors suffice and fewer jobs must start.
-    auditors = rng.sample(members, 2) if count_assumed_liars(terms) == 1 else members
+    pair = rng.sample(members, 2)
     tasks: list[Task] = []
     for opponent, claims in collect_claims(terms, stages).items():
         games = [game for game, won in claims.items() if won == wins]
-        limit = MAX_TASK_GAMES if wins and opponent == terms.champion else MAX_SECONDARY_AUDIT_GAMES
+        is_primary = wins and opponent == terms.champion
+        limit = MAX_TASK_GAMES if is_primary else MAX_SECONDARY_AUDIT_GAMES
+        # Two auditors start fewer jobs, but the error bound needs more if a liar has accomplices.
+        auditors = members if is_primary and count_assumed_liars(terms) > 1 else pair
         size = min(limit, math.ceil(_choose_audit_rate(evidence, opponent) * len(games)))
         assigned = defaultdict[int, list[int]](list)
         for game in sorted(rng.sample(games, size)):

@@ -13,9 +13,9 @@ from ringrift.wire.panels import MAX_TASK_GAMES, Evidence, Stage, StageKind, Tas
 
 MAX_MISSED_STAGES: Final = 2
 """A member that has failed to deliver in this many stages gets no further tasks."""
-MIN_CHAMPION_OPENINGS: Final = 6
-"""The smallest task against the champion. Smaller tasks would mostly consist of job startup."""
-STAGE_GROWTH: Final = 0.25
+MIN_CHAMPION_OPENINGS: Final = 10
+"""The smallest task against the champion. Each job costs as much as three extra games."""
+STAGE_GROWTH: Final = 0.15
 """A stage against the champion adds at least this fraction of the games played so far."""
 
 
