@@ -92,7 +92,9 @@ def measure_cpu_s_per_game(consensus: str, champion: Path, candidates: list[Path
                 "events", "--json", "--match", "event_loop_blocked", "--data", site.data
             ).splitlines()
         ]
-    print(f"consensus={consensus}: {games} games, {cpu_s:.0f} CPU s, {len(stalls)} stalls")
+    print(
+        f"consensus={consensus}: {games} games, {cpu_s:.0f} CPU s, {len(stalls)} stalls", flush=True
+    )
     return cpu_s / games
 
 

@@ -18,8 +18,8 @@ from ringrift.wire.panels import Evidence, MatchTotals, compute_quorum
 
 POOLED_ERROR_SHARE: Final = 0.8
 """The pooled test's share of the error budget. The robust test has the rest."""
-ROBUST_LENGTH_FACTOR: Final = 2
-"""The robust test learns less from each game, so it may play this many times more games."""
+MIN_ROBUST_LENGTH_FACTOR: Final = 2
+"""The robust test learns less from each game, so it may play max(2, f) times as many games."""
 
 
 def assess_evidence(evidence: Evidence) -> rules.Verdict:
@@ -57,7 +57,8 @@ def run_champion_test(evidence: Evidence) -> SequentialResult:
     match = pool_match(evidence, terms.champion) or Score((0,) * (terms.seats + 1))
     if evidence.disputed:
         test = SequentialTest(error=(1 - POOLED_ERROR_SHARE) * terms.error)
-        accepts_at, limit = -math.log(test.error), ROBUST_LENGTH_FACTOR * test.maximum_games
+        factor = max(MIN_ROBUST_LENGTH_FACTOR, count_assumed_liars(terms))
+        accepts_at, limit = -math.log(test.error), factor * test.maximum_games
         support, opposition = _run_robust_test(evidence, test.elo)
         ratio = support if support >= opposition else -opposition
     else:
