@@ -1,6 +1,7 @@
 """The Textual application, which connects the session, the poller and the terminal."""
 
 import asyncio
+import os
 import signal
 import time
 from collections.abc import Callable
@@ -40,6 +41,7 @@ ANIMATION_INTERVAL_S: Final = 0.4
 MAX_LOADING_WAIT_S: Final = 2.0
 """How long a typed-ahead command or early key waits for the data that it needs."""
 SCROLL_ROWS: Final = 3
+TERMINAL_CHECK_INTERVAL_S: Final = 1.0
 
 THEME: Final = Theme(
     name="ringrift",
@@ -109,6 +111,13 @@ class Dashboard(App[None]):
         if not self.is_headless:
             for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
                 asyncio.get_running_loop().add_signal_handler(number, self.exit)
+            if os.isatty(1):
+                self.set_interval(TERMINAL_CHECK_INTERVAL_S, self._exit_if_terminal_closed)
+
+    def _exit_if_terminal_closed(self) -> None:
+        """Detect a closed terminal when there is no SIGHUP and nothing to draw."""
+        if not os.isatty(1):
+            self.exit()
 
     def on_resize(self, event: events.Resize) -> None:
         self.call_next(self.redraw)

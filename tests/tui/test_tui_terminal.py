@@ -127,7 +127,8 @@ def test_no_colour_mode_uses_only_greys(data: str) -> None:
     assert_colours(capture_output(data, TERM="xterm", NO_COLOR="1"), "07")
 
 
-def test_dashboard_exits_if_terminal_closes_during_rendering() -> None:
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_dashboard_exits_if_terminal_closes(is_idle: bool) -> None:
     terminal, inside = pty.openpty()
     with tempfile.TemporaryDirectory(prefix="rr-") as data, fake_node(Path(data, "node.sock")):
         words = [sys.executable, "-c", IN_A_LARGE_TERMINAL, "tui", "--data", data]
@@ -140,6 +141,8 @@ def test_dashboard_exits_if_terminal_closes_during_rendering() -> None:
                 seen += len(os.read(terminal, 1 << 16))
             os.write(terminal, b"4321234")
             os.read(terminal, 1 << 16)
+            while is_idle and select.select([terminal], [], [], 1.5)[0]:
+                os.read(terminal, 1 << 16)
             os.close(terminal)
             try:
                 program.wait(LIMIT_S)
