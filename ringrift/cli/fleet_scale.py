@@ -273,8 +273,8 @@ def _format_action(action: Action, *, is_dry_run: bool) -> str:
         return f"Cannot {action.kind} {subject}: {action.error}"
     if is_dry_run:
         return f"Would {action.kind} {subject}"
-    verb = {"launch": "Launched", "drain": "Draining", "stop": "Stopping"}[action.kind]
-    return f"{verb} {subject}"
+    label = {"launch": "Launched", "drain": "Draining", "stop": "Stopping"}[action.kind]
+    return f"{label} {subject}"
 
 
 def _format_notices(pool: Pool, result: Round) -> list[str]:

@@ -36,7 +36,7 @@ class Release:
     """A valid wheel.
 
     Attributes:
-        name: The build ID and the wheel's hash, which tells apart builds of a modified checkout.
+        name: The build ID and the wheel's hash, which distinguishes builds of a modified checkout.
         build: The build ID that its nodes report.
         filename: The wheel's standard file name.
         content: The wheel.

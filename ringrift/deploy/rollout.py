@@ -5,7 +5,7 @@ from typing import Final
 
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, UnreachableError
-from ringrift.deploy.rollout_plan import Restart, Transfer, judge_start, plan_step
+from ringrift.deploy.rollout_plan import Restart, Transfer, classify_startup, plan_step
 from ringrift.wire.actions import TransferLeadership
 
 GUARD_TIMEOUT_S: Final = 60.0
@@ -64,7 +64,7 @@ def await_ready(
             if is_late:
                 raise
         else:
-            verdict = judge_start(state, release, min_uptime_s)
+            verdict = classify_startup(state, release, min_uptime_s)
             if verdict == "ready":
                 return
             if verdict == "failed" or is_late:

@@ -86,10 +86,10 @@ def plan_step(
     return Wait("No follower can lead.") if successor is None else Transfer(host, successor.id)
 
 
-def judge_start(
+def classify_startup(
     state: HostState, release: str | None, min_uptime_s: float
 ) -> Literal["ready", "starting", "failed"]:
-    """Judge a node that was started, on `release` if that is given."""
+    """Return the startup state of a node, which must run `release` if one is given."""
     if not state.has_process:
         return "failed"
     if state.status is None:

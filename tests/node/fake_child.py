@@ -152,7 +152,7 @@ def run_evaluation(spec: dict, pace_s: float) -> None:
 
 
 def report_games(spec: dict) -> None:
-    """Report a panel task. The candidate wins every game, unless the job is told to lie."""
+    """Report a panel task. The candidate wins every game, unless the mode is `lie evaluation`."""
     games, seats = spec["games"], int(spec["config"][-2])
     result = {
         "of": "games", "wins": [sys.argv[1] != "lie evaluation"] * len(games), "seconds": 0.1,

@@ -161,9 +161,9 @@ class Service:
         command = ["systemctl", f"--{self._scope}", "show", f"--property={PROPERTIES}", UNIT]
         return dict(line.split("=", 1) for line in run("systemctl", command).splitlines())
 
-    def _control(self, *verb: str) -> None:
-        command = ["systemctl", f"--{self._scope}", *verb, UNIT]
-        self._run_privileged(f"systemctl {verb[0]}", command)
+    def _control(self, *arguments: str) -> None:
+        command = ["systemctl", f"--{self._scope}", *arguments, UNIT]
+        self._run_privileged(f"systemctl {arguments[0]}", command)
 
     def _run_privileged(self, description: str, command: list[Any]) -> str:
         needs_sudo = self._scope == "system" and os.getuid() != 0

@@ -121,28 +121,28 @@ class Consensus:
             unique = [x for x in famous if creators[self.graph.get_creator(x)] == 1]
             self.received.append(self._receive(unique))
 
-    def _receive(self, judges: list[int]) -> list[int]:
+    def _receive(self, famous_witnesses: list[int]) -> list[int]:
         """Sort the unordered events that are ancestors of all of a round's unique famous witnesses.
 
         They are sorted by consensus timestamp, and then by whitened signature.
         """
         vertices = self.graph.vertices
-        new, whitening = ~self._ordered if judges else 0, 0
-        for judge in judges:
-            new &= vertices[judge].ancestors
-            whitening ^= int.from_bytes(vertices[judge].event.signature)
+        new, whitening = ~self._ordered if famous_witnesses else 0, 0
+        for witness in famous_witnesses:
+            new &= vertices[witness].ancestors
+            whitening ^= int.from_bytes(vertices[witness].event.signature)
         self._ordered |= new
 
         def rank(x: int) -> tuple[int, int]:
-            times = sorted([self._find_arrival_time(judge, x) for judge in judges])
+            times = sorted([self._find_arrival_time(witness, x) for witness in famous_witnesses])
             return times[len(times) // 2], int.from_bytes(vertices[x].event.signature) ^ whitening
 
         return sorted(iter_bits(new), key=rank)
 
-    def _find_arrival_time(self, judge: int, x: int) -> int:
-        """Return the timestamp of the judge's earliest self-ancestor that descends from x."""
+    def _find_arrival_time(self, witness: int, x: int) -> int:
+        """Return the timestamp of the witness's earliest self-ancestor that descends from x."""
         vertices = self.graph.vertices
-        vertex = vertices[judge]
+        vertex = vertices[witness]
         while vertex.self_parent != NONE and vertices[vertex.self_parent].ancestors >> x & 1:
             vertex = vertices[vertex.self_parent]
         return vertex.event.timestamp_ms

@@ -101,26 +101,36 @@ class Oracle:
             if any(self.fame(w) is None for w in witnesses):
                 break
             famous = [w for w in witnesses if self.fame(w)]
-            judges = [w for w in famous if [*map(self.creator, famous)].count(self.creator(w)) == 1]
+            unique_famous = [
+                w for w in famous if [*map(self.creator, famous)].count(self.creator(w)) == 1
+            ]
             for x in self.events:
-                if x not in order and judges and all(x in self.ancestors(w) for w in judges):
-                    order[x] = (number, self._timestamp(x, judges), self._whiten(x, judges))
+                if (
+                    x not in order
+                    and unique_famous
+                    and all(x in self.ancestors(w) for w in unique_famous)
+                ):
+                    order[x] = (
+                        number,
+                        self._timestamp(x, unique_famous),
+                        self._whiten(x, unique_famous),
+                    )
             number += 1
         return [(order[x][0], x) for x in sorted(order, key=order.get)]
 
-    def _timestamp(self, x, judges):
+    def _timestamp(self, x, unique_famous):
         times = []
-        for judge in judges:
+        for witness in unique_famous:
             informed = [
-                self.events[z] for z in self.self_ancestors(judge) if x in self.ancestors(z)
+                self.events[z] for z in self.self_ancestors(witness) if x in self.ancestors(z)
             ]
             times.append(min(informed, key=lambda event: event.sequence).timestamp_ms)
         return sorted(times)[len(times) // 2]
 
-    def _whiten(self, x, judges):
+    def _whiten(self, x, unique_famous):
         signature = self.events[x].signature
-        for judge in judges:
+        for witness in unique_famous:
             signature = bytes(
-                a ^ b for a, b in zip(signature, self.events[judge].signature, strict=True)
+                a ^ b for a, b in zip(signature, self.events[witness].signature, strict=True)
             )
         return signature

@@ -118,7 +118,10 @@ PLANTED_BUGS = {
     "the coin is a biased byte": ("_COIN_BYTE: Final = 32", "_COIN_BYTE: Final = 63"),
     "late witnesses get no votes": ("for y in later:", "for y in ():"),
     "forks are never recorded": ("if twin != index and", "if False and"),
-    "one famous witness orders an event": ("for judge in judges:\n", "for judge in judges[:1]:\n"),
+    "one famous witness orders an event": (
+        "for witness in famous_witnesses:\n",
+        "for witness in famous_witnesses[:1]:\n",
+    ),
     "the earliest timestamp counts": ("times[len(times) // 2]", "times[0]"),
 }
 
