@@ -58,3 +58,28 @@ def test_one_sided_results_give_finite_ratings(wins: int, early: bool):
     rated = estimate_ratings(matches, ANCHOR)
     assert all(abs(rated[name].elo) < 5_000 for name in ("a", "b", "random-1"))
     assert (rated["a"].elo > 1200) == (wins > 0) and rated["c"].elo is None
+
+
+def play_run(seed: int, win_rate: float, generations: int) -> list[Match]:
+    """Sample a run whose champions beat the anchor and their predecessors, with some rematches."""
+    rng, champion = random.Random(seed), ANCHOR
+    matches: list[Match] = []
+    for generation in range(generations):
+        model, wins = f"m{generation}", sum(rng.random() < win_rate for _ in range(40))
+        matches.append(Match(model, ANCHOR, 1, 40, 40, 20.0))
+        if generation:
+            matches.append(Match(model, champion, 1, wins, 40, 20.0, early=True))
+            if rematches := rng.choice([0, 0, 1, 2, 8]):
+                matches.append(Match(model, champion, 1, rematches * wins, rematches * 40))
+        champion = model
+    return matches
+
+
+@pytest.mark.parametrize("win_rate", [0.9, 1.0])
+@pytest.mark.parametrize("generations", [35, 50, 200])
+def test_long_run_of_decisive_promotions_converges(win_rate: float, generations: int):
+    for seed in range(5):
+        rated = estimate_ratings(play_run(seed, win_rate, generations), ANCHOR)
+        ratings = [rated[f"m{generation}"].elo for generation in range(generations)]
+        assert ratings == sorted(ratings)
+        assert ratings[-1] - ratings[0] < 1_500 * generations

@@ -203,6 +203,7 @@ def confidence_interval(histogram: Histogram) -> tuple[float, float, float]:
 ELO_PER_NAT = 400 / math.log(10)
 _MAX_NEWTON_STEPS = 100
 _TOLERANCE = 1e-9
+_DAMPING = 1e-4
 
 Vector = NDArray[np.float64]
 
@@ -483,6 +484,9 @@ class _NewtonSolver:
         """Return the Newton step and each strength's variance. Both are 0 for the anchor."""
         games, hubs, leaves = self.likelihood, self.hubs[1:], self.leaves
         gradient, weight = games.derivatives(strength)
+        # A step can move a pairing so far that its information rounds to zero, which makes the
+        # matrix singular. The damping prevents that, and vanishes with the gradient at the maximum.
+        weight = weight + _DAMPING * float(np.max(np.abs(gradient[1:])))
         own = games.sum_by_player(games.a, weight) + games.sum_by_player(games.b, weight)
         among_hubs = np.diag(own[self.hubs]).astype(np.float64)
         across = np.zeros((len(leaves), len(self.hubs)))
