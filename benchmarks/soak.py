@@ -11,7 +11,8 @@ Jobs are fakes that produce valid files without computing, unless `--real-jobs` 
 samples are written to samples.jsonl in the output directory.
 
 Exits with status 1 if a limit in soak_growth.py is exceeded, games were lost or stopped arriving,
-a node did not recover or restarted on its own, or an ephemeral worker remained a member.
+a node did not recover or restarted on its own, a background loop failed on an undisturbed node, or
+an ephemeral worker remained a member.
 """
 
 import argparse
@@ -199,6 +200,7 @@ class Recorder:
         self._last_game_at = 0.0
         self.samples: dict[str, list[growth.Sample]] = defaultdict(list)
         self.failures: list[str] = []
+        self.loop_failures: dict[str, int] = {}
         self.games = self.models = 0
         self.max_game_gap_s = 0.0
 
@@ -218,6 +220,7 @@ class Recorder:
         if games > self.games:
             self._last_game_at = at_s
         self.games, self.models = games, max(config.generation for config in status.configs)
+        self._record_loop_failures()
         needed = {file.sha256 for file in voter.state().needed_files()}
         for server in self._servers:
             sample = {"at_s": round(at_s, 1), **growth.measure_processes(server.data)}
@@ -225,9 +228,17 @@ class Recorder:
             self.samples[server.name].append(sample)
             print(json.dumps({"host": server.name, **sample}), file=self._output, flush=True)
 
+    def _record_loop_failures(self) -> None:
+        for host in (STABLE_VOTER, WORKER):
+            status = self._servers[host].status()
+            for loop in () if status is None else status.loops:
+                if loop.failures:
+                    self.loop_failures[f"{host}: background loop {loop.name}"] = loop.failures
+
     def report(self, duration_s: float) -> list[str]:
         """Print each node's trends, and return all failures."""
         failures = list(self.failures)
+        failures += [f"{loop} failed {count} times" for loop, count in self.loop_failures.items()]
         print(f"{'HOST':<8} {'METRIC':<20} {'SECOND QUARTER':>15} {'LAST QUARTER':>15}")
         for host in HOSTS:
             for trend in growth.compute_trends(self.samples[host], duration_s):
