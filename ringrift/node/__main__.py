@@ -19,6 +19,7 @@ from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.options import Options, parse_node_options
 from ringrift.node.lifecycle.restarts import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED
 from ringrift.node.node import Node
+from ringrift.node.runtime.allocator import release_free_memory_periodically, use_single_arena
 from ringrift.node.runtime.clock import EventLoopClock, SystemClock
 from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
@@ -39,6 +40,7 @@ def main(arguments: Sequence[str]) -> int:
     # collection scans them and blocks the event loop for 40 ms.
     gc.collect()
     gc.freeze()
+    use_single_arena()
     try:
         options = parse_node_options(arguments)
         if not options.end_with_stdin:  # Otherwise the sentinel has already warned.
@@ -64,7 +66,10 @@ async def run(options: Options) -> int:
     """Run a node until it stops and return the exit code. Errors from `bootstrap` propagate."""
     with ExitStack() as stack:
         node = Node(await bootstrap(options, stack, SystemClock()))
-        watchers = [partial(_stop_on_signal, node.exit)]
+        watchers = [
+            partial(_stop_on_signal, node.exit),
+            partial(release_free_memory_periodically, node.clock, node.base.blocking),
+        ]
         if options.end_with_stdin:
             watchers.append(partial(_stop_on_stdin_eof, node.exit))
         try:
