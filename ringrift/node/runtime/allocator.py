@@ -1,9 +1,8 @@
 """Return a node's freed memory to the operating system.
 
 glibc gives each thread its own heap, called an arena, and keeps the pages that are freed in it. A
-node runs scans, database queries and rating fits on a pool of threads, so its resident memory would
-rise for hours while its live data stays the same size. These functions have no effect with other C
-libraries.
+node runs scans, database queries and rating fits on a pool of threads, so its resident memory can
+grow well beyond its live data. These functions have no effect with other C libraries.
 """
 
 import ctypes
@@ -18,7 +17,7 @@ _LIBC = ctypes.CDLL(None)
 def use_single_arena() -> None:
     """Make all threads share one heap. Call this before starting threads.
 
-    Python threads mostly allocate while they hold the GIL, so more arenas would not be faster.
+    Python threads mostly allocate while they hold the GIL, which limits contention for the heap.
     """
     if mallopt := getattr(_LIBC, "mallopt", None):
         mallopt(_M_ARENA_MAX, 1)
