@@ -9,12 +9,14 @@ import base64
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
 from typing import Final, cast
 from urllib.parse import quote, unquote
 
 REDACTED: Final = "[REDACTED]"
 MIN_SECRET_CHARS: Final = 6
 """Shorter values are not searched for, because they would match ordinary text."""
+_MAX_CACHED_CHARS: Final = 300
 
 _SECRET_NAME = re.compile(
     r"(?:secret|token|password|passwd|passphrase|credential|cookie|authorization|webhook)s?"
@@ -103,11 +105,8 @@ class Redactor:
         """Return `text` without secrets."""
         for secret in self._known:
             text = text.replace(secret, REDACTED)
-        for pattern in _SECRET_FORMATS:
-            text = pattern.sub(REDACTED, text)
-        for pattern in _SECRETS_IN_CONTEXT:
-            text = pattern.sub(rf"\1{REDACTED}", text)
-        return _redact_assignments(text)
+        is_short = len(text) <= _MAX_CACHED_CHARS
+        return _redact_patterns_cached(text) if is_short else _redact_patterns(text)
 
     def redact_value(self, value: object) -> object:
         """Return a JSON-compatible copy of `value` without secrets. Other objects become text."""
@@ -151,6 +150,18 @@ def _list_forms(secret: str) -> Iterator[str]:
     yield json.dumps(secret)[1:-1]
     yield quote(secret, safe="", errors="replace")
     yield from (line.strip() for line in secret.splitlines() if not line.startswith("-----"))
+
+
+def _redact_patterns(text: str) -> str:
+    for pattern in _SECRET_FORMATS:
+        text = pattern.sub(REDACTED, text)
+    for pattern in _SECRETS_IN_CONTEXT:
+        text = pattern.sub(rf"\1{REDACTED}", text)
+    return _redact_assignments(text)
+
+
+# A node redacts the same status messages and field names many times per second.
+_redact_patterns_cached = lru_cache(maxsize=512)(_redact_patterns)
 
 
 def _redact_assignments(text: str) -> str:
