@@ -22,8 +22,8 @@ from multi_config import DEFAULT_CONFIGS, STARTUP_TIMEOUT_S, start_node
 
 from ringrift.client import Client, ClientError
 from ringrift.engine.config import Config
-from ringrift.train.stats.rating import build_histogram, confidence_interval
 from ringrift.train.stats.results import read_raw
+from ringrift.train.stats.scores import build_histogram, confidence_interval
 from ringrift.wire.views import StatusView
 
 ONE_CORE = "[worker]\nslots = 1\n"

@@ -27,8 +27,8 @@ from ringrift import __version__
 from ringrift.learn.events import RunCreated, Settings
 from ringrift.learn.journal import Journal, read_events
 from ringrift.learn.progress import Progress, replay_events
-from ringrift.train.stats.rating import Score, build_histogram
 from ringrift.train.stats.results import RatedPlayer, read_raw
+from ringrift.train.stats.scores import Score, build_histogram
 
 RINGRIFT = str(Path(sys.executable).parent / "ringrift")
 BASELINES = ("heuristic-1", "heuristic-2")

@@ -16,7 +16,7 @@ from pathlib import Path
 from ringrift.learn.events import Event, MatchPlayed, ShardAdded, TrainingFinished
 from ringrift.learn.journal import read_events
 from ringrift.learn.progress import Candidate, Progress, replay_events
-from ringrift.train.stats.rating import confidence_interval
+from ringrift.train.stats.scores import confidence_interval
 
 BASELINES = ("random-1", "heuristic-1", "heuristic-2", "heuristic-3")
 RINGRIFT = str(Path(sys.executable).parent / "ringrift")

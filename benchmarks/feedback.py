@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, get_args
 from msgspec.structs import replace
 
 from ringrift.node.state.work import Item
-from ringrift.train.stats.rating import t_critical_95
+from ringrift.train.stats.scores import t_critical_95
 from tests.node.pipeline.toy_learner import PIPELINE, Problem, ToyLearner
 
 LOOPS: Final = ("quality", "velocity", "regression", "exploration", "promotion")

@@ -22,8 +22,8 @@ from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import SEAT, TURN, Moves, Row, Tables, tables_for
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, winning_seat
-from ringrift.train.games.match import random_openings
-from ringrift.train.stats.rating import Score, build_histogram, confidence_interval
+from ringrift.train.games.openings import random_openings
+from ringrift.train.stats.scores import Score, build_histogram, confidence_interval
 
 RANDOM, HEURISTIC_1, HEURISTIC_2, HEURISTIC_3 = (
     "random-1",

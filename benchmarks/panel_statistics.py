@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import mean
 
 from ringrift.train.stats.promotion import expected_win_rate, promotion_test, run_sequential_test
-from ringrift.train.stats.rating import build_histogram
+from ringrift.train.stats.scores import build_histogram
 from ringrift.wire.panels import count_tolerated_faults
 
 sys.path.insert(0, str(Path(__file__).parents[1]))

@@ -40,7 +40,8 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item, Outcome
 from ringrift.train.stats.promotion import RANDOM
-from ringrift.train.stats.rating import NORMAL_95, Histogram, Match, Rating, fit_ratings
+from ringrift.train.stats.rating import Match, Rating, fit_ratings
+from ringrift.train.stats.scores import NORMAL_95, Histogram
 from ringrift.wire.views import ModelsView, RatingView
 
 PROMOTIONS = 30

@@ -21,7 +21,7 @@ from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import tables_for
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee
-from ringrift.train.games.match import random_openings
+from ringrift.train.games.openings import random_openings
 
 CONFIGS = ("hex8_2p", "square8_2p")
 OPENINGS = 2

@@ -204,7 +204,7 @@ def _require_writable(out: Path) -> None:
 
 
 def _build_score(plan: "MatchPlan", result: EvaluationDone) -> _Score:
-    from ringrift.train.stats.rating import build_histogram, confidence_interval
+    from ringrift.train.stats.scores import build_histogram, confidence_interval
 
     score, low, high = confidence_interval(build_histogram(result.blocks, result.rotations))
     return _Score(

@@ -20,7 +20,7 @@ from ringrift.learn.events import (
     TrainingFinished,
     TrainingStarted,
 )
-from ringrift.train.stats.rating import Histogram, Score, build_histogram
+from ringrift.train.stats.scores import Histogram, Score, build_histogram
 from ringrift.train.stats.window import (
     MAX_SAMPLES_PER_GAME,
     WARM_START_SAMPLES,

@@ -22,17 +22,10 @@ from ringrift.learn.events import (
 )
 from ringrift.learn.progress import Candidate, Pairing, Progress, is_model
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.rating import (
-    NORMAL_95,
-    Match,
-    Rating,
-    Snapshot,
-    check_diversity,
-    confidence_interval,
-    pace,
-    velocity,
-)
+from ringrift.train.stats.rating import Match, Rating
+from ringrift.train.stats.scores import NORMAL_95, check_diversity, confidence_interval
 from ringrift.train.stats.selection import estimate_ratings
+from ringrift.train.stats.velocity import Snapshot, pace, velocity
 from ringrift.wire.job import Progress as Advance
 
 _COLUMNS = 100

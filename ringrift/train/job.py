@@ -226,7 +226,7 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
     """Run a job in this process. Raise ValueError if its inputs are invalid."""
     import torch
 
-    from ringrift.train.games.match import run_evaluation
+    from ringrift.train.games.evaluation import run_evaluation
     from ringrift.train.inference.backend import open_inference_backend
     from ringrift.train.training.trainer import TrainingContext, train_model
     from ringrift.train.training.transfer import run_transfer

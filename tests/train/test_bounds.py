@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.train.stats.rating import (
+from ringrift.train.stats.scores import (
     Score,
     build_histogram,
     check_diversity,

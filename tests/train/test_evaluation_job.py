@@ -11,7 +11,9 @@ from ringrift.engine.config import Config
 from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.state import tables_for
 from ringrift.train.base.context import JobContext
-from ringrift.train.games.match import even_utility, play_match, run_evaluation
+from ringrift.train.games.evaluation import run_evaluation
+from ringrift.train.games.match import play_match
+from ringrift.train.games.openings import even_utility
 from ringrift.train.games.player import BaselinePlayer, SearchPlayer
 from ringrift.train.inference.evaluator import load_evaluator
 from ringrift.wire.job import EvaluationDone, EvaluationJob, Finished, Progress, Weights

@@ -9,7 +9,7 @@ from ringrift.engine.kernels import canonical_hash, transform_row
 from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.notation import format_state
 from ringrift.engine.state import PHASE, RING_PLACEMENT, TURN, new_state, tables_for
-from ringrift.train.games.match import (
+from ringrift.train.games.openings import (
     MAX_OPENING_IMBALANCE,
     even_utility,
     make_value_function,

@@ -16,7 +16,7 @@ from ringrift.train.stats.promotion import (
     is_significantly_worse,
     promotion_verdict,
 )
-from ringrift.train.stats.rating import Score, build_histogram
+from ringrift.train.stats.scores import Score, build_histogram
 
 
 def match(*histogram: int, openings: int | None = None, games: int | None = None) -> Score:

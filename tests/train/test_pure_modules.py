@@ -16,6 +16,8 @@ import pytest
         "stats.promotion",
         "stats.rating",
         "stats.results",
+        "stats.scores",
+        "stats.velocity",
     ],
 )
 def test_module_imports_neither_torch_nor_numba(module: str):

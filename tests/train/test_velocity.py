@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from ringrift.train.stats.rating import Snapshot, Velocity, pace, trend, velocity
+from ringrift.train.stats.velocity import Snapshot, Velocity, pace, trend, velocity
 
 
 def test_slope_is_weighted_by_precision():

@@ -20,7 +20,7 @@ JOB_MODULES = (
     "runner.forkserver",
     "runner.precompile",
     "games.selfplay",
-    "games.match",
+    "games.evaluation",
     "training.trainer",
     "training.multi_gpu",
     "inference.evaluator",

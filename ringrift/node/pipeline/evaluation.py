@@ -56,7 +56,7 @@ from ringrift.train.stats.promotion import (
     SequentialTest,
     promotion_test,
 )
-from ringrift.train.stats.rating import Score
+from ringrift.train.stats.scores import Score
 from ringrift.wire.work_kinds import WORK_KINDS
 
 NAME = "evaluation"

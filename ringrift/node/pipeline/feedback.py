@@ -36,14 +36,8 @@ from ringrift.train.feedback.curriculum import (
     transfer_share,
 )
 from ringrift.train.feedback.shares import PACE_FACTORS
-from ringrift.train.stats.rating import (
-    NORMAL_95,
-    Score,
-    Snapshot,
-    confidence_interval,
-    pace,
-    velocity,
-)
+from ringrift.train.stats.scores import NORMAL_95, Score, confidence_interval
+from ringrift.train.stats.velocity import Snapshot, pace, velocity
 from ringrift.wire.views import ADOPTED, FEEDBACK_SETTING, FeedbackView, ModelView
 from ringrift.wire.views.learning import Adjustment
 

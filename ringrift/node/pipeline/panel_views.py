@@ -8,7 +8,7 @@ from ringrift.node.state.models import Model
 from ringrift.node.state.panels import Panel
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.rating import Score
+from ringrift.train.stats.scores import Score
 from ringrift.wire.panels import Evidence, Vote, compute_quorum
 from ringrift.wire.views import PanelMemberView, PanelPhase, PanelView
 

@@ -24,7 +24,7 @@ from ringrift.train.feedback import clamp
 from ringrift.train.feedback.boosts import QUALITY_BOOST, decay_boost
 from ringrift.train.feedback.curriculum import select_intensity
 from ringrift.train.feedback.quality import quality_gate, score_labels, score_search_budget
-from ringrift.train.stats.rating import NORMAL_95, Score, confidence_interval
+from ringrift.train.stats.scores import NORMAL_95, Score, confidence_interval
 
 MIN_SCORED_GAMES: Final = 100
 """Number of games that a configuration needs before its data is scored."""

@@ -19,12 +19,8 @@ from ringrift.node.state.panels import Panel
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, TrainingOutcome
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.rating import (
-    Match,
-    Score,
-    check_diversity,
-    confidence_interval,
-)
+from ringrift.train.stats.rating import Match
+from ringrift.train.stats.scores import Score, check_diversity, confidence_interval
 from ringrift.train.stats.selection import estimate_ratings
 from ringrift.wire.views import (
     CheckView,

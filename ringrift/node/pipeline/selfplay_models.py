@@ -19,7 +19,7 @@ from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAIN_TRACK, MIN_MATCH_OPENINGS
 from ringrift.train.stats.promotion import RANDOM, is_eligible_for_selfplay
-from ringrift.train.stats.rating import Score
+from ringrift.train.stats.scores import Score
 
 
 def choose_selfplay_models(

@@ -7,7 +7,7 @@ from typing import Final
 
 from ringrift.node.pipeline.tracks import find_champion_track, is_gpu_model, iter_track
 from ringrift.node.state.state import ClusterState
-from ringrift.train.stats.rating import Score
+from ringrift.train.stats.scores import Score
 
 ELO_PER_HALVING: Final = 100.0
 MIN_WEIGHT: Final = 0.25

@@ -13,7 +13,7 @@ from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork, Item
-from ringrift.train.stats.rating import build_histogram
+from ringrift.train.stats.scores import build_histogram
 from ringrift.wire.events import AnyEvent, PanelAbandoned, PanelOpened, StageAgreed
 from ringrift.wire.panels import MAX_STAGES, Certificate, Stage, Terms
 from ringrift.wire.votes import CertificateError, is_authentic, verify_votes

@@ -16,7 +16,7 @@ from enum import IntEnum
 from itertools import takewhile
 
 from ringrift.train.feedback import require_in_range
-from ringrift.train.stats.rating import NORMAL_95, Histogram, Score, confidence_interval
+from ringrift.train.stats.scores import NORMAL_95, Histogram, Score, confidence_interval
 
 # Thresholds for minor, moderate, severe and critical drops. A win rate drop of 0.05 is 35 Elo,
 # which is already moderate.

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from ringrift.engine.config import Config
 from ringrift.train.feedback import FeedbackError, clamp, require_in_range
 from ringrift.train.feedback.curriculum import MAX_WEIGHT, MIN_WEIGHT, Intensity
-from ringrift.train.stats.rating import Pace
+from ringrift.train.stats.velocity import Pace
 
 MIN_SHARE = 1 / 50
 RESERVE = 0.40

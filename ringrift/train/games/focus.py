@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from ringrift.engine.rng import Rng, randbelow, uniform
 from ringrift.train.data.shards import DecisionRow
-from ringrift.train.games.match import MAX_OPENING_IMBALANCE, even_utility
+from ringrift.train.games.openings import MAX_OPENING_IMBALANCE, even_utility
 from ringrift.train.search.search import Budget
 
 DECIDED_UTILITY: Final = 0.9

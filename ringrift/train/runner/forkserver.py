@@ -60,7 +60,7 @@ def _preload() -> None:
     from ringrift.train.runner import precompile
 
     torch.set_num_threads(1)
-    for name in ("games.match", "inference.evaluator", "training.trainer", "games.selfplay"):
+    for name in ("games.evaluation", "inference.evaluator", "training.trainer", "games.selfplay"):
         import_module(f"ringrift.train.{name}")
     while not precompile.is_compiled(precompile.ALL):
         if _is_closed(0):

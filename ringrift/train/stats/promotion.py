@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from ringrift.train.stats.rating import (
+from ringrift.train.stats.scores import (
     DISTINCT_SHARE,
     Histogram,
     Score,

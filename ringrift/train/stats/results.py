@@ -22,16 +22,8 @@ from ringrift.bounded import MIB, open_bounded
 from ringrift.engine.config import Config
 from ringrift.engine.terminal.textfile import json_lines, open_text
 from ringrift.train.base.artifacts import create_directory, fsync_path
-from ringrift.train.stats.rating import (
-    Match,
-    Rating,
-    Score,
-    build_histogram,
-    check_diversity,
-    confidence_interval,
-    fit_ratings,
-    head_to_head_difference,
-)
+from ringrift.train.stats.rating import Match, Rating, fit_ratings, head_to_head_difference
+from ringrift.train.stats.scores import Score, build_histogram, check_diversity, confidence_interval
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import EvaluationDone
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from operator import add
 
-from ringrift.train.stats.rating import build_histogram
+from ringrift.train.stats.scores import build_histogram
 from ringrift.wire.panels import (
     Evidence,
     MatchTotals,

@@ -13,7 +13,7 @@ from typing import Final
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.panel.evidence import count_assumed_liars, list_counted
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM, SequentialResult, SequentialTest
-from ringrift.train.stats.rating import Score
+from ringrift.train.stats.scores import Score
 from ringrift.wire.panels import Evidence, MatchTotals, compute_quorum
 
 POOLED_ERROR_SHARE: Final = 0.8

@@ -1,0 +1,222 @@
+"""Run evaluation jobs: load the players, play the match and report progress."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from ringrift.engine.config import Config
+from ringrift.engine.state import tables_for
+from ringrift.train.base.boards import is_large_board
+from ringrift.train.base.context import JobContext, ProgressReporter, derive_seed
+from ringrift.train.games.match import Match, merge_matches, play_games, play_match
+from ringrift.train.games.openings import make_value_function, random_openings
+from ringrift.train.games.player import NetworkPlayer, Player, baseline, match_player
+from ringrift.train.inference.evaluator import Device, Evaluator, load_evaluator
+from ringrift.train.inference.serving.client import SharedEvaluator
+from ringrift.train.search.search import SearchEvaluator
+from ringrift.train.stats.promotion import SequentialTest, find_stopping_point
+from ringrift.wire.job import (
+    GAMES_UNIT,
+    EvaluationDone,
+    EvaluationJob,
+    Finished,
+    GamesDone,
+    Weights,
+)
+
+# Larger inference batches use more memory and are no faster on a CPU.
+_MAX_SLOTS = 128
+# Number of games between checks of the sequential test. A lower value shrinks inference batches,
+# and a higher value wastes games after the test has stopped.
+_GAMES_PER_CHUNK = 64
+# Concurrent games per job. A stopped job loses its unfinished games, so each limit is the smallest
+# that keeps the inference backend efficient.
+_SERVER_CONCURRENCY, _DEFAULT_CONCURRENCY, _FUSED_CONCURRENCY = 256, 64, 32
+_LARGE_BOARD_CONCURRENCY = 8
+
+EvaluatorLoader = Callable[[Weights, int], SearchEvaluator]
+"""Function that loads an evaluator, given its weights and batch size."""
+
+
+def run_evaluation(
+    job: EvaluationJob, world: JobContext, networks: EvaluatorLoader | None = None
+) -> Finished:
+    """Run an evaluation job.
+
+    A stopped fixed-length match returns its first complete blocks as a partial result. A stopped
+    sequential match or list of games has no result.
+
+    `networks` loads the evaluators. By default, inference runs in this process.
+
+    Raises:
+        ValueError: A model or baseline is invalid, or too few openings were found.
+    """
+    started = world.clock()
+    arena = _Arena(
+        job, world, networks or (lambda weights, _: _load_local_evaluator(job, weights, "auto"))
+    )
+    if job.games:
+        listed = arena.play_listed_games()
+        return Finished(result=listed, partial=listed is None)
+    if job.error is None:
+        match, verdict = arena.play_blocks(0, job.openings), None
+    else:
+        match, verdict = _play_sequential_match(
+            arena, job.openings, SequentialTest(error=job.error)
+        )
+    if match is None:
+        return Finished(result=None, partial=True)
+    done = EvaluationDone(
+        opponent=job.opponent if isinstance(job.opponent, str) else job.opponent.sha256,
+        blocks=match.blocks,
+        rotations=match.rotations,
+        distinct_openings=match.distinct_openings,
+        distinct_games=match.distinct_games,
+        seconds=world.clock() - started,
+        reverse=job.reverse,
+        first_opening=job.first_opening,
+        openings=tuple(f"{key:016x}" for key in match.openings),
+        finals=tuple(tuple(f"{final:016x}" for final in block) for block in match.finals),
+        early=match.early,
+        verdict=verdict,
+    )
+    return Finished(result=done, partial=job.error is None and len(match.blocks) < job.openings)
+
+
+class _Arena:
+    """The players and progress reporting of one evaluation job."""
+
+    def __init__(self, job: EvaluationJob, context: JobContext, load: EvaluatorLoader) -> None:
+        self.tables = tables_for(Config.parse(job.config))
+        self._job, self._context, self._load = job, context, load
+        self._seed, self._started = derive_seed(job.seed or job.run_id, "match"), context.clock()
+        self._model_players: list[NetworkPlayer] = []
+        self._concurrent_games = _SERVER_CONCURRENCY
+        candidate = self._create_player(job.candidate)
+        opponent = (
+            baseline(job.opponent, self.tables)
+            if isinstance(job.opponent, str)
+            else self._create_player(job.opponent)
+        )
+        self._lone: Player = opponent if job.reverse else candidate
+        self._others: Player = candidate if job.reverse else opponent
+        # Always use the local CPU, so that every node playing this match selects the same openings.
+        self._value_function = (
+            None
+            if job.judge is None
+            else make_value_function(self.tables, _load_local_evaluator(job, job.judge, "cpu"))
+        )
+        self._reporter = ProgressReporter(
+            context, unit=GAMES_UNIT, total=len(job.games) or job.openings * self.tables.players
+        )
+        self._games = self._decisions = self._candidate_wins = 0
+
+    def play_blocks(self, first: int, openings: int) -> Match | None:
+        """Play `openings` blocks from offset `first` in the job, or fewer if stopped."""
+        return play_match(
+            self.tables,
+            self._lone,
+            self._others,
+            seed=self._seed,
+            openings=openings,
+            first_opening=self._job.first_opening + first,
+            judge=self._value_function,
+            stopping=self._context.stopping,
+            progress=partial(self._report_progress, self._games, self._decisions),
+            on_result=self._count_result,
+            concurrent_games=self._concurrent_games,
+            keep_partial=self._job.error is None,
+        )
+
+    def play_listed_games(self) -> GamesDone | None:
+        """Play the games that the job lists, or return None if stopped."""
+        games = [divmod(game, self.tables.players) for game in self._job.games]
+        starts = random_openings(
+            self.tables, self._seed, max(games)[0] + 1, judge=self._value_function
+        )
+        results = play_games(
+            self.tables,
+            self._lone,
+            self._others,
+            dict(enumerate(starts)),
+            games,
+            seed=self._seed,
+            stopping=self._context.stopping,
+            progress=partial(self._report_progress, 0, 0),
+            on_result=self._count_result,
+            concurrent_games=self._concurrent_games,
+        )
+        if len(results) < len(games):
+            return None
+        return GamesDone(
+            wins=tuple(result.won != self._job.reverse for result in results),
+            distinct_openings=len({starts[opening].key for opening, _ in games}),
+            distinct_games=len({result.final for result in results}),
+            seconds=self._context.clock() - self._started,
+        )
+
+    def _report_progress(
+        self, earlier_games: int, earlier_decisions: int, games: int, decisions: int
+    ) -> None:
+        self._games, self._decisions = earlier_games + games, earlier_decisions + decisions
+        counters = {
+            "decisions": self._decisions,
+            "evaluations": sum(player.evaluations for player in self._model_players),
+        }
+        # A game on a large board can take a minute, so decisions show progress in between.
+        gauges = {"decisions": float(self._decisions)}
+        if self._games:
+            gauges["score"] = self._candidate_wins / self._games
+        self._reporter.report(self._games, counters, gauges)
+
+    def _count_result(self, lone_won: bool) -> None:
+        self._candidate_wins += lone_won != self._job.reverse
+
+    def _create_player(self, weights: Weights) -> NetworkPlayer:
+        slots = min(self._job.openings * self.tables.players, _MAX_SLOTS)
+        evaluator = self._load(weights, slots)
+        concurrent_games = _choose_concurrency(self._job.config, evaluator)
+        self._concurrent_games = min(self._concurrent_games, concurrent_games)
+        # Each slot has a search tree, which takes megabytes on a large board.
+        slots = min(slots, concurrent_games)
+        player = match_player(self.tables, evaluator, self._job.simulations, slots=slots)
+        self._model_players.append(player)
+        return player
+
+
+def _choose_concurrency(config: str, evaluator: SearchEvaluator) -> int:
+    if isinstance(evaluator, SharedEvaluator):
+        return _SERVER_CONCURRENCY
+    if is_large_board(config):
+        return _LARGE_BOARD_CONCURRENCY
+    is_fused = isinstance(evaluator, Evaluator) and evaluator.is_fused
+    return _FUSED_CONCURRENCY if is_fused else _DEFAULT_CONCURRENCY
+
+
+def _load_local_evaluator(job: EvaluationJob, weights: Weights, device: Device) -> SearchEvaluator:
+    config, path = Config.parse(job.config), Path(weights.path)
+    return load_evaluator(config, path, seed=0, sha256=weights.sha256, device=device)
+
+
+def _play_sequential_match(
+    arena: _Arena, max_openings: int, test: SequentialTest
+) -> tuple[Match | None, str]:
+    """Play until the test stops or `max_openings` is reached. Return (match, verdict)."""
+    seats = arena.tables.players
+    max_openings = min(max_openings, test.max_blocks(seats))
+    parts: list[Match] = []
+    played, verdict = 0, "continue"
+    while verdict == "continue" and played < max_openings:
+        part = arena.play_blocks(
+            played, min(max(1, _GAMES_PER_CHUNK // seats), max_openings - played)
+        )
+        if part is None:
+            return None, verdict
+        parts.append(part)
+        played += len(part.blocks)
+        counted, result = find_stopping_point(merge_matches(parts).blocks, seats, test)
+        verdict = result.verdict
+        if verdict != "continue":
+            return replace(merge_matches(parts).truncate(counted), early=True), verdict
+    return replace(merge_matches(parts), early=True), verdict

@@ -1,0 +1,118 @@
+"""Generate the openings of evaluation matches.
+
+Players use no noise, so diversity comes from the openings. These consist of seeded random turns,
+are distinct under board symmetry, and can be filtered for balance by a model (the `judge`). The
+k-th opening of a seed does not depend on how many openings are requested.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import count as numbers
+from itertools import islice
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringrift.engine.config import Config
+from ringrift.engine.kernels import canonical_hash, new_scratch
+from ringrift.engine.kernels.encoding import write_batch
+from ringrift.engine.kernels.symmetry import symmetries_for
+from ringrift.engine.notation import get_board_name
+from ringrift.engine.rng import randbelow, seed_rng
+from ringrift.engine.state import Row, Tables, new_state
+from ringrift.train.base.context import derive_seed
+from ringrift.train.data.replay import Referee, play_random_turns
+from ringrift.train.search.search import SearchEvaluator
+from ringrift.train.search.tree import WIN_SHARE
+
+ValueFunction = Callable[[Sequence[Row]], NDArray[np.float32]]
+"""Function from B states to utilities [B, players], relative to the player to move."""
+
+MAX_OPENING_IMBALANCE = 0.3
+"""Maximum difference between any seat's utility and `even_utility` in an accepted opening."""
+
+_MAX_OPENING_TURNS = 3
+_ATTEMPTS_PER_OPENING = 50
+# Openings are evaluated in fixed batches. Model outputs vary slightly with the batch size, which
+# could otherwise change which openings are kept.
+_OPENING_BATCH_SIZE = 64
+
+
+@dataclass(frozen=True, slots=True)
+class Opening:
+    """A starting position and its symmetry-invariant hash."""
+
+    start: Row
+    key: int
+
+
+def make_value_function(tables: Tables, evaluator: SearchEvaluator) -> ValueFunction:
+    """Return a function that evaluates positions with a model, without search."""
+
+    scratch = new_scratch(tables)
+
+    def evaluate(states: Sequence[Row]) -> NDArray[np.float32]:
+        shape = (len(states), tables.planes, tables.height, tables.width)
+        planes = np.zeros(shape, dtype=np.float32)
+        write_batch(tables, np.stack(states), planes, scratch)
+        return evaluator.evaluate(planes)[1]
+
+    return evaluate
+
+
+def even_utility(players: int) -> float:
+    """Return each seat's utility in a balanced position: 0.5, or 0.8 / n + 0.1 for n >= 3."""
+    return 0.5 if players == 2 else WIN_SHARE / players + (1 - WIN_SHARE) / 2
+
+
+def random_openings(
+    tables: Tables, seed: int, count: int, *, first: int = 0, judge: ValueFunction | None = None
+) -> list[Opening]:
+    """Generate `count` openings of 1 to 3 random turns per seat, starting at index `first`.
+
+    If `judge` is given, unbalanced openings are skipped.
+
+    Raises:
+        ValueError: Too few suitable openings were found.
+    """
+    limit = (first + count) * _ATTEMPTS_PER_OPENING
+    found = list(islice(_generate_openings(tables, seed, judge, limit), first + count))
+    if len(found) < first + count:
+        kept = "distinct" if judge is None else "distinct, balanced"
+        raise ValueError(
+            f"Found only {len(found)} of {first + count} {kept} openings in {limit} attempts."
+        )
+    return found[first:]
+
+
+def _generate_openings(
+    tables: Tables, seed: int, judge: ValueFunction | None, limit: int
+) -> Iterator[Opening]:
+    referee = Referee(tables)
+    symmetries, spare = (
+        symmetries_for(Config(get_board_name(tables), tables.players)),
+        new_state(tables),
+    )
+    seen: set[int] = set()
+    for begin in numbers(0, _OPENING_BATCH_SIZE):
+        if begin >= limit:
+            return
+        fresh: list[Opening] = []
+        for attempt in range(begin, begin + _OPENING_BATCH_SIZE):
+            rng, start = seed_rng(derive_seed(seed, "opening", attempt)), new_state(tables)
+            turns = (1 + randbelow(rng, _MAX_OPENING_TURNS)) * tables.players
+            if len(play_random_turns(referee, start, turns, rng)[0]) == 0:
+                continue  # the game ended during the opening
+            key = int(canonical_hash(tables, symmetries, start, spare))
+            if key not in seen:
+                seen.add(key)
+                fresh.append(Opening(start, key))
+        yield from (
+            fresh if judge is None or not fresh else _filter_balanced(fresh, judge, tables.players)
+        )
+
+
+def _filter_balanced(openings: list[Opening], judge: ValueFunction, players: int) -> list[Opening]:
+    edges = np.abs(judge([opening.start for opening in openings]) - even_utility(players))
+    kept = edges.max(axis=1) <= MAX_OPENING_IMBALANCE
+    return [opening for opening, even in zip(openings, kept.tolist(), strict=True) if even]
