@@ -23,8 +23,9 @@ from msgspec.structs import replace
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.costs import place_matches
 from ringrift.node.pipeline.deadlines import compute_evaluation_deadline_s
+from ringrift.node.pipeline.devices import has_gpu_node
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
-from ringrift.node.pipeline.tracks import find_track
+from ringrift.node.pipeline.tracks import find_track, is_gpu_model
 from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state.commands import (
@@ -178,7 +179,7 @@ def may_start_match(state: ClusterState, model: Model, settings: PipelineSetting
         is_seed = model.imported is not UNSET and state.configs.rows[model.config].champion is None
         if is_seed or HEURISTIC in model.matches:
             return True
-    affordable = _is_within_budget(state, model.config, settings.evaluation_share)
+    affordable = _is_within_budget(state, model, settings.evaluation_share)
     return affordable or _is_near_deadline(state, model.config)
 
 
@@ -263,13 +264,17 @@ def _filter_matches(items: Iterable[Item], model: Model) -> list[tuple[Item, Eva
     ]
 
 
-def _is_within_budget(state: ClusterState, config: str, share: float) -> bool:
+def _is_within_budget(state: ClusterState, model: Model, share: float) -> bool:
     """Return whether evaluation has used less than its share of a configuration's core time.
 
-    Automatic rating matches do not count, so that they never make a candidate wait.
+    A GPU model can also use the share of the GPU nodes alone, so that slow matches on CPU nodes do
+    not delay it. Automatic rating matches do not count, so that they never make a candidate wait.
     """
-    spent = measure_core_time(state, config)
-    return rules.evaluation_is_due(spent.evaluation_s, spent.total_s, share)
+    budgets = [measure_core_time(state, model.config)]
+    if is_gpu_model(state, model) and has_gpu_node(state, "evaluation", frozenset()):
+        gpu_nodes = {row.id for row in state.members.nodes() if row.has_gpu}
+        budgets.append(measure_core_time(state, model.config, gpu_nodes))
+    return any(rules.evaluation_is_due(each.evaluation_s, each.total_s, share) for each in budgets)
 
 
 class CoreTime(NamedTuple):
@@ -280,12 +285,19 @@ class CoreTime(NamedTuple):
     total_s: float
 
 
-def measure_core_time(state: ClusterState, config: str) -> CoreTime:
-    """Sum the core time of a configuration's completed items that are still in the state."""
+def measure_core_time(
+    state: ClusterState, config: str, nodes: AbstractSet[str] | None = None
+) -> CoreTime:
+    """Sum the core time of a configuration's completed items that are still in the state.
+
+    If `nodes` is given, only the items that ran on those nodes count.
+    """
     rating_s = evaluation_s = total_s = 0.0
     for kind in WORK_KINDS:
         for item in state.work.matching(config, kind):
-            if item.claim is not None and item.ended_at_ms is not None:
+            if item.claim is None or item.ended_at_ms is None:
+                continue
+            if nodes is None or item.claim.node in nodes:
                 seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
                 core_s = seconds * _cores_per_item(state, item.claim.node, kind)
                 total_s += core_s

@@ -220,6 +220,19 @@ def test_each_track_evaluates_its_own_candidate():
     }  # fmt: skip
 
 
+def test_matches_on_cpu_nodes_do_not_use_the_budget_of_gpu_nodes():
+    cluster = Cluster(evaluation_share=0.01)
+    cluster.reject(cluster.train()[""], 20, 0, 0)
+    cluster.add_gpu()
+    large = cluster.train()["gpu"]
+    [command] = schedule_evaluations(cluster.state, cluster.settings)
+    assert command.payload.candidate == large
+
+    item, claim = cluster.do(command).item, cluster.ledger.claim(node="gpu").claim
+    cluster.do(c.CompleteWork(item=item, claim=claim, outcome=match(5, 10, 5)))
+    assert schedule_evaluations(cluster.state, cluster.settings) == []
+
+
 @pytest.mark.parametrize(("core_gflops", "can_finish"), [(1, False), (500, True)])
 def test_cpu_claims_a_large_match_only_if_it_can_finish(core_gflops, can_finish):
     cluster = Cluster(core_gflops=core_gflops, evaluation_share=1.0)
