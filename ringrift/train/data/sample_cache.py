@@ -1,7 +1,7 @@
 """Cache each shard's training samples in a file that supports random access (an *export*).
 
 A shard is replayed once. Training jobs then memory-map its export and decode only the samples that
-they draw, so their startup time and memory do not grow with the training window.
+they draw, so they do not have to load the training window.
 
 An export consists of the header's length and CRC-32, the MessagePack header, the boundaries of the
 records, and the records (`kernels/records.py`). Records are grouped by `SampleKind` and otherwise
@@ -16,6 +16,7 @@ from contextlib import suppress
 from enum import IntEnum
 from functools import cache
 from hashlib import sha256
+from itertools import compress
 from pathlib import Path
 from typing import Any, Final, cast
 
@@ -86,8 +87,8 @@ class ExportHeader(msgspec.Struct, frozen=True, gc=False):
     def count_samples(self, first_game: int = 0) -> tuple[int, int, int]:
         """Return the number of samples of each `SampleKind`, starting at a game."""
         full, cheap = sum(self.full[first_game:]), sum(self.cheap[first_game:])
-        held = [game for game in range(first_game, len(self.holdout)) if self.holdout[game]]
-        held_full, held_cheap = (sum(n[game] for game in held) for n in (self.full, self.cheap))
+        held_full = sum(compress(self.full[first_game:], self.holdout[first_game:]))
+        held_cheap = sum(compress(self.cheap[first_game:], self.holdout[first_game:]))
         return full - held_full, cheap - held_cheap, held_full + held_cheap
 
 
@@ -189,7 +190,7 @@ class ExportFile:
 def _map_file(path: Path) -> NDArray[np.uint8]:
     # Python's `mmap` would hold a file descriptor for each of up to 1,500 files.
     mapped = torch.from_file(str(path), shared=False, size=path.stat().st_size, dtype=torch.uint8)
-    return cast(NDArray[np.uint8], mapped.numpy())
+    return cast("NDArray[np.uint8]", mapped.numpy())
 
 
 def _parse_header(content: NDArray[np.uint8]) -> tuple[ExportHeader, int]:
@@ -247,7 +248,11 @@ def encode_export(data: Dataset, shard_sha256: str, source: str) -> bytes:
 
 
 def export_path(directory: Path, shard: LocalFile) -> Path:
-    return directory / f"{shard.sha256}{SUFFIX}"
+    return directory / _format_export_name(shard)
+
+
+def _format_export_name(shard: LocalFile) -> str:
+    return f"{shard.sha256}{SUFFIX}"
 
 
 def export_shard(directory: Path, config: Config, shard: LocalFile) -> ExportFile:
@@ -312,9 +317,9 @@ def read_export(path: Path, config: Config, shard_sha256: str) -> tuple[Dataset,
 
 def prune_exports(directory: Path, shards: Sequence[LocalFile]) -> None:
     """Delete the exports in `directory` that do not belong to `shards`."""
-    kept = {export_path(directory, shard).name for shard in shards}
+    kept = {_format_export_name(shard) for shard in shards}
     for path in directory.iterdir() if directory.is_dir() else ():
-        if path.name.endswith((SUFFIX, _OLD_SUFFIX)) and path.name not in kept:
+        if path.name not in kept and path.name.endswith((SUFFIX, _OLD_SUFFIX)):
             path.unlink(missing_ok=True)
 
 
