@@ -5,7 +5,9 @@
 Prints three Markdown tables. Rates are per CPU second, so they describe one core.
 
 - Window: the time until a training job's first step ends, and its private memory, for 100 and 1,000
-  shards whose samples are already cached. The best of three runs counts.
+  shards whose samples are already cached. A new process starts like a node's job, with modules and
+  kernels loaded. A warm process has also run a training job before, which removes PyTorch's
+  one-time initialization from the measurement. The best of three runs counts.
 - Loader: samples/s for batches of 1,024, with and without lookahead features. `--peer` names the
   Python of another version, whose loader is measured on the same games.
 - Inference: positions/s of a search process and of the inference server, with a stand-in network
@@ -13,6 +15,7 @@ Prints three Markdown tables. Rates are per CPU second, so they describe one cor
 """
 
 import argparse
+import gc
 import multiprocessing
 import os
 import socket
@@ -28,7 +31,6 @@ from types import SimpleNamespace
 import numpy as np
 import psutil
 import torch
-from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
@@ -45,7 +47,7 @@ from ringrift.train.inference.serving.memory import Hello
 from ringrift.train.inference.serving.server import InferenceServer
 from ringrift.train.network.features import new_lookahead_scratch
 from ringrift.train.network.inputs import pack_inputs
-from ringrift.train.runner.precompile import UniformEvaluator
+from ringrift.train.runner.precompile import UniformEvaluator, load_kernels
 from ringrift.train.search.search import Budget
 from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.job import TrainingJob, Weights
@@ -103,14 +105,19 @@ def create_shards(config: Config, directory: Path) -> list[Weights]:
     return shards
 
 
-def measure_first_step(job: TrainingJob) -> tuple[float, int]:
-    """Return the CPU seconds until the first step ends, and the private memory at that point."""
+def measure_new_and_warm(job: TrainingJob) -> tuple[float, float, int]:
+    """Return the first step's CPU seconds in a new and a warm process, and the private memory."""
     torch.set_num_threads(1)
     retain_freed_memory()
-    with tempfile.TemporaryDirectory() as out:  # Exclude the time to import and load code.
-        shard = Weights(Path(job.shards[0].path).stem, job.shards[0].path)
-        warm_up = replace(job, out_dir=out, shards=(shard,), new_rows=8)
-        train_model(warm_up, TrainingContext(lambda _: None, lambda: False))
+    load_kernels()
+    gc.collect()
+    gc.freeze()  # as in the fork server
+    new_s, private_bytes = measure_first_step(job)
+    return new_s, measure_first_step(job)[0], private_bytes
+
+
+def measure_first_step(job: TrainingJob) -> tuple[float, int]:
+    """Return the CPU seconds until the first step ends, and the private memory at that point."""
     started, polls, result = time.process_time(), 0, []
 
     def stop() -> bool:
@@ -126,15 +133,17 @@ def measure_first_step(job: TrainingJob) -> tuple[float, int]:
 
 
 def benchmark_window(config: Config, shards: list[Weights], directory: Path) -> None:
-    print("\n| shards | first step, s | private memory, MB |\n| --- | --- | --- |")
+    print("\n| shards | first step, new process, s | warm process, s | private memory, MB |")
+    print("| --- | --- | --- | --- |")
     for count in reversed(SHARD_COUNTS):  # A job deletes the cached samples outside its window.
         job = TrainingJob(
             config.name, RUN_ID, str(directory), tuple(shards[:count]), new_rows=15_000,
             window_rows=10**7, dataset_bytes=1 << 40, preset="scout", max_reuse=8,
         )  # fmt: skip
         with multiprocessing.get_context("spawn").Pool(1, maxtasksperchild=1) as pool:
-            seconds, private_bytes = min(pool.map(measure_first_step, [job] * 3, chunksize=1))
-        print(f"| {count:,} | {seconds:.2f} | {private_bytes / 1e6:.0f} |", flush=True)
+            runs = pool.map(measure_new_and_warm, [job] * 3, chunksize=1)
+        new_s, warm_s, private_bytes = map(min, zip(*runs, strict=True))
+        print(f"| {count:,} | {new_s:.2f} | {warm_s:.2f} | {private_bytes / 1e6:.0f} |", flush=True)
 
 
 def benchmark_loader(
