@@ -111,3 +111,10 @@ def test_repetitive_input_takes_linear_time(unit: str) -> None:
     started = time.process_time()
     stream.redact("token " + unit * (64_000 // len(unit)) + "!")
     assert time.process_time() - started < 0.5
+
+
+def test_secret_added_after_text_was_cached_is_redacted():
+    redactor, text = Redactor(), "connecting with opensesame"
+    assert redactor.redact(text) == text
+    redactor.add_secrets(["opensesame"])
+    assert redactor.redact(text) == f"connecting with {REDACTED}"

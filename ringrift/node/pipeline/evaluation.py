@@ -267,14 +267,17 @@ def _filter_matches(items: Iterable[Item], model: Model) -> list[tuple[Item, Eva
 def _is_within_budget(state: ClusterState, model: Model, share: float) -> bool:
     """Return whether evaluation has used less than its share of a configuration's core time.
 
-    A GPU model can also use the share of the GPU nodes alone, so that slow matches on CPU nodes do
+    For a GPU model, it is enough that this holds on the GPU nodes, so slow matches on CPU nodes do
     not delay it. Automatic rating matches do not count, so that they never make a candidate wait.
     """
-    budgets = [measure_core_time(state, model.config)]
-    if is_gpu_model(state, model) and has_gpu_node(state, "evaluation", frozenset()):
-        gpu_nodes = {row.id for row in state.members.nodes() if row.has_gpu}
-        budgets.append(measure_core_time(state, model.config, gpu_nodes))
-    return any(rules.evaluation_is_due(each.evaluation_s, each.total_s, share) for each in budgets)
+    spent = measure_core_time(state, model.config)
+    if rules.evaluation_is_due(spent.evaluation_s, spent.total_s, share):
+        return True
+    if not is_gpu_model(state, model) or not has_gpu_node(state, "evaluation", frozenset()):
+        return False
+    gpu_nodes = {row.id for row in state.members.nodes() if row.has_gpu}
+    spent = measure_core_time(state, model.config, gpu_nodes)
+    return rules.evaluation_is_due(spent.evaluation_s, spent.total_s, share)
 
 
 class CoreTime(NamedTuple):

@@ -87,9 +87,10 @@ class ExportHeader(msgspec.Struct, frozen=True, gc=False):
     def count_samples(self, first_game: int = 0) -> tuple[int, int, int]:
         """Return the number of samples of each `SampleKind`, starting at a game."""
         full, cheap = sum(self.full[first_game:]), sum(self.cheap[first_game:])
-        held_full = sum(compress(self.full[first_game:], self.holdout[first_game:]))
-        held_cheap = sum(compress(self.cheap[first_game:], self.holdout[first_game:]))
-        return full - held_full, cheap - held_cheap, held_full + held_cheap
+        is_validation = self.holdout[first_game:]
+        validation_full = sum(compress(self.full[first_game:], is_validation))
+        validation_cheap = sum(compress(self.cheap[first_game:], is_validation))
+        return full - validation_full, cheap - validation_cheap, validation_full + validation_cheap
 
 
 @cache

@@ -1,7 +1,7 @@
 """Generate the openings of evaluation matches.
 
 Players use no noise, so diversity comes from the openings. These consist of seeded random turns,
-are distinct under board symmetry, and can be filtered for balance by a model (the `judge`). The
+are distinct under board symmetry, and can be filtered for balance by a value function. The
 k-th opening of a seed does not depend on how many openings are requested.
 """
 
@@ -86,7 +86,7 @@ def random_openings(
 
 
 def _generate_openings(
-    tables: Tables, seed: int, judge: ValueFunction | None, limit: int
+    tables: Tables, seed: int, value_function: ValueFunction | None, limit: int
 ) -> Iterator[Opening]:
     referee = Referee(tables)
     symmetries, spare = (
@@ -97,7 +97,7 @@ def _generate_openings(
     for begin in numbers(0, _OPENING_BATCH_SIZE):
         if begin >= limit:
             return
-        fresh: list[Opening] = []
+        unique: list[Opening] = []
         for attempt in range(begin, begin + _OPENING_BATCH_SIZE):
             rng, start = seed_rng(derive_seed(seed, "opening", attempt)), new_state(tables)
             turns = (1 + randbelow(rng, _MAX_OPENING_TURNS)) * tables.players
@@ -106,13 +106,19 @@ def _generate_openings(
             key = int(canonical_hash(tables, symmetries, start, spare))
             if key not in seen:
                 seen.add(key)
-                fresh.append(Opening(start, key))
+                unique.append(Opening(start, key))
         yield from (
-            fresh if judge is None or not fresh else _filter_balanced(fresh, judge, tables.players)
+            unique
+            if value_function is None or not unique
+            else _filter_balanced(unique, value_function, tables.players)
         )
 
 
-def _filter_balanced(openings: list[Opening], judge: ValueFunction, players: int) -> list[Opening]:
-    edges = np.abs(judge([opening.start for opening in openings]) - even_utility(players))
-    kept = edges.max(axis=1) <= MAX_OPENING_IMBALANCE
+def _filter_balanced(
+    openings: list[Opening], value_function: ValueFunction, players: int
+) -> list[Opening]:
+    imbalance = np.abs(
+        value_function([opening.start for opening in openings]) - even_utility(players)
+    )
+    kept = imbalance.max(axis=1) <= MAX_OPENING_IMBALANCE
     return [opening for opening, even in zip(openings, kept.tolist(), strict=True) if even]

@@ -418,7 +418,8 @@ class PipelineSettings(Section, frozen=True):
         Share,
         Meta(
             description="maximum fraction of a configuration's compute time spent on evaluation; "
-            "an overdue evaluation starts regardless"
+            "a GPU model can also use this fraction of the time on GPU nodes, and an overdue "
+            "evaluation starts regardless"
         ),
     ] = 0.2
     priorities: Annotated[
