@@ -354,6 +354,8 @@ def test_digests_stay_equal_through_every_action_and_a_rolling_upgrade(cluster, 
     exercise_new_actions(admin)
     exercise_released_actions(Operator(cluster, old, "new"), "old", next(serials))
     transfer_champion(admin)
-    assert admin.accepted >= NEW_ACTIONS
+    # Only an evaluation panel quarantines a node, and two workers are too few for a panel.
+    # `tests/node/test_panel_process.py` releases a quarantined node.
+    assert admin.accepted >= NEW_ACTIONS - {"ReleaseNode"}
     compared = sum(len(seen) == len(cluster.nodes) for seen in cluster.digests.values())
     print(f"Digests of all nodes were equal at {compared} of {max(cluster.digests)} indexes.")
