@@ -33,18 +33,18 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     preset: str = ""
     heads: tuple[Head, ...] = ("owner", "eliminations")
     learning_rate: Annotated[float, msgspec.Meta(ge=0, le=1)] = 3e-3
-    batch_size: Annotated[int, msgspec.Meta(ge=1)] = 64
-    reuse: Annotated[float, msgspec.Meta(gt=0, le=100)] = 8.0
+    batch_size: Annotated[int, msgspec.Meta(ge=1)] = 128
+    reuse: Annotated[float, msgspec.Meta(gt=0, le=100)] = 3.0
     first_rows: Annotated[int, msgspec.Meta(ge=1)] = 1_500
-    most_rows: Annotated[int, msgspec.Meta(ge=1)] = 15_000
-    rows_share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.15
+    most_rows: Annotated[int, msgspec.Meta(ge=1)] = 40_000
+    rows_share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.1
     parallel_games: Annotated[int, msgspec.Meta(ge=1)] = 64
     games_per_shard: Annotated[int, msgspec.Meta(ge=1)] = 32
-    full_simulations: Simulations = 32
-    full_considered: Simulations = 16
-    cheap_simulations: Simulations = 8
-    cheap_considered: Simulations = 8
-    full_fraction: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.25
+    full_simulations: Simulations = 12
+    full_considered: Simulations = 6
+    cheap_simulations: Simulations = 4
+    cheap_considered: Simulations = 2
+    full_fraction: Annotated[float, msgspec.Meta(gt=0, le=1)] = 1.0
     random_openings: Share = 0.5
     opening_turns: Turns = 3
     evaluation_share: Annotated[float, msgspec.Meta(ge=0, le=0.5)] = 0.1

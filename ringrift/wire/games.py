@@ -99,8 +99,8 @@ class GameStepView(View, frozen=True):
         values: Each seat's win estimate before the move, according to the search. They sum to 1.
             With three or four players, they are approximated from utilities that also reward rank.
             None for forced moves, random opening moves and moves by a baseline.
-        candidates: The most likely moves and the played move, best first. Only full searches (by
-            default a quarter of decisions) record them.
+        candidates: The most likely moves and the played move, best first. Only full searches
+            record them.
     """
 
     seat: int

@@ -83,6 +83,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
         branch_share: The fraction of finished games from which a new game branches at a close
             position. Games then also depend on `parallel_games`.
         shorten_decided: Use minimal search while one seat is almost certain to win.
+        greedy: After the sampled turns, play the best searched choice regardless of root noise.
         reloadable: Report `ModelLoaded`, and switch to each `Weights` that arrives on stdin.
         recent_games_dir: Where to save a sample of finished games for display. Jobs can share it.
     """
@@ -114,6 +115,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     branch_share: Share = 0.0
     shorten_decided: bool = False
     reloadable: bool = False
+    greedy: bool = False
 
 
 class TrainingJob(_Job, frozen=True, tag="training"):

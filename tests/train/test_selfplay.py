@@ -5,6 +5,7 @@ import logging
 import os
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -26,7 +27,7 @@ from ringrift.train.base.context import JobContext
 from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.shards import GameRecord, RecordError, read_metrics, read_shard
 from ringrift.train.games.batch import CarryError, Opponent, read_carry, write_carry
-from ringrift.train.games.selfplay import ShardBuffer, run_selfplay
+from ringrift.train.games.selfplay import MAX_SHARD_CHOICES, ShardBuffer, run_selfplay
 from ringrift.wire.job import (
     VICTORY_TYPES,
     ModelLoaded,
@@ -93,6 +94,13 @@ def test_shard_buffer_returns_each_game_once(games: int, per_shard: int):
     assert all(len(shard) == per_shard for shard in cut)
     assert [game for shard in [*cut, buffer.flush()] for game in shard] == records
     assert buffer.flush() == []
+
+
+def test_large_games_fill_a_shard_early():
+    row = SimpleNamespace(actions=range(MAX_SHARD_CHOICES // 6 + 1))
+    buffer = ShardBuffer(128)
+    records = [GameRecord(n, (), 0, (1, 2), (row, row), n, (), 0) for n in range(7)]
+    assert [len(buffer.add(record)) for record in records] == [0, 0, 3, 0, 0, 3, 0]
 
 
 def test_interrupted_runs_play_same_games_as_one_run(tmp_path: Path):

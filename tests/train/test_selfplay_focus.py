@@ -10,7 +10,7 @@ from selfplay_support import RUN, SMALL, comparable_fields
 from ringrift.engine.config import Config
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import tables_for
-from ringrift.train.data.replay import Replayer, winning_seat
+from ringrift.train.data.replay import Referee, Replayer, winning_seat
 from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.focus import DECIDED_BUDGET, FocusSettings
 from ringrift.train.search.search import Budget
@@ -127,3 +127,26 @@ def test_decided_games_are_finished_with_minimal_search(monkeypatch):
             if not row.full:
                 assert row.simulations == (DECIDED_BUDGET.simulations if decided else 4)
     assert np.mean(full[True]) < np.mean(full[False]) / 2
+
+
+@pytest.mark.parametrize("greedy", [False, True])
+def test_greedy_games_play_the_best_searched_choice_despite_root_noise(greedy):
+    budgets = Budgets(full=Budget(6, 6), cheap=Budget(2, 2), full_fraction=1.0)
+    batch = make_batch(
+        FocusSettings(), games=3, slots=3, budgets=budgets, temperature=0.0, greedy=greedy
+    )
+    tables = tables_for(Config.parse("hex8_2p"))
+    replayer, referee, worse_choices = Replayer(tables), Referee(tables), 0
+    for game in play(batch):
+        decisions = replayer.decisions(game, swap=False)
+        following = [*decisions.states[1:], decisions.final]
+        for row, state, played in zip(game.rows, decisions.states, following, strict=True):
+            choices, _ = referee.apply_forced_moves(state.copy())
+            policy = np.where(row.visits >= max(1, row.visits.max() // 2), row.policy, -1)
+            results = []
+            for choice in choices[policy == policy.max()]:
+                referee.play(result := state.copy(), int(choice))
+                results.append(result)
+            is_best = any(np.array_equal(result, played) for result in results)
+            worse_choices += policy.max() > 0 and not is_best
+    assert (worse_choices == 0) == greedy

@@ -18,9 +18,9 @@ def test_window_covers_all_samples_until_start_size():
 
 
 def test_window_follows_power_law():
-    # 20,000 * (1 + .4 * (16 ** .75 - 1) / .75) = 20,000 * (1 + .4 * 7 / .75)
-    assert window_rows(16 * LAPTOP_START_ROWS) == 94_666
-    assert window_rows(16 * 250_000, 250_000) == 1_183_333
+    # 20,000 * (1 + .15 * (16 ** .75 - 1) / .75) = 20,000 * (1 + .15 * 7 / .75)
+    assert window_rows(16 * LAPTOP_START_ROWS) == 48_000
+    assert window_rows(16 * 250_000, 250_000) == 600_000
 
 
 def test_window_growth_is_sublinear():

@@ -17,8 +17,8 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork
 from ringrift.wire.job import ENDLESS_GAMES, Preset
 
-BASE_SAMPLES_PER_S: Final = 300.0
-"""The full-search samples per second, at the configured budget, up to which nothing is scaled."""
+BASE_DECISIONS_PER_S: Final = 1_200.0
+"""The decisions per second, at the configured budget, up to which nothing is scaled."""
 MAX_SCALE: Final = 64
 MAX_WINDOW_START: Final = 250_000
 """KataGo's initial window, which was tuned for dozens of GPUs."""
@@ -57,7 +57,8 @@ def measure_scale(state: ClusterState, config: str, settings: PipelineSettings) 
         latest = shard.facts.full_rows * (0 if quality is UNSET else quality.simulations or 0)
     if span_s < MIN_SPAN_S:
         return 1
-    ratio = simulations / settings.full_simulations / span_s / BASE_SAMPLES_PER_S
+    decisions = simulations / (settings.full_simulations * settings.full_fraction)
+    ratio = decisions / span_s / BASE_DECISIONS_PER_S
     return min(MAX_SCALE, 1 << max(0, int(ratio).bit_length() - 1))
 
 

@@ -3,9 +3,10 @@
 With probability `full_fraction`, a decision gets a full search with root noise and becomes a policy
 target. Otherwise it gets a cheap search without noise (KataGo's playout cap randomization). Early
 moves are sampled from the improved policy for diversity. Later moves are the winners of sequential
-halving, which with noise are also samples of an improved policy (Danihelka et al. 2022). Some games
-start with random turns to reach positions that the model would otherwise avoid. `focus.py`
-describes how search is concentrated on undecided positions.
+halving, which with noise are also samples of an improved policy (Danihelka et al. 2022), or
+optionally the best choices without noise. Some games start with random turns to reach positions
+that the model would otherwise avoid. `focus.py` describes how search is concentrated on undecided
+positions.
 
 Random openings and move sampling are measured in turns, and search budgets apply per decision.
 
@@ -189,6 +190,8 @@ class ExplorationSettings:
         temperature: Sampling temperature. At 0, the search's best choice is played.
         opponent: Baseline that plays one seat in some games. Its moves produce no samples.
         opponent_share: Fraction of games that include `opponent`.
+        greedy: After the sampled turns, root noise affects only which choices are searched, so
+            that game outcomes reflect the model's best play.
     """
 
     random_openings: float = 0.5
@@ -197,6 +200,7 @@ class ExplorationSettings:
     temperature: float = 1.0
     opponent: str | None = None
     opponent_share: float = 0.0
+    greedy: bool = False
 
     def random_turns(self, players: int, rng: Rng) -> int:
         """Draw the total number of random opening turns for a new game."""
@@ -416,17 +420,26 @@ class GameBatch:
         game.rows.append(
             _build_decision_row(game, _register_model(game.models, self._source), decision)
         )
-        chosen = decision.winner
-        variety = self._exploration
-        sampled = variety.sampled_turns * self._tables.players
-        if variety.temperature > 0 and game.state[TURN] <= sampled:
-            searched = np.where(decision.visits > 0, decision.policy, 0.0)
-            if searched.any():  # all weights are 0 if every visited choice is a proven loss
-                chosen = _sample_choice(searched, variety.temperature, game.rng)
+        chosen = self._select_choice(game, decision)
         choices, played = self._referee.play(game.state, int(decision.moves[chosen]))
         game.moves.extend(played)
         game.part = game.part + 1 if game.state[PART] != 0 else 0
         return self._play_opponent_moves(game, choices)
+
+    def _select_choice(self, game: _Game, decision: Decision) -> int:
+        """Return the index of the choice to play."""
+        exploration, visits = self._exploration, decision.visits
+        sampled = exploration.sampled_turns * self._tables.players
+        if exploration.temperature > 0 and game.state[TURN] <= sampled:
+            weights = np.where(visits > 0, decision.policy, 0.0)
+            if weights.any():  # all weights are 0 if every visited choice is a proven loss
+                return _sample_choice(weights, exploration.temperature, game.rng)
+        elif exploration.greedy and game.full and not (game.is_branch and len(game.rows) == 1):
+            # The value of a choice that sequential halving dropped early is unreliable.
+            weights = np.where(visits >= max(1, visits.max() // 2), decision.policy, 0.0)
+            if weights.any():
+                return int(weights.argmax())
+        return decision.winner
 
     def _play_opponent_moves(self, game: _Game, choices: Moves) -> bool:
         """Play the baseline opponent's moves, if any. Return whether the game continues."""

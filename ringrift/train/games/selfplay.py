@@ -1,6 +1,6 @@
 """Run a self-play job, write its games to shards and report progress.
 
-A shard is written every `games_per_shard` games, or earlier if an ongoing job's games are slow.
+A shard is written every `games_per_shard` games, or earlier if its games are large or slow.
 When the job stops, the remaining finished games go into a final shard and unfinished games go into
 the carry file. A later run can resume them, even with a different model. A reloadable job
 changes its model without stopping, and starts a new shard when it does.
@@ -50,6 +50,8 @@ _UNTRAINED = "untrained"
 FIRST_SHARD_S, MAX_SHARD_S = 20.0, 160.0
 """Time after which an ongoing job writes a partial shard. It doubles with each shard, so that the
 first games arrive quickly but a long job does not flood the shard index."""
+MAX_SHARD_CHOICES = 8_000_000
+"""Policy entries, of 10 bytes each, that fill a shard. Large boards have many per decision."""
 
 
 @dataclass(slots=True)
@@ -58,15 +60,18 @@ class ShardBuffer:
 
     per_shard: int
     _waiting: list[GameRecord] = field(default_factory=list[GameRecord])
+    _choices: int = field(default=0, init=False)
 
     def add(self, game: GameRecord) -> list[GameRecord]:
         """Add a game. Return the buffered games if they fill a shard, otherwise an empty list."""
         self._waiting.append(game)
-        return self.flush() if len(self._waiting) >= self.per_shard else []
+        self._choices += sum(len(row.actions) for row in game.rows)
+        is_full = len(self._waiting) >= self.per_shard or self._choices >= MAX_SHARD_CHOICES
+        return self.flush() if is_full else []
 
     def flush(self) -> list[GameRecord]:
         """Remove and return all buffered games."""
-        games, self._waiting = self._waiting, []
+        games, self._waiting, self._choices = self._waiting, [], 0
         return games
 
 
@@ -261,6 +266,7 @@ def _exploration_settings(job: SelfplayJob) -> ExplorationSettings:
         temperature=job.temperature,
         opponent=job.opponent,
         opponent_share=job.opponent_share,
+        greedy=job.greedy,
     )
 
 

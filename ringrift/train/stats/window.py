@@ -5,10 +5,10 @@ from weak early models drop out quickly, while later games stay longer.
 """
 
 GROWTH_EXPONENT = 0.75
-GROWTH_SCALE = 0.4
+GROWTH_SCALE = 0.15
 LAPTOP_START_ROWS = 20_000
 MAX_SAMPLES_PER_GAME = 32
-"""The default of `pipeline.max_samples_per_game`. Small-board games stay below it."""
+"""The default of `pipeline.max_samples_per_game`."""
 
 
 WARM_START_SAMPLES = 20_000

@@ -57,7 +57,7 @@ from ringrift.wire.job import (
 )
 
 # Weight of the n-step search value in the value target. The rest is the game's outcome.
-ROOT_VALUE_SHARE = 0.3
+ROOT_VALUE_SHARE = 0.1
 CHECKPOINT_INTERVAL_S = 20.0
 _MAX_VALIDATION_SAMPLES = 4096
 _REPORT_INTERVAL_S = 1.0

@@ -53,10 +53,10 @@ def test_unset_settings_do_not_depend_on_which_node_leads(ledger):
     change(ledger, {BATCH: FROM_PROFILE})
     ledger.do(join_command("m", supports=SAFE_OPERATIONS))
     ledger.do(*share_leader_profile(ledger.state, PROFILE))
-    assert batch_size_with_edited_profile(ledger) == 64
-    change(ledger, {BATCH: 128})
+    assert batch_size_with_edited_profile(ledger) == 128
+    change(ledger, {BATCH: 32})
     change(ledger, {BATCH: FROM_PROFILE})
-    assert batch_size_with_edited_profile(ledger) == 64
+    assert batch_size_with_edited_profile(ledger) == 128
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_unset_settings_do_not_depend_on_which_node_leads(ledger):
     [
         ("promotion.minimum_games", 100),
         ("promotion.minimum_openings", 21),
-        ("pipeline.fit_first_rows", 20_000),
+        ("pipeline.fit_first_rows", 50_000),
         ("pipeline.max_reuse", 0.0001),
         ("pipeline.timeout_factor", 0.0001),
     ],

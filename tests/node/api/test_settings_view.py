@@ -30,7 +30,7 @@ def get_history(ledger: Ledger, name: str) -> list[tuple[str, str | None]]:
 
 def test_setting_has_default_bounds_and_description() -> None:
     size = get_setting(Ledger.bootstrap(state_format=3), "pipeline.batch_size")
-    assert (size.value, size.default, size.before, size.by) == ("64", "64", None, None)
+    assert (size.value, size.default, size.before, size.by) == ("128", "128", None, None)
     assert size.bounds == "≥ 1, ≤ 10,000,000"
     assert "training step" in size.meaning
     assert size.history == ()
@@ -60,4 +60,4 @@ def test_value_truncated_from_audit_log_is_unknown() -> None:
     for value in ("80", "120"):
         ledger.do(c.ShareSettings(values=((name, value),), by="n"))
     assert get_history(ledger, name) == [("n", "120"), ("n", "80"), ("settings", None)]
-    assert get_history(ledger, "pipeline.batch_size") == [("settings", "64")]
+    assert get_history(ledger, "pipeline.batch_size") == [("settings", "128")]

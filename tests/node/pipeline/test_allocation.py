@@ -170,7 +170,7 @@ def test_game_time_estimate_uses_the_latest_search_budget():
 
 @pytest.mark.parametrize(
     ("threshold", "samples", "expected"),
-    [(1000, 999, (32, 8)), (1000, 1000, (64, 16)), (0, 10**7, (32, 8))],
+    [(1000, 999, (12, 4)), (1000, 1000, (24, 8)), (0, 10**7, (12, 4))],
 )
 def test_search_budget_doubles_with_enough_samples(threshold, samples, expected):
     settings = PipelineSettings(deep_search_samples=threshold)
@@ -179,7 +179,13 @@ def test_search_budget_doubles_with_enough_samples(threshold, samples, expected)
 
 
 def test_search_budget_is_scaled_per_configuration() -> None:
-    settings = PipelineSettings(searches=(f"{LARGE}=2", f"{SMALL}=0.25"))
+    settings = PipelineSettings(
+        searches=(f"{LARGE}=2", f"{SMALL}=0.25"),
+        full_simulations=32,
+        full_considered=16,
+        cheap_simulations=8,
+        cheap_considered=8,
+    )
     queued = [build_selfplay_item(config, settings).payload for config in (LARGE, SMALL, THIRD)]
     assert [(work.full_simulations, work.full_considered) for work in queued] == [
         (64, 16),

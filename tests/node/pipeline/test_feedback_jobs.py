@@ -135,15 +135,15 @@ def test_healthy_cluster_runs_jobs_with_the_default_settings() -> None:
     cluster.challenge(EVEN_MATCH)
     selfplay, training = start_selfplay(cluster), start_training(cluster)
     assert (selfplay.temperature, selfplay.opponent, selfplay.opponent_share) == (1, None, 0)
-    assert (*get_intensity(training), training.weighting) == (8, 3e-3, 64, "uniform")
+    assert (*get_intensity(training), training.weighting) == (3, 3e-3, 128, "uniform")
 
 
 def test_low_quality_reduces_training_intensity() -> None:
     cluster = FeedbackCluster()
     cluster.play(REPETITIVE, REPETITIVE)
-    assert get_intensity(start_training(cluster)) == pytest.approx((4, 3e-3 * 0.5**0.5, 32))
+    assert get_intensity(start_training(cluster)) == pytest.approx((1.5, 3e-3 * 0.5**0.5, 64))
     cluster.configure(feedback_quality=False)
-    assert get_intensity(start_training(cluster)) == (8, 3e-3, 64)
+    assert get_intensity(start_training(cluster)) == (3, 3e-3, 128)
 
 
 def test_shard_of_duplicates_is_excluded_from_training() -> None:

@@ -167,7 +167,7 @@ def test_older_state_format_gets_no_new_job_options() -> None:
     items = cluster.run_controller("populator") + cluster.run_controller("training-trigger")
     *selfplay, training = (cluster.state.work.rows[item].payload for item in items)
     assert {work.options for work in selfplay} == {UNSET}
-    assert (training.weighting, training.learning_rate, training.batch_size) == (UNSET, 3e-3, 64)
+    assert (training.weighting, training.learning_rate, training.batch_size) == (UNSET, 3e-3, 128)
     assert cluster.loop("exploration").adjustments == cluster.loop("regression").adjustments == {}
     with pytest.raises(RequestError, match="upgrade"):
         build_setting_commands(cluster.state, cluster.profile, {"pipeline.temperature": "3"}, "n")

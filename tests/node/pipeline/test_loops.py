@@ -401,20 +401,20 @@ class QualityScenario:
 def test_repetitive_games_reduce_sample_reuse() -> None:
     scenario = QualityScenario()
     switch(scenario.ledger, "quality", on=True)
-    assert (scenario.reuse(), scenario.feedback().factor) == (8, 1)
+    assert (scenario.reuse(), scenario.feedback().factor) == (3, 1)
     scenario.play(REPETITIVE, REPETITIVE)
     report = scenario.feedback()
     assert report.signal is not None and report.signal < 30
-    assert (scenario.reuse(), report.factor, report.on) == (4, 0.5, True)
+    assert (scenario.reuse(), report.factor, report.on) == (1.5, 0.5, True)
     scenario.play(GOOD, GOOD)
-    assert (scenario.reuse(), scenario.feedback().factor) == (8, 1)
+    assert (scenario.reuse(), scenario.feedback().factor) == (3, 1)
 
 
 def test_disabled_quality_loop_does_not_change_sample_reuse() -> None:
     scenario = QualityScenario(REPETITIVE)
     report = scenario.feedback()
-    assert (scenario.reuse(), report.factor, report.on) == (8, 0.5, False)
-    for on, reuse in ((True, 4), (False, 8)):
+    assert (scenario.reuse(), report.factor, report.on) == (3, 0.5, False)
+    for on, reuse in ((True, 1.5), (False, 3)):
         switch(scenario.ledger, "quality", on=on)
         assert scenario.reuse() == reuse
 
@@ -422,7 +422,7 @@ def test_disabled_quality_loop_does_not_change_sample_reuse() -> None:
 def test_games_without_quality_metrics_have_no_effect() -> None:
     older = QualityScenario(UNSET)
     switch(older.ledger, "quality", on=True)
-    assert (older.reuse(), older.feedback().signal, older.feedback().factor) == (8, None, 1)
+    assert (older.reuse(), older.feedback().signal, older.feedback().factor) == (3, None, 1)
     cheap = QualityScenario(ShardQuality(None, None, 0))
     assert cheap.feedback().signal is None
 

@@ -19,7 +19,7 @@ from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.models import Verdict
 
 SETTINGS = PipelineSettings()
-# Keeps 6,931 of 16,000 samples, including the reserve: the newest 44 shards.
+# Keeps the newest 25 of 100 shards, including the reserve.
 SMALL_WINDOW = replace(SETTINGS, window_start_rows=1_600)
 
 
@@ -49,7 +49,7 @@ def shards_after(ledger, settings, *, hour):
 def test_shards_are_retired_after_the_grace_period_and_still_count(ledger):
     assert shards_after(ledger, SMALL_WINDOW, hour=100) == 100
     assert shards_after(ledger, SMALL_WINDOW, hour=123) == 100
-    assert shards_after(ledger, SMALL_WINDOW, hour=125) == 44
+    assert shards_after(ledger, SMALL_WINDOW, hour=125) == 25
     assert ledger.state.shards.totals_for(CONFIG).full_rows == 16_000
 
 
@@ -61,15 +61,15 @@ def test_undo_restarts_the_grace_period(ledger):
 
 def test_grace_period_is_not_inherited_from_an_earlier_change(ledger):
     shards_after(ledger, SMALL_WINDOW, hour=0)
-    assert shards_after(ledger, replace(SETTINGS, window_start_rows=1), hour=25) == 44
+    assert shards_after(ledger, replace(SETTINGS, window_start_rows=1), hour=25) == 25
 
 
 def test_shard_of_an_open_training_job_is_kept(ledger):
     item = ledger.add(training((sha(1),)))
     shards_after(ledger, SMALL_WINDOW, hour=0)
-    assert shards_after(ledger, SMALL_WINDOW, hour=25) == 45
+    assert shards_after(ledger, SMALL_WINDOW, hour=25) == 26
     ledger.do(c.CancelWork(item=item, by="n"))
-    assert shards_after(ledger, SMALL_WINDOW, hour=25) == 44
+    assert shards_after(ledger, SMALL_WINDOW, hour=25) == 25
 
 
 @pytest.mark.parametrize("state_format", [SAFE_OPERATIONS - 1, SAFE_OPERATIONS])

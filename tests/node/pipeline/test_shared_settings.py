@@ -94,7 +94,7 @@ def test_related_settings_are_validated_together() -> None:
     together = {"pipeline.full_considered": "64", "pipeline.full_simulations": "128"}
     build_setting_commands(ledger.state, SECOND, together, "n")
     with pytest.raises(RequestError, match="must not exceed"):
-        build_setting_commands(ledger.state, SECOND, {"pipeline.full_simulations": "8"}, "n")
+        build_setting_commands(ledger.state, SECOND, {"pipeline.full_considered": "64"}, "n")
 
 
 def test_leader_profile_fills_only_unset_settings() -> None:

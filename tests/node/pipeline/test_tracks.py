@@ -125,7 +125,7 @@ def test_gpu_node_starts_a_larger_model_next_to_the_small_one():
 
 @pytest.mark.parametrize(("samples", "batch_size"), [(1_000, 64), (62_000, 512), (10**6, 1024)])
 def test_gpu_batch_grows_with_the_job_and_raises_the_learning_rate(samples, batch_size):
-    cluster = Cluster(window_start_rows=10**7)
+    cluster = Cluster(window_start_rows=10**7, batch_size=64, max_reuse=8)
     cluster.add_gpu()
     cluster.play(full_rows=samples, decisions=samples, games=samples // 16, first_game=10**6)
     job = cluster.plan()["gpu"].payload
@@ -297,11 +297,18 @@ def test_weaker_architecture_gets_less_training_after_a_grace_period():
 
 
 @pytest.mark.parametrize(
-    ("samples_per_s", "simulations", "scale"),
-    [(150, 32, 1), (700, 32, 2), (350, 64, 2), (3_000, 32, 8), (10**6, 32, 64)],
+    ("samples_per_s", "simulations", "full_fraction", "scale"),
+    [
+        (700, 12, 1.0, 1),
+        (700, 12, 0.25, 2),
+        (2_800, 12, 1.0, 2),
+        (1_400, 24, 1.0, 2),
+        (12_000, 12, 1.0, 8),
+        (10**6, 12, 1.0, 64),
+    ],
 )
-def test_settings_scale_with_search_throughput(samples_per_s, simulations, scale):
-    cluster, settings = Cluster(), PipelineSettings()
+def test_settings_scale_with_search_throughput(samples_per_s, simulations, full_fraction, scale):
+    cluster, settings = Cluster(), PipelineSettings(full_fraction=full_fraction)
     cluster.ledger.clock_offset_ms += 3_600_000
     for _ in range(25):
         cluster.ledger.clock_offset_ms += 30_000
@@ -309,8 +316,8 @@ def test_settings_scale_with_search_throughput(samples_per_s, simulations, scale
         cluster.play(full_rows=rows, decisions=rows, quality=ShardQuality(simulations, 0.5, 0))
     assert measure_scale(cluster.state, CONFIG, settings) == scale
     scaled, search = scale_settings(cluster.state, CONFIG, settings), {8: 2, 64: 4}.get(scale, 1)
-    assert scaled.full_simulations == 32 * search
-    assert scaled.fit_most_rows == 15_000 * scale // search
+    assert scaled.full_simulations == 12 * search
+    assert scaled.fit_most_rows == 40_000 * scale // search
     assert scaled.window_start_rows == min(250_000, 20_000 * scale // search)
     fixed = replace(settings, scale_with_throughput=False)
     assert scale_settings(cluster.state, CONFIG, fixed) == fixed

@@ -136,9 +136,9 @@ def test_window_lists_newest_shards_in_chronological_order() -> None:
     for number in (5, 3, 8, 1):
         ledger.register(number)
     assert due_shards(ledger, 20_000) == (sha(5), sha(3), sha(8), sha(1))
-    # With 640 samples, window starts of 160 and 170 give windows of 316 and 324.
-    assert due_shards(ledger, 160) == (sha(8), sha(1))
-    assert due_shards(ledger, 170) == (sha(3), sha(8), sha(1))
+    # With 640 samples, window starts of 250 and 280 give windows of 301 and 328.
+    assert due_shards(ledger, 250) == (sha(8), sha(1))
+    assert due_shards(ledger, 280) == (sha(3), sha(8), sha(1))
 
 
 def due_shards(ledger: Ledger, start: int) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.runtime.profile import load_settings, sanitize_name
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
 from ringrift.node.runtime.settings_page import render_settings_page
@@ -157,9 +158,19 @@ def test_invalid_variable_is_named_in_error(variable: str, value: str, hint: str
 
 
 def test_conflict_is_attributed_to_overriding_variable() -> None:
-    for name, value in (("FULL_CONSIDERED", "65"), ("CHEAP_SIMULATIONS", "2")):
+    for name, value in (("FULL_CONSIDERED", "65"), ("CHEAP_CONSIDERED", "9")):
         message = load_error("laptop", {f"RINGRIFT_PIPELINE_{name}": value})
         assert message.startswith(f"variable RINGRIFT_PIPELINE_{name}: ")
+
+
+def test_root_moves_that_fit_the_released_default_budgets_are_accepted() -> None:
+    variables = {
+        "RINGRIFT_PIPELINE_FULL_CONSIDERED": "32",
+        "RINGRIFT_PIPELINE_CHEAP_CONSIDERED": "8",
+    }
+    pipeline = scale_search_budget(load_settings("laptop", variables).pipeline, "hex8_2p")
+    assert pipeline.full_considered == pipeline.full_simulations
+    assert pipeline.cheap_considered == pipeline.cheap_simulations
 
 
 def test_all_allowed_timeout_factors_give_valid_work_timeouts() -> None:

@@ -260,19 +260,19 @@ class PipelineSettings(Section, frozen=True):
     games_per_shard: Annotated[Count, Meta(description="games per shard file")] = 128
     full_simulations: Annotated[
         Budget, Meta(description="simulations per full search, which produces a policy target")
-    ] = 32
+    ] = 12
     full_considered: Annotated[
-        Budget, Meta(description="root moves considered by a full search")
-    ] = 16
+        Budget, Meta(description="root moves considered by a full search, up to its simulations")
+    ] = 6
     cheap_simulations: Annotated[
         Budget, Meta(description="simulations per cheap search, used for all other moves")
-    ] = 8
+    ] = 4
     cheap_considered: Annotated[
-        Budget, Meta(description="root moves considered by a cheap search")
-    ] = 8
+        Budget, Meta(description="root moves considered by a cheap search, up to its simulations")
+    ] = 2
     full_fraction: Annotated[
         float, Meta(gt=0, le=1, description="fraction of moves that use a full search")
-    ] = 0.25
+    ] = 1.0
     deep_search_samples: Annotated[
         int,
         Meta(
@@ -280,7 +280,7 @@ class PipelineSettings(Section, frozen=True):
             description="full-search samples after which a game configuration's self-play uses "
             "twice the simulations; 0 disables the increase",
         ),
-    ] = 100_000
+    ] = 1_000_000
     temperature: Annotated[
         float,
         Meta(
@@ -346,7 +346,7 @@ class PipelineSettings(Section, frozen=True):
             description="full-search samples that a champion must have been trained on before it "
             "is transferred automatically"
         ),
-    ] = 150_000
+    ] = 1_000_000
     max_samples_per_game: Annotated[
         Count,
         Meta(
@@ -359,7 +359,7 @@ class PipelineSettings(Section, frozen=True):
     ] = 1_500
     fit_most_rows: Annotated[
         Count, Meta(description="upper bound on the new full-search samples that trigger training")
-    ] = 15_000
+    ] = 40_000
     fit_rows_share: Annotated[
         float,
         Meta(
@@ -368,10 +368,10 @@ class PipelineSettings(Section, frozen=True):
             description="new samples that trigger training, as a fraction of all samples; clamped "
             "between min_new_samples and max_new_samples",
         ),
-    ] = 0.15
+    ] = 0.1
     max_reuse: Annotated[
         float, Meta(gt=0, le=100, description="maximum training samples drawn per new sample")
-    ] = 8.0
+    ] = 3.0
     window_start_rows: Annotated[
         Count,
         Meta(
@@ -379,7 +379,7 @@ class PipelineSettings(Section, frozen=True):
             "sublinearly"
         ),
     ] = 20_000
-    batch_size: Annotated[Count, Meta(description="samples per training step")] = 64
+    batch_size: Annotated[Count, Meta(description="samples per training step")] = 128
     card_batch_size: Annotated[
         Count,
         Meta(description="batch size of GPU training jobs with enough samples for 1,000 steps"),

@@ -92,9 +92,10 @@ def validate_settings(settings: Settings, origin: Callable[..., str]) -> None:
     _check_peers(settings.peers, origin)
     _check_alerts(settings.alerts, origin)
     pipeline = settings.pipeline
-    for kind in ("full", "cheap"):
+    # Profiles for 0.1.0 may set only the root moves, relying on its larger default budgets.
+    for kind, released_default in (("full", 32), ("cheap", 8)):
         considered: int = getattr(pipeline, f"{kind}_considered")
-        if considered > getattr(pipeline, f"{kind}_simulations"):
+        if considered > max(released_default, getattr(pipeline, f"{kind}_simulations")):
             where = origin("pipeline", f"{kind}_considered", f"{kind}_simulations")
             raise SettingsError(
                 f"{where}: [pipeline] {kind}_root_moves: must not exceed {kind}_simulations"

@@ -47,6 +47,7 @@ class SelfplayHandler(WorkHandler[SelfplayWork, SelfplayJob, SelfplayDone]):
             balanced_openings=True,
             branch_share=BRANCH_SHARE,
             shorten_decided=True,
+            greedy=True,
             temperature=options.temperature,
             opponent=options.opponent,
             opponent_share=options.opponent_share,
