@@ -430,11 +430,13 @@ class GameBatch:
         """Return the index of the choice to play."""
         exploration, visits = self._exploration, decision.visits
         sampled = exploration.sampled_turns * self._tables.players
+        # Root noise is what makes a branch diverge from its parent game.
+        starts_branch = game.is_branch and len(game.rows) == 1
         if exploration.temperature > 0 and game.state[TURN] <= sampled:
             weights = np.where(visits > 0, decision.policy, 0.0)
             if weights.any():  # all weights are 0 if every visited choice is a proven loss
                 return _sample_choice(weights, exploration.temperature, game.rng)
-        elif exploration.greedy and game.full and not (game.is_branch and len(game.rows) == 1):
+        elif exploration.greedy and game.full and not starts_branch:
             # The value of a choice that sequential halving dropped early is unreliable.
             weights = np.where(visits >= max(1, visits.max() // 2), decision.policy, 0.0)
             if weights.any():
