@@ -30,6 +30,7 @@ from ringrift.cli.target import (
 )
 from ringrift.processes import PYTHON
 from ringrift.tui import text
+from ringrift.wire.events import event_level
 from ringrift.wire.views import EventView, ModelsView, ModelView, StatusView
 
 if TYPE_CHECKING:
@@ -163,7 +164,7 @@ class LiveView:
             if self.last_seq is not None and event.seq <= self.last_seq:
                 continue
             self.last_seq = event.seq
-            if event.name in PRINTED_EVENTS:
+            if event.name in PRINTED_EVENTS and event_level(event.name, event.fields) != "debug":
                 yield event
 
     def _format_model_changes(self, models: ModelsView) -> Iterator[str]:

@@ -166,7 +166,7 @@ class LogService:
         with self._events.subscribe() as events:
             reporter.ready("waiting for events")
             async for event in events:
-                level = event_level(event.name)
+                level = event_level(event.name, event.fields)
                 if level == "debug" and event.node == self._me:
                     level = "info"  # This node's own work is not routine in its log.
                 number = logging.getLevelNamesMapping()[level.upper()]

@@ -5,7 +5,8 @@ are for display and can be reworded; names and fields are a released interface.
 """
 
 import re
-from typing import ClassVar, Final
+from collections.abc import Mapping
+from typing import ClassVar, Final, Literal
 
 import msgspec
 
@@ -182,10 +183,11 @@ class WorkCompleted(_WorkEvent, frozen=True, tag="WORK_COMPLETED"):
 
 
 class WorkReturned(_WorkEvent, frozen=True, tag="WORK_RETURNED"):
-    """A claimed work item was returned to the queue."""
+    """A claimed work item was returned to the queue. `outcome` is `failed` or `released`."""
 
     says: ClassVar = "{kind} #{item} for {config} requeued: {reason}"
     reason: str
+    outcome: Literal["failed", "released"] = "failed"
 
 
 class WorkFailed(_WorkEvent, frozen=True, tag="WORK_FAILED"):
@@ -643,6 +645,8 @@ _LEVELS: Final[dict[object, LogLevel]] = {
 }
 
 
-def event_level(name: str) -> LogLevel:
-    """Return the log level of the event with this name. Routine queue events are `debug`."""
+def event_level(name: str, fields: Mapping[str, object]) -> LogLevel:
+    """Return an event's log level. Routine queue events, including preemptions, are `debug`."""
+    if name == WorkReturned.__struct_config__.tag and fields.get("outcome") == "released":
+        return "debug"
     return _LEVELS.get(name, "info")

@@ -94,6 +94,14 @@ def test_status_line_is_printed_every_ten_seconds() -> None:
     assert [second for second, lines in enumerate(output, start=1) if lines] == [10, 20, 30]
 
 
+@pytest.mark.parametrize(("outcome", "lines"), [("failed", 1), ("released", 0)])
+def test_requeued_work_is_printed_only_after_a_failure(outcome, lines) -> None:
+    (requeued,) = (event for event in dashboard.EVENTS if event.name == "WORK_RETURNED")
+    events = [change(requeued, fields={"outcome": outcome})]
+    output = start_view(dashboard.MODELS).update(dashboard.STATUS, dashboard.MODELS, events, 1.0)
+    assert len(output) == lines
+
+
 def test_events_keep_their_own_timestamps() -> None:
     view = start_view(dashboard.MODELS)
     output = view.update(dashboard.STATUS, dashboard.MODELS, dashboard.EVENTS, 1.0)

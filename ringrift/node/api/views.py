@@ -201,7 +201,7 @@ def _describe_promotion_stage(state: ClusterState) -> Stage:
     if not undecided:
         return "idle", "no candidates are awaiting a verdict", metrics
     newest = max(undecided, key=lambda model: model.index)
-    reason = f"{newest.sha256[:8]} of {newest.config} has {len(newest.matches)} matches so far"
+    reason = f"{newest.config} candidate {newest.sha256[:8]}, matches played: {len(newest.matches)}"
     return "waiting", reason, metrics
 
 

@@ -2,7 +2,6 @@
 
 import sqlite3
 
-from ringrift.node.state.commands import ExpireClaim, FailWork, ReapClaim, decode_command
 from ringrift.node.state.results import Applied
 from ringrift.node.state.work import MAX_ITEMS
 from ringrift.wire.details import AttemptOutcome, AttemptView
@@ -50,9 +49,7 @@ def record_attempt(db: sqlite3.Connection, applied: Applied, event: AnyEvent) ->
         case WorkCancelled():
             outcome, reason = "released", "the item was cancelled"
         case WorkReturned():
-            command = decode_command(applied.entry.command)
-            failed = isinstance(command, FailWork | ExpireClaim | ReapClaim)
-            outcome, reason = "failed" if failed else "released", event.reason
+            outcome, reason = event.outcome, event.reason
         case _:
             return
     db.execute(

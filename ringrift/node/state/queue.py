@@ -259,7 +259,11 @@ class WorkQueue:
             requeued = replace(item, state="pending", claim=None)
         self._put(requeued)
         event = WorkReturned(
-            item=item.id, kind=item.kind, config=item.config, reason=str(failure.reason)
+            item=item.id,
+            kind=item.kind,
+            config=item.config,
+            reason=str(failure.reason),
+            outcome="failed" if failure.counts else "released",
         )
         return Effect(Done.of("item_requeued", kind=item.kind, item=item.id), (event,))
 
