@@ -128,11 +128,24 @@ def _list_ready_champions(
         for model in champions
         if is_transferable(model)
         and (
-            model.rows_seen >= settings.transfer_samples
+            _count_tested_samples(state, model) >= settings.transfer_samples
             or _has_reached_wait_limit(state, model.config, settings)
         )
         and model.sha256 in state.available_models(unreachable)
     ]
+
+
+def _count_tested_samples(state: ClusterState, champion: Model) -> int:
+    """Return the most samples that the champion, or a candidate that failed to beat it, has seen.
+
+    Promotions become rare as learning slows, so waiting for the next one can take very long.
+    """
+    rejected = [
+        model
+        for model in state.models.with_verdict(champion.config, "rejected")
+        if model.verdict is not None and model.verdict.against == champion.sha256
+    ]
+    return max(model.rows_seen for model in (champion, *rejected))
 
 
 def _find_source(state: ClusterState, config: str, champion: str) -> Model | None:

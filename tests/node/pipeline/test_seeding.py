@@ -92,6 +92,15 @@ def test_champion_is_transferred_once_it_has_trained_long_enough():
     assert planned_sources(ledger) == {}
 
 
+@pytest.mark.parametrize(("decision", "is_ready"), [("rejected", True), ("undecided", False)])
+def test_champion_is_transferred_once_a_mature_candidate_fails_to_beat_it(decision, is_ready):
+    ledger = new_cluster()
+    champion = promote(ledger, CONFIG, train(ledger, CONFIG, samples=500))
+    mature = train(ledger, CONFIG, samples=1_000)
+    ledger.do(c.Reject(config=CONFIG, model=mature, verdict=Verdict(decision, champion, (), "x")))
+    assert planned_sources(ledger) == ({LARGE: champion, MULTIPLAYER: champion} if is_ready else {})
+
+
 def test_source_with_the_same_player_count_is_preferred():
     ledger = new_cluster()
     ledger.do(c.SetConfigMode(config="square8_4p", mode="active", by="n"))

@@ -343,8 +343,8 @@ class PipelineSettings(Section, frozen=True):
     transfer_samples: Annotated[
         Count,
         Meta(
-            description="full-search samples that a champion must have been trained on before it "
-            "is transferred automatically"
+            description="full-search samples that a champion, or a candidate that failed to beat "
+            "it, must have been trained on before the champion is transferred automatically"
         ),
     ] = 1_000_000
     max_samples_per_game: Annotated[
