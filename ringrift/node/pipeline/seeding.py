@@ -136,7 +136,7 @@ def _list_ready_champions(
 
 
 def _count_tested_samples(state: ClusterState, champion: Model) -> int:
-    """Return the most samples that the champion, or a candidate that failed to beat it, has seen.
+    """Return the largest sample count among the champion and its rejected challengers.
 
     Promotions become rare as learning slows, so waiting for the next one can take very long.
     """
