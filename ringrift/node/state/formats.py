@@ -107,7 +107,16 @@ GPU_MODELS = 13
 PANELS = 14
 """Adds evaluation panels, promotion certificates and quarantine."""
 
-NEWEST = 14
+CHECKED_REPORTS = 15
+"""Reports are checked against the requested work, and sessions are limited per node."""
+
+PANEL_REFILLS = 15
+"""Panels refill seats and can fall back. Failures and match results are recorded per node."""
+
+FROZEN_MATCHES = 15
+"""A verdict freezes the model's promotion matches."""
+
+NEWEST = 15
 """The newest format that this version supports."""
 
 SINCE: dict[str, int] = {
