@@ -27,6 +27,7 @@ NOTABLE_EVENTS: Final = {
             "JOB_SHED",
             "AUDIT_FAILED",
             "PANEL_ABANDONED",
+            "PANEL_FELL_BACK",
         ),
         _WARNING,
     ),

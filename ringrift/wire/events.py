@@ -393,6 +393,25 @@ class PanelAbandoned(Event, frozen=True, tag="PANEL_ABANDONED"):
     reason: str
 
 
+class PanelSeatRefilled(Event, frozen=True, tag="PANEL_SEAT_REFILLED"):
+    """A node replaced a panel member that left or stopped delivering results."""
+
+    says: ClassVar = "{node} replaces {replaced} on the panel for {config} candidate {model:.8}"
+    config: str
+    model: str
+    node: str
+    replaced: str
+
+
+class PanelFellBack(Event, frozen=True, tag="PANEL_FELL_BACK"):
+    """A panel could not finish. An uncertified test continues from its agreed results."""
+
+    says: ClassVar = "{config} candidate {model:.8} continues without a panel: {reason}"
+    config: str
+    model: str
+    reason: str
+
+
 class PromotionConsensusApproved(Event, frozen=True, tag="PROMOTION_CONSENSUS_APPROVED"):
     """A supermajority of a panel certified a promotion."""
 
@@ -611,6 +630,8 @@ AnyEvent = (
     | EvaluationSubmitted
     | StageAgreed
     | PanelAbandoned
+    | PanelSeatRefilled
+    | PanelFellBack
     | PromotionConsensusApproved
     | GossipAncestryInvalid
     | PeerEquivocationDetected
@@ -635,6 +656,7 @@ _EVENTS_BY_LEVEL: Final[dict[LogLevel, tuple[type[Event], ...]]] = {
         CircuitTierChanged,
         JobShed,
         PanelAbandoned,
+        PanelFellBack,
         GossipAncestryInvalid,
         AuditFailed,
     ),

@@ -1,19 +1,20 @@
 """The records of an evaluation panel: its tasks, agreed results, evidence and certificate.
 
-These structs are stored in the replicated state, and `Evidence` is signed. Changing a field
-requires a new state format and would invalidate existing certificates.
+These structs are stored in the replicated state, and `Evidence` is signed. A new field requires a
+new state format, and must be unset by default so that existing certificates stay valid.
 """
 
 from typing import Annotated, Final, Literal
 
 import msgspec
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from ringrift.wire.job import ConfigName, RunId, Sha256, Simulations
 
 MIN_PANEL_SIZE: Final = 3
 MAX_PANEL_SIZE: Final = 13
 MAX_STAGES: Final = 40
+MAX_PREDECESSORS: Final = 16
 MAX_TASK_GAMES: Final = 600
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
@@ -53,14 +54,24 @@ class PanelMember(_Document, frozen=True, kw_only=True):
     Attributes:
         node: Its node ID.
         key: Its Ed25519 public key, as hex digits.
+        first_stage: The number of stages that were agreed before it took over the seat, if it is
+            a replacement.
+        predecessors: The other nodes whose results the seat includes.
     """
 
     node: Name
     key: PublicKey
+    first_stage: Count | UnsetType = UNSET
+    predecessors: Annotated[tuple[Name, ...], Meta(max_length=MAX_PREDECESSORS)] | UnsetType = UNSET
+
+    @property
+    def holders(self) -> tuple[str, ...]:
+        """The nodes that have held the seat, ending with the current one."""
+        return (*(self.predecessors or ()), self.node)
 
 
 class Terms(_Document, frozen=True, kw_only=True):
-    """What a panel tests and how. The terms never change while the panel is open.
+    """What a panel tests and how. Only the members can change while the panel is open.
 
     Attributes:
         config: The game configuration.
@@ -101,6 +112,10 @@ class Terms(_Document, frozen=True, kw_only=True):
     def find_position(self, node: str) -> int | None:
         """Return a node's position in the panel, or None if it is not a member."""
         return next((at for at, member in enumerate(self.members) if member.node == node), None)
+
+    def find_seat(self, node: str) -> int | None:
+        """Return the position that a node holds or has held, or None if there is none."""
+        return next((at for at, member in enumerate(self.members) if node in member.holders), None)
 
 
 class Task(_Row, frozen=True):

@@ -88,7 +88,7 @@ def _build_evaluation(
     row, openings = state.models.rows[candidate], request.openings or settings.evaluation_openings
     if row.verdict is None:
         raise RequestError(409, f"{candidate[:12]} is being evaluated; retry once it has a verdict")
-    if opponent in row.matches and state.charter.current.format >= LEARNING_CONTROLS:
+    if state.charter.current.format >= LEARNING_CONTROLS:
         return build_rating_match(state, row, opponent, openings, settings, "manual")
     work = EvaluationWork(
         candidate=candidate,

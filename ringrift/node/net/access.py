@@ -10,9 +10,9 @@ The leader calls `authorize_proposal` for every command from a peer. A node may 
 sessions, boots and claims. It forwards actions from its Unix socket under its own ID, and actions
 from a remote operator under that operator's ID. A compromised node could forge such an action, so:
 - A non-voter may forward only routine, reversible actions: node and configuration modes, restarts,
-  circuit breaker resets and work items. It may also forward imports, because it already submits
-  games and models. Changes to membership, leadership and settings must go through a voter.
-  A quarantined non-voter may forward nothing.
+  circuit breaker resets and work items, except the matches that decide a promotion. It may also
+  forward imports, because it already submits games and models. Changes to membership, leadership
+  and settings must go through a voter. A quarantined non-voter may forward nothing.
 - A voter may forward any action or controller proposal, because as leader it could commit anything.
   It may not act on behalf of another node, a viewer or a revoked member.
 """
@@ -33,6 +33,7 @@ from ringrift.node.runtime.clock import Clock
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import NODE_ROLES
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.details import AccessView
 from ringrift.wire.views import ErrorView
 
@@ -343,6 +344,14 @@ def authorize_proposal(
             return (
                 f"{peer} is quarantined. Send this request to a voter ({', '.join(state.voters)})."
             )
+        case c.CancelWork(item=item) | c.RetryWork(item=item) if item > state.index:
+            # IDs are log indexes, so this could name a promotion match that is about to be applied.
+            return f"Unknown work item {item}."
+        case c.AddWork() | c.CancelWork() | c.RetryWork() if _affects_verdict(state, command):
+            return (
+                f"This match decides a promotion, and {peer} is a non-voter. Send this request to "
+                f"a voter ({', '.join(state.voters)})."
+            )
         case (
             c.SetNodeMode(by=by) | c.RestartNode(by=by) | c.ResetCircuits(by=by)
             | c.SetConfigMode(by=by) | c.CancelWork(by=by) | c.RetryWork(by=by) | c.AddWork(by=by)
@@ -355,6 +364,21 @@ def authorize_proposal(
     return (
         None if allowed else f"{peer} may not propose {type(command).__name__} for another member."
     )
+
+
+def _affects_verdict(state: ClusterState, command: c.AddWork | c.CancelWork | c.RetryWork) -> bool:
+    """Return whether a command concerns a panel task or a candidate's promotion match."""
+    if isinstance(command, c.AddWork):
+        work = command.payload
+    elif (item := state.work.rows.get(command.item)) is not None:
+        work = item.payload
+    else:
+        return False
+    if not isinstance(work, EvaluationWork):
+        return False
+    model = state.models.rows.get(work.candidate)
+    is_decided = model is not None and model.verdict is not None
+    return bool(work.task) or not (work.rating or is_decided)
 
 
 def _may_act_for(state: ClusterState, peer: str, by: str | None) -> bool:

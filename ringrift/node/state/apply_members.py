@@ -20,6 +20,7 @@ from ringrift.wire.events import (
     MemberLeft,
     VotersChanged,
 )
+from ringrift.wire.work_kinds import WORK_KINDS
 
 
 def no_op(tables: Tables, command: c.NoOp, position: LogPosition) -> Effect:
@@ -49,9 +50,12 @@ def join_member(tables: Tables, command: c.JoinMember, position: LogPosition) ->
     state_format = tables.charter.current.format
     if boot.supports < state_format:
         return Effect(Refused.of("format_unsupported", format=state_format, node=node))
+    before = tables.members.rows.get(node)
     effect = tables.members.join(node, command.name, command.key, boot, position.at_ms)
     if isinstance(effect.result, Refused):
         return effect
+    if before is not None and before.boot < boot.boot:
+        tables.failures.clear(node)
     returned = _requeue_claims(tables, node, boot.boot, f"{node} restarted", position)
     return Effect(effect.result, effect.events + returned)
 
@@ -147,6 +151,7 @@ def release_all_work(
     tables: Tables, node: str, reason: Text, position: LogPosition
 ) -> tuple[AnyEvent, ...]:
     """Requeue a node's claimed work, cancel its panel tasks, and unpin its other pending work."""
+    tables.failures.clear(node)
     returned = _requeue_claims(tables, node, None, reason, position)
     tasks = (item for item in tables.work.pending() if item.target == node and item.panel_task)
     returned += tables.work.cancel_all(tasks, position.at_ms)
@@ -220,6 +225,10 @@ def restart_node(tables: Tables, command: c.RestartNode, position: LogPosition) 
 
 
 def reset_circuits(tables: Tables, command: c.ResetCircuits, position: LogPosition) -> Effect:
+    for kind in WORK_KINDS:
+        # Job breakers are named "kind" or "kind:configuration".
+        if command.circuit is UNSET or command.circuit.partition(":")[0] == kind:
+            tables.failures.clear(command.node, kind)
     return tables.members.reset_circuits(command.node, command.circuit)
 
 

@@ -4,7 +4,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
-from ringrift.node.state.apply_panels import remove_obsolete_panels, validate_certificate
+from ringrift.node.state.apply_panels import remove_obsolete_tests, validate_certificate
 from ringrift.node.state.files import FORMER_CHAMPIONS
 from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS
 from ringrift.node.state.messages import Message
@@ -57,7 +57,7 @@ def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect
         return Effect(refused)
     model = tables.models.set_verdict(command.model, verdict)
     _replace_champion(tables, command.config, command.model)
-    cancelled = remove_obsolete_panels(tables, command.config, position)
+    cancelled = remove_obsolete_tests(tables, command.config, position)
     restarts = _needs_lineage_restart(tables, model)
     restarted = _restart_lineage(tables, model, position) if restarts else ()
     event = ModelPromoted(config=command.config, model=command.model, reason=str(verdict.reason))
@@ -106,7 +106,7 @@ def reject(tables: Tables, command: c.Reject, position: LogPosition) -> Effect:
     )
     return Effect(
         Done.of("verdict_recorded", model=command.model[:12], decision=command.verdict.decision),
-        (event, *remove_obsolete_panels(tables, command.config, position)),
+        (event, *remove_obsolete_tests(tables, command.config, position)),
     )
 
 
@@ -129,7 +129,7 @@ def set_champion(tables: Tables, command: c.SetChampion, position: LogPosition) 
             Done.of("champion_cleared", config=config),
             (
                 ChampionLost(config=config, reason=reason),
-                *remove_obsolete_panels(tables, config, position),
+                *remove_obsolete_tests(tables, config, position),
             ),
         )
     champion = tables.models.rows[model]
@@ -138,7 +138,7 @@ def set_champion(tables: Tables, command: c.SetChampion, position: LogPosition) 
         tables.models.set_verdict(model, verdict)
     event = ModelPromoted(config=config, model=model, reason=reason)
     restarted = _restart_lineage(tables, champion, position) if command.restart_lineage else ()
-    events = (event, *restarted, *remove_obsolete_panels(tables, config, position))
+    events = (event, *restarted, *remove_obsolete_tests(tables, config, position))
     return Effect(Done.of("model_promoted", model=model[:12], config=config), events)
 
 
@@ -178,7 +178,7 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
             (item for item in live if _uses_any_model(item, rejected)), position.at_ms
         ),
     ]
-    events += remove_obsolete_panels(tables, config, position)
+    events += remove_obsolete_tests(tables, config, position)
     details = {"model": champion[:12], "rejected": len(rejected), "config": config}
     if previous is None:
         done = Done.of("first_promotion_rolled_back", **details)

@@ -8,14 +8,34 @@ from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
+from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Verdict
-from ringrift.node.state.panels import OpenStage, Panel
+from ringrift.node.state.panels import Abandonments, OpenStage, Panel
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model
+from ringrift.node.state.tallies import Tally, UncertifiedTest
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork, Item
+from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
 from ringrift.train.stats.scores import build_histogram
-from ringrift.wire.events import AnyEvent, PanelAbandoned, PanelOpened, StageAgreed
-from ringrift.wire.panels import MAX_STAGES, Certificate, Stage, Terms
+from ringrift.wire.events import (
+    AnyEvent,
+    PanelAbandoned,
+    PanelFellBack,
+    PanelOpened,
+    PanelSeatRefilled,
+    StageAgreed,
+)
+from ringrift.wire.panels import (
+    MAX_PREDECESSORS,
+    MAX_STAGES,
+    Certificate,
+    PanelMember,
+    Results,
+    Stage,
+    StageKind,
+    Tasks,
+    Terms,
+)
 from ringrift.wire.votes import CertificateError, is_authentic, verify_votes
 
 
@@ -33,6 +53,7 @@ def open_panel(tables: Tables, command: c.OpenPanel, position: LogPosition) -> E
         lambda work: work.candidate == terms.candidate and not work.rating,
         position,
     )
+    tables.tallies.discard(terms.candidate)
     save_panel(tables, Panel(id=position.index, terms=terms))
     nodes = ", ".join(member.node for member in terms.members)
     event = PanelOpened(config=terms.config, model=terms.candidate, members=nodes)
@@ -63,15 +84,79 @@ def start_stage(tables: Tables, command: c.StartStage, position: LogPosition) ->
     members = panel.terms.members
     if any(task.member >= len(members) for task in command.tasks):
         return Effect(_build_outdated_refusal(command.candidate))
+    cancelled = _begin_stage(tables, panel, command.kind, command.tasks, position)
+    return Effect(Done.of("panel_updated", model=command.candidate[:12]), cancelled)
+
+
+def _begin_stage(
+    tables: Tables, panel: Panel, kind: StageKind, tasks: Tasks, position: LogPosition
+) -> tuple[AnyEvent, ...]:
     cancelled = _cancel_tasks(tables, panel, position)
-    rows = (tables.members.rows.get(member.node) for member in members)
+    rows = (tables.members.rows.get(member.node) for member in panel.terms.members)
     boots = tuple(
         row.boot if row is not None and row.is_node and at not in panel.excluded else 0
         for at, row in enumerate(rows)
     )
-    stage = OpenStage(position.index, command.kind, command.tasks, boots)
+    stage = OpenStage(position.index, kind, tasks, boots)
     tables.panels.put(replace(panel, current=stage, proposal=None, votes=()))
-    return Effect(Done.of("panel_updated", model=command.candidate[:12]), cancelled)
+    return cancelled
+
+
+def refill_seats(tables: Tables, command: c.RefillSeats, position: LogPosition) -> Effect:
+    panel = tables.panels.find_open(command.candidate)
+    if panel is None or panel.id != command.panel:
+        return Effect(_build_outdated_refusal(command.candidate))
+    events: list[AnyEvent] = []
+    for seat, node in command.seats:
+        row = tables.members.rows.get(node)
+        key = row.panel_key if row is not None and row.is_schedulable else None
+        if key is None or not may_take_seat(panel, seat, node, key):
+            return Effect(Refused.of("panel_member_invalid", node=node))
+        terms = panel.terms
+        events.append(
+            PanelSeatRefilled(
+                config=terms.config,
+                model=terms.candidate,
+                node=node,
+                replaced=terms.members[seat].node,
+            )
+        )
+        member = PanelMember(
+            node=node,
+            key=key,
+            first_stage=len(panel.stages),
+            predecessors=_list_predecessors(panel, seat, node),
+        )
+        members = (*terms.members[:seat], member, *terms.members[seat + 1 :])
+        panel = replace(panel, terms=replace(terms, members=members), proposal=None, votes=())
+    if panel.current is None:
+        tables.panels.put(panel)
+    else:
+        # The tasks stay the same, so that leaving cannot redraw an unfavourable audit sample.
+        events += _begin_stage(tables, panel, panel.current.kind, panel.current.tasks, position)
+    return Effect(Done.of("panel_updated", model=command.candidate[:12]), tuple(events))
+
+
+def may_take_seat(panel: Panel, seat: int, node: str, key: str) -> bool:
+    """Return whether a node may replace a member.
+
+    The statistics tolerate a number of dishonest seats, so no node may contribute to two.
+    """
+    terms = panel.terms
+    return (
+        seat < len(terms.members)
+        and seat not in panel.excluded
+        and terms.find_seat(node) in (None, seat)
+        and all(node != member.node and key != member.key for member in terms.members)
+        and len(_list_predecessors(panel, seat, node)) <= MAX_PREDECESSORS
+    )
+
+
+def _list_predecessors(panel: Panel, seat: int, successor: str) -> tuple[str, ...]:
+    member = panel.terms.members[seat]
+    has_served = (member.first_stage or 0) < len(panel.stages)
+    holders = member.holders if has_served else member.predecessors or ()
+    return tuple(node for node in holders if node != successor)
 
 
 def validate_task(tables: Tables, command: c.AddWork, work: EvaluationWork) -> Refused | None:
@@ -111,6 +196,7 @@ def confirm_stage(tables: Tables, command: c.ConfirmStage, position: LogPosition
         tables.panels.put(replace(panel, current=stage))
         return Effect(done)
     cancelled = _cancel_tasks(tables, panel, position)
+    _record_deliveries(tables, terms, stage, command.results, position)
     agreed = Stage(stage.kind, stage.tasks, command.results)
     save_panel(tables, replace(panel, stages=(*panel.stages, agreed), current=None))
     event = StageAgreed(
@@ -121,6 +207,25 @@ def confirm_stage(tables: Tables, command: c.ConfirmStage, position: LogPosition
         missing=command.results.count(None),
     )
     return Effect(done, (event, *cancelled))
+
+
+def _record_deliveries(
+    tables: Tables, terms: Terms, stage: OpenStage, results: Results, position: LogPosition
+) -> None:
+    """End the failure streaks of the members that delivered, and extend those of the others."""
+    outcomes = list(zip(stage.tasks, results, strict=True))
+    missed = {task.member for task, result in outcomes if result is None}
+    for member in sorted({task.member for task in stage.tasks}):
+        row = tables.members.rows.get(terms.members[member].node)
+        if row is None or not row.is_schedulable or row.boot != stage.boots[member]:
+            continue
+        if member in missed:
+            # A job's own error explains more than the missing result does.
+            streak = tables.failures.find(row.id, "evaluation")
+            error = Message.of("stage_missed") if streak is None else streak.error
+            tables.failures.record(row.id, "evaluation", error, position.index, position.at_ms)
+        else:
+            tables.failures.clear(row.id, "evaluation")
 
 
 def save_panel(tables: Tables, panel: Panel) -> None:
@@ -191,11 +296,52 @@ def abandon_panel(tables: Tables, command: c.AbandonPanel, position: LogPosition
     if panel is None or panel.id != command.panel:
         return Effect(_build_outdated_refusal(command.candidate))
     cancelled = _cancel_tasks(tables, panel, position)
-    save_panel(tables, Panel(id=panel.id, terms=panel.terms, is_open=False))
-    event = PanelAbandoned(
-        config=panel.terms.config, model=command.candidate, reason=command.reason
-    )
+    if tables.charter.current.format >= formats.PANEL_REFILLS:
+        _record_abandonment(tables, panel.terms, command, position)
+    if command.fall_back:
+        _fall_back(tables, panel)
+    else:
+        save_panel(tables, Panel(id=panel.id, terms=panel.terms, is_open=False))
+    event_type = PanelFellBack if command.fall_back else PanelAbandoned
+    event = event_type(config=panel.terms.config, model=command.candidate, reason=command.reason)
     return Effect(Done.of("panel_updated", model=command.candidate[:12]), (event, *cancelled))
+
+
+def _record_abandonment(
+    tables: Tables, terms: Terms, command: c.AbandonPanel, position: LogPosition
+) -> None:
+    before = tables.panels.abandonments.get(terms.config)
+    spent_tests = tables.panels.count_spent_tests(terms.config, terms.champion)
+    tables.panels.abandonments[terms.config] = Abandonments(
+        count=1 if before is None else before.count + 1,
+        at_ms=position.at_ms,
+        reason=command.reason,
+        nodes=command.nodes or (),
+        champion=terms.champion,
+        spent_tests=spent_tests + (terms.attempt if command.fall_back else 0),
+    )
+
+
+def _fall_back(tables: Tables, panel: Panel) -> None:
+    """Replace a panel with an uncertified test that has one tally for each seat."""
+    terms = panel.terms
+    evidence = collect_evidence(terms, panel.stages, panel.excluded)
+    tallies = tuple(
+        Tally(terms.members[totals.member].holders, totals.histogram)
+        for totals in list_counted(evidence, terms.champion)
+    )
+    del tables.panels.rows[terms.candidate]
+    tables.tallies.rows[terms.candidate] = UncertifiedTest(terms.champion, tallies, True)
+    # A baseline match cannot be continued outside the panel, so an incomplete one starts again.
+    model = tables.models.rows[terms.candidate]
+    matches = {
+        key: match
+        for key, match in model.matches.items()
+        if key == terms.champion
+        or key.startswith(RATING_PREFIX)
+        or sum(match.histogram) >= terms.openings
+    }
+    tables.models.rows[terms.candidate] = replace(model, matches=matches)
 
 
 def exclude_member(tables: Tables, panel: Panel, member: int) -> None:
@@ -208,14 +354,14 @@ def exclude_member(tables: Tables, panel: Panel, member: int) -> None:
 def exclude_node(tables: Tables, node: str) -> None:
     """Discard a node's results in every open panel."""
     for panel in tables.panels.iter_open():
-        if (member := panel.terms.find_position(node)) is not None:
+        if (member := panel.terms.find_seat(node)) is not None:
             exclude_member(tables, panel, member)
 
 
-def remove_obsolete_panels(
+def remove_obsolete_tests(
     tables: Tables, config: str, position: LogPosition
 ) -> tuple[AnyEvent, ...]:
-    """Remove the panels whose candidate has a verdict or whose champion has been replaced."""
+    """Remove the panels and tallies whose candidate has a verdict or whose champion has changed."""
     events: list[AnyEvent] = []
     champion = tables.configs.rows[config].champion
     for candidate, panel in sorted(tables.panels.rows.items()):
@@ -223,7 +369,23 @@ def remove_obsolete_panels(
         if panel.terms.config == config and (is_decided or panel.terms.champion != champion):
             events += _cancel_tasks(tables, panel, position)
             del tables.panels.rows[candidate]
+            _end_abandonments(tables, panel)
+    for candidate, test in sorted(tables.tallies.rows.items()):
+        model = tables.models.rows[candidate]
+        if model.config == config and (model.verdict is not None or test.champion != champion):
+            tables.tallies.discard(candidate)
     return tuple(events)
+
+
+def _end_abandonments(tables: Tables, panel: Panel) -> None:
+    """Restart a configuration's count of abandoned panels if this panel reached a verdict."""
+    config = panel.terms.config
+    row = tables.panels.abandonments.get(config)
+    verdict = tables.models.rows[panel.terms.candidate].verdict
+    if row is None or verdict is None or not panel.is_open:
+        return
+    if verdict.decision != "undecided" and verdict.evidence is not UNSET:
+        tables.panels.abandonments[config] = replace(row, count=0)
 
 
 def cancel_matches(

@@ -83,7 +83,7 @@ def _discard_unconfirmed_matches(
 ) -> list[AnyEvent]:
     """Remove the matches that a node played without a panel, unless a verdict rests on them.
 
-    Only matches whose work items are still in the state can be attributed to the node.
+    A match is attributed to the node by its tally, or by a work item that is still in the state.
     """
     played = {
         (item.payload.candidate, item.payload.match_key)
@@ -99,10 +99,18 @@ def _discard_unconfirmed_matches(
             or (model.verdict is None and model.sha256 not in tables.panels.rows)
         )
     }
+    played |= {
+        (candidate, test.champion)
+        for candidate, test in tables.tallies.rows.items()
+        if test.champion is not None and any(node in tally.nodes for tally in test.tallies)
+    }
     for candidate, key in played:
         model = tables.models.rows[candidate]
         kept = {other: match for other, match in model.matches.items() if other != key}
         tables.models.rows[candidate] = replace(model, matches=kept)
+        test = tables.tallies.rows.get(candidate)
+        if test is not None and test.champion == key:
+            tables.tallies.rows[candidate] = replace(test, tallies=())
     return [
         event
         for config in sorted(tables.configs.rows)

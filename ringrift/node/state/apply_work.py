@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from ringrift.node.state import apply_panels
 from ringrift.node.state import commands as c
 from ringrift.node.state.capacity import MissingCapability, find_missing_capability
-from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.formats import FROZEN_MATCHES, LEARNING_CONTROLS, PANEL_REFILLS
 from ringrift.node.state.members import Member
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MODELS, Imported, Model
@@ -18,6 +18,7 @@ from ringrift.node.state.queue import Failure
 from ringrift.node.state.results import Claimed, Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model, validate_usable_model
 from ringrift.node.state.work import (
+    RATING_PREFIX,
     Claim,
     EvaluationOutcome,
     EvaluationWork,
@@ -181,7 +182,8 @@ SHA256_LENGTH = 64
 def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effect:
     if command.config not in tables.configs.rows:
         return Effect(Refused.of("unknown_config", config=command.config))
-    refused = _validate_payload(tables, command.config, command.payload) or _validate_constraints(
+    payload = _redirect_frozen_match(tables, command.payload)
+    refused = _validate_payload(tables, command.config, payload) or _validate_constraints(
         tables, command
     )
     if isinstance(command.payload, EvaluationWork) and command.payload.task is not UNSET:
@@ -196,7 +198,7 @@ def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effec
             priority=command.priority,
             max_attempts=command.max_attempts,
             timeout_s=command.timeout_s,
-            payload=command.payload,
+            payload=payload,
             state="pending",
             attempts=0,
             claim=None,
@@ -215,6 +217,23 @@ def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effec
             return Effect(added.result, (*added.events, event))
         case _:
             return added
+
+
+def _is_frozen(tables: Tables, work: EvaluationWork) -> bool:
+    """Return whether a match would change the promotion matches behind a verdict."""
+    if tables.charter.current.format < FROZEN_MATCHES or work.rating or work.task is not UNSET:
+        return False
+    model = tables.models.rows.get(work.candidate)
+    return model is not None and model.verdict is not None
+
+
+def _redirect_frozen_match(tables: Tables, payload: Payload) -> Payload:
+    """Turn a match of a model that has a verdict into a rating match."""
+    if not isinstance(payload, EvaluationWork) or not _is_frozen(tables, payload):
+        return payload
+    played = tables.models.rows[payload.candidate].matches.get(RATING_PREFIX + payload.opponent)
+    first_opening = 0 if played is None else sum(played.histogram)
+    return replace(payload, error=None, first_opening=first_opening, rating="manual")
 
 
 def _validate_constraints(tables: Tables, command: c.AddWork) -> Refused | None:
@@ -243,13 +262,15 @@ def retry_work(tables: Tables, command: c.RetryWork, position: LogPosition) -> E
     for other in tables.work.live(row.config, row.kind):
         if other.retry_of == row.id:
             return Effect(Refused.of("item_already_retried", item=row.id, retry=other.id))
-    refused = _validate_payload(tables, row.config, row.payload)
+    payload = _redirect_frozen_match(tables, row.payload)
+    refused = _validate_payload(tables, row.config, payload)
     if refused is not None:
         return Effect(refused)
     return tables.work.add(
         replace(
             row,
             id=position.index,
+            payload=payload,
             state="pending",
             attempts=0,
             error=None,
@@ -329,7 +350,12 @@ def complete_work(tables: Tables, command: c.CompleteWork, position: LogPosition
     refused = tables.work.validate_claim(command.item, command.claim)
     if refused is not None or item is None:
         return Effect(refused or Refused.of("unknown_item", item=command.item))
-    return _complete(tables, item, command.outcome, position)
+    assert item.claim is not None, item
+    effect = _complete(tables, item, command.outcome, position)
+    # A panel task is delivered only once the panel agrees on its result.
+    if not isinstance(effect.result, Refused) and item.panel_task is None:
+        tables.failures.clear(item.claim.node, item.kind)
+    return effect
 
 
 def _complete(tables: Tables, item: Item, outcome: Outcome, position: LogPosition) -> Effect:
@@ -376,6 +402,8 @@ def _record_match(
     seats, played = int(item.config.rpartition("_")[2][:1]), sum(outcome.histogram)
     if len(outcome.histogram) != seats + 1 or not played:
         return Effect(Refused.of("histogram_invalid", bins=seats + 1))
+    if _is_frozen(tables, work):
+        return tables.work.complete(item, position.at_ms, None)
     is_chunk = work.first_opening is not UNSET
     is_resumable = tables.charter.current.format >= LEARNING_CONTROLS and work.error is None
     if is_resumable and played < work.openings:
@@ -389,6 +417,10 @@ def _record_match(
     if starts_test if is_resumable else is_chunk:
         outcome = replace(outcome, early=True)
     recorded = tables.models.record_match(work.candidate, work.match_key, outcome, partial=is_chunk)
+    is_test = work.match_key == tables.configs.rows[item.config].champion
+    if recorded and is_test and tables.charter.current.format >= PANEL_REFILLS:
+        assert item.claim is not None, item
+        tables.tallies.add(work.candidate, work.opponent, item.claim.node, outcome.histogram)
     return Effect(ended.result, ended.events + recorded)
 
 
@@ -466,7 +498,12 @@ def _end_claim(
     refused = tables.work.validate_claim(item, claim)
     if refused is not None:
         return Effect(refused)
-    return tables.work.release(tables.work.rows[item], position.at_ms, failure)
+    row = tables.work.rows[item]
+    if failure.counts:
+        assert row.claim is not None, row
+        node = row.claim.node
+        tables.failures.record(node, row.kind, failure.reason, position.index, position.at_ms)
+    return tables.work.release(row, position.at_ms, failure)
 
 
 def return_work(tables: Tables, command: c.ReturnWork, position: LogPosition) -> Effect:

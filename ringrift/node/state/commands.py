@@ -30,7 +30,16 @@ from ringrift.node.state.work import MAX_DEPENDENCIES, Count, Kind, Needs, Outco
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.hashgraph import MAX_EVENT_BYTES
 from ringrift.wire.job import ConfigName, Sha256
-from ringrift.wire.panels import Evidence, Results, StageKind, Tasks, Terms, Vote
+from ringrift.wire.panels import (
+    MAX_PANEL_SIZE,
+    Evidence,
+    Position,
+    Results,
+    StageKind,
+    Tasks,
+    Terms,
+    Vote,
+)
 from ringrift.wire.raft import MAX_COMMAND_BYTES
 
 Seconds = Annotated[int, msgspec.Meta(ge=1, le=30 * 86_400)]
@@ -554,11 +563,33 @@ class CastVote(CommandBase, frozen=True, tag="cast_vote"):
 
 
 class AbandonPanel(CommandBase, frozen=True, tag="abandon_panel"):
-    """Close a panel that cannot finish, and discard its results."""
+    """Close a panel that cannot finish.
+
+    Its results are discarded, unless an uncertified test continues from them (`fall_back`, format
+    15). `nodes` lists the members that kept it from finishing (format 15).
+    """
 
     candidate: Sha256
     panel: Index
     reason: Reason
+    nodes: Annotated[tuple[NodeId, ...], msgspec.Meta(max_length=MAX_PANEL_SIZE)] | UnsetType = (
+        UNSET
+    )
+    fall_back: bool | UnsetType = UNSET
+
+
+class RefillSeats(CommandBase, frozen=True, tag="refill_seats"):
+    """Give a panel's seats to other nodes, and restart the stage or vote that is in progress.
+
+    The agreed stages are kept. Refused for an excluded seat, and for a node that is not schedulable
+    or has contributed to another seat.
+    """
+
+    candidate: Sha256
+    panel: Index
+    seats: Annotated[
+        tuple[tuple[Position, NodeId], ...], msgspec.Meta(min_length=1, max_length=MAX_PANEL_SIZE)
+    ]
 
 
 class FailAudit(CommandBase, frozen=True, tag="fail_audit"):
@@ -639,6 +670,7 @@ Command = (
     | ProposePromotion
     | CastVote
     | AbandonPanel
+    | RefillSeats
     | FailAudit
     | ReportFork
     | ReleaseNode

@@ -190,6 +190,14 @@ SINCE: dict[str, int] = {
     "TaskResult": PANELS,
     "Verdict.nodes": PANELS,
     "panels": PANELS,
+    "AbandonPanel.fall_back": PANEL_REFILLS,
+    "AbandonPanel.nodes": PANEL_REFILLS,
+    "PanelMember.first_stage": PANEL_REFILLS,
+    "PanelMember.predecessors": PANEL_REFILLS,
+    "RefillSeats": PANEL_REFILLS,
+    "abandonments": PANEL_REFILLS,
+    "failures": PANEL_REFILLS,
+    "tallies": PANEL_REFILLS,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

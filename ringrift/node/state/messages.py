@@ -178,6 +178,7 @@ TEMPLATES: Final[dict[str, str]] = {
     "shard_item_mismatch": "Work item {item} ({kind}, {config}) cannot have produced this shard.",
     "shards_removed": "removed {count} shards from the index",
     "shards_retired": "retired {count} {config} shards",
+    "stage_missed": "its panel finished a stage without its results",
     "state_full": "The cluster state is full ({size} of {limit} bytes).",
     "task_not_retryable": "Work item {item} belongs to a panel, which continues without it.",
     "task_result_invalid": "The results do not match the tasks of the stage.",

@@ -40,7 +40,8 @@ class Panel(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         current: The stage in progress, if any.
         excluded: The positions of the members whose results are discarded.
         proposal: The evidence that the members are voting on, if any.
-        is_open: False once it has been abandoned. The row remains to count the attempt.
+        is_open: False once it has been abandoned. The row remains to count the attempt, unless an
+            uncertified test continues from its results.
     """
 
     id: int
@@ -61,11 +62,37 @@ class Panel(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         return hashlib.sha256(f"{self.terms.seed} {stage.id}".encode()).digest()[:GRAPH_ID_BYTES]
 
 
+class Abandonments(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
+    """A configuration's panels that could not finish (format 15).
+
+    Attributes:
+        count: The number abandoned since a panel last reached a verdict.
+        at_ms, reason: When and why the latest was abandoned.
+        nodes: The members that kept the latest from finishing.
+        champion: The champion that the latest was testing against.
+        spent_tests: The tests against `champion` that ended in a fallback. They count towards the
+            error budget, but no verdict records them.
+    """
+
+    count: int
+    at_ms: int
+    reason: str
+    nodes: tuple[str, ...]
+    champion: str | None
+    spent_tests: int
+
+
 class Panels:
-    """The table of panels, keyed by the candidate's hash."""
+    """The panels, keyed by the candidate's hash, and the abandonments, keyed by configuration."""
 
     def __init__(self) -> None:
         self.rows: Table[str, Panel] = Table("panels")
+        self.abandonments: Table[str, Abandonments] = Table("abandonments")
+
+    def count_spent_tests(self, config: str, champion: str | None) -> int:
+        """Return the number of panel tests against a champion that ended in a fallback."""
+        row = self.abandonments.get(config)
+        return row.spent_tests if row is not None and row.champion == champion else 0
 
     def find_open(self, candidate: str) -> Panel | None:
         panel = self.rows.get(candidate)

@@ -19,14 +19,16 @@ import msgspec
 from ringrift.node.state import formats
 from ringrift.node.state import tables as checks
 from ringrift.node.state.charter import AuditLine, ClusterParameters, Session, SharedSetting
+from ringrift.node.state.failures import FailureStreak
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import ConfigRow, Model
-from ringrift.node.state.panels import Panel
+from ringrift.node.state.panels import Abandonments, Panel
 from ringrift.node.state.shards import Retired, Shard, Totals
 from ringrift.node.state.table import Table, encode_row, fingerprint_row
 from ringrift.node.state.tables import Tables
+from ringrift.node.state.tallies import UncertifiedTest
 from ringrift.node.state.tokens import Token
-from ringrift.node.state.work import Item
+from ringrift.node.state.work import Item, Kind
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.raft import Voters
 
@@ -48,6 +50,9 @@ _ROW_TYPES: dict[str, Any] = {
     "retired": tuple[int, Retired],
     "settings": tuple[str, SharedSetting],
     "panels": tuple[str, Panel],
+    "abandonments": tuple[str, Abandonments],
+    "tallies": tuple[str, UncertifiedTest],
+    "failures": tuple[str, dict[Kind, FailureStreak]],
 }
 """Row types in snapshot order. A table precedes the tables that refer to it."""
 
@@ -119,6 +124,9 @@ def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
         tables.shards.retired,
         tables.settings.rows,
         tables.panels.rows,
+        tables.panels.abandonments,
+        tables.tallies.rows,
+        tables.failures.rows,
     )
     return {table.name: table for table in ordered}
 

@@ -13,6 +13,8 @@ Rows are immutable, but tables can change at any `await`. Commonly read attribut
     state.models.rows[sha256]         Model: training metrics, matches, verdict
     state.models.for_config(config)   Models, oldest first
     state.panels.rows[sha256]         Panel: the members, stages and votes for a candidate
+    state.tallies.rows[sha256]        UncertifiedTest: each node's results for a candidate
+    state.failures.rows[id]           A node's consecutive job failures, by kind
     state.shards.rows[sha256]         Shard
     state.shards.totals_for(config)   Totals: shards, games, decisions, samples, moves, bytes
     state.sessions.rows[session]      Session
@@ -117,6 +119,7 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.ProposePromotion: apply_panels.propose_promotion,
     c.CastVote: apply_panels.cast_vote,
     c.AbandonPanel: apply_panels.abandon_panel,
+    c.RefillSeats: apply_panels.refill_seats,
     c.FailAudit: apply_quarantine.fail_audit,
     c.ReportFork: apply_quarantine.report_fork,
     c.ReleaseNode: apply_quarantine.release_node,
@@ -153,6 +156,8 @@ class ClusterState:
         self.sessions, self.models, self.shards = t.sessions, t.models, t.shards
         self.configs, self.work, self.audit = t.configs, t.work, t.audit
         self.settings, self.panels = t.settings, t.panels
+        self.tallies = t.tallies
+        self.failures = t.failures
         # Cached per log index, because several controllers need it in each round.
         self._available_models: tuple[int, dict[frozenset[str], AbstractSet[str]]] = (-1, {})
 

@@ -17,6 +17,7 @@ from ringrift.node.state.charter import (
     Sessions,
     SharedSettings,
 )
+from ringrift.node.state.failures import Failures
 from ringrift.node.state.members import Members
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MATCHES, MAX_MODELS, ConfigRow, Configs, Model, Models
@@ -24,6 +25,7 @@ from ringrift.node.state.panels import Panels
 from ringrift.node.state.queue import WorkQueue
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import Shard, Shards
+from ringrift.node.state.tallies import Tallies
 from ringrift.node.state.tokens import MAX_TOKENS, Tokens
 from ringrift.node.state.work import Item
 from ringrift.wire.raft import Voters
@@ -43,13 +45,16 @@ class Tables(NamedTuple):
     audit: Audit
     settings: SharedSettings
     panels: Panels
+    tallies: Tallies
+    failures: Failures
 
     @staticmethod
     def empty() -> "Tables":
         parameters = Charter()
         return Tables(
             parameters, Members(), Tokens(), Sessions(), Models(), Shards(), Configs(),
-            WorkQueue(parameters.store), Audit(), SharedSettings(parameters), Panels(),
+            WorkQueue(parameters.store), Audit(), SharedSettings(parameters), Panels(), Tallies(),
+            Failures(parameters),
         )  # fmt: skip
 
 
@@ -130,9 +135,10 @@ def check_tables(tables: Tables, index: int) -> None:
         _check_config(tables, config)
     tables.work.check()
     tables.audit.check()
-    for candidate in tables.panels.rows:
+    for candidate in (*tables.panels.rows, *tables.tallies.rows):
         model = tables.models.rows.get(candidate)
         assert model is not None and model.verdict is None, candidate
+    assert tables.failures.rows.keys() <= tables.members.rows.keys()
 
 
 def _check_config(tables: Tables, row: ConfigRow) -> None:

@@ -109,13 +109,20 @@ def plan_investigation(
     """Assign the games of each outlier to enough `active` members to outvote its accomplices."""
     terms, tasks = evidence.terms, list[Task]()
     for suspect, opponent in _find_outliers(evidence).items():
-        claims = collect_claims(terms, stages)[opponent]
-        games = [game for game in claims if find_owner(terms, game) == suspect]
+        games = _list_own_games(terms, stages, suspect, opponent)
+        if not games:
+            continue
         replay = tuple(sorted(rng.sample(games, min(len(games), MAX_INVESTIGATED_GAMES))))
         others = [member for member in active if member != suspect]
         auditors = rng.sample(others, min(len(others), 2 * count_assumed_liars(terms)))
         tasks += [Task(auditor, opponent, replay=replay) for auditor in auditors]
     return tasks
+
+
+def _list_own_games(terms: Terms, stages: Sequence[Stage], member: int, opponent: str) -> list[int]:
+    """Return the games that a member reported itself, without those of its predecessors."""
+    claims = collect_claims(terms, stages[terms.members[member].first_stage or 0 :])
+    return [game for game in claims.get(opponent, ()) if find_owner(terms, game) == member]
 
 
 def _find_outliers(evidence: Evidence) -> dict[int, str]:
@@ -146,8 +153,10 @@ def list_findings(terms: Terms, stages: Sequence[Stage]) -> list[Finding]:
         differences = [
             won - int(replayed) for won, replayed in zip(claimed, result.wins, strict=True)
         ]
-        if _is_biased(differences):
-            key = find_owner(terms, task.replay[0]), len(claimed), sum(claimed)
+        owner = find_owner(terms, task.replay[0])
+        is_own = task.replay[0] in _list_own_games(terms, stages, owner, task.opponent)
+        if is_own and _is_biased(differences):
+            key = owner, len(claimed), sum(claimed)
             accusers[key][task.member] = result.wins.count("1")
     return [
         Finding(member, tuple(wins), games, claimed_wins, tuple(wins.values()))

@@ -26,13 +26,15 @@ class StagePlan(NamedTuple):
 
 def list_active_members(evidence: Evidence, stages: Sequence[Stage]) -> list[int]:
     """Return the positions of the members that still get tasks."""
+    members = evidence.terms.members
     missed = Counter[int]()
-    for stage in stages:
+    for number, stage in enumerate(stages):
         outcomes = zip(stage.tasks, stage.results, strict=True)
-        missed.update({task.member for task, result in outcomes if result is None})
+        absent = {task.member for task, result in outcomes if result is None}
+        missed.update(seat for seat in absent if number >= (members[seat].first_stage or 0))
     return [
         member
-        for member in range(len(evidence.terms.members))
+        for member in range(len(members))
         if member not in evidence.excluded and missed[member] < MAX_MISSED_STAGES
     ]
 
