@@ -255,7 +255,7 @@ def _maximize_likelihood(likelihood: _Likelihood) -> tuple[Vector, Vector]:
     newton = _NewtonSolver.from_likelihood(likelihood)
     strength = np.zeros(likelihood.players)
     value = likelihood.value(strength)
-    step, variance = newton.step(strength)
+    step = newton.step(strength)
     taken = 0
     while float(np.max(np.abs(step))) >= _TOLERANCE:
         assert taken < _MAX_NEWTON_STEPS, "ratings did not converge"
@@ -265,8 +265,25 @@ def _maximize_likelihood(likelihood: _Likelihood) -> tuple[Vector, Vector]:
             step = step / 2
         strength = strength + step
         value = likelihood.value(strength)
-        step, variance = newton.step(strength)
-    return strength, np.sqrt(variance)
+        step = newton.step(strength)
+    return strength, np.sqrt(newton.compute_variances(strength))
+
+
+@dataclass(frozen=True, slots=True)
+class _Information:
+    """The Newton system at one point, with the leaves eliminated.
+
+    Attributes:
+        gradient: The gradient of each player.
+        own: The diagonal of the information matrix.
+        spread: For each link, its share of its leaf's information.
+        among_hubs: The Schur complement, without the anchor's row and column.
+    """
+
+    gradient: Vector
+    own: Vector
+    spread: Vector
+    among_hubs: Vector
 
 
 @dataclass(frozen=True, slots=True)
@@ -275,15 +292,25 @@ class _NewtonSolver:
 
     Most models (the `leaves`) play only baselines and champions (the `hubs`). Leaves never play
     each other, so their block of the information matrix is diagonal and is eliminated by a Schur
-    complement. The remaining matrix has one row per hub, excluding the anchor. `place` is a
-    player's index within `hubs` or `leaves`.
+    complement. The remaining matrix has one row per hub, excluding the anchor. A link is a pairing
+    of a leaf with a hub. Each leaf has few links, so they are kept as lists instead of a matrix.
+
+    Attributes:
+        hubs: The hub players. The anchor is first.
+        place: Each hub's index within `hubs`, by player.
+        is_link: Whether each pairing is a link.
+        link_leaf: The leaf player of each link.
+        link_hub: The place of each link's hub.
+        link_pairs: A [2, n] array of all ordered pairs of links that have the same leaf.
     """
 
     likelihood: _Likelihood
-    is_hub: NDArray[np.bool_]
     hubs: NDArray[np.intp]
-    leaves: NDArray[np.intp]
     place: NDArray[np.intp]
+    is_link: NDArray[np.bool_]
+    link_leaf: NDArray[np.intp]
+    link_hub: NDArray[np.intp]
+    link_pairs: NDArray[np.intp]
 
     @staticmethod
     def from_likelihood(likelihood: _Likelihood) -> "_NewtonSolver":
@@ -297,41 +324,69 @@ class _NewtonSolver:
         is_hub[0] = True
         for player in sorted(range(likelihood.players), key=lambda player: -len(met[player])):
             is_hub[player] |= any(not is_hub[other] for other in met[player])
-        hubs, leaves = np.flatnonzero(is_hub), np.flatnonzero(~is_hub)
+        hubs = np.flatnonzero(is_hub)
         place = np.zeros(likelihood.players, dtype=np.intp)
-        place[hubs], place[leaves] = np.arange(len(hubs)), np.arange(len(leaves))
-        return _NewtonSolver(likelihood, is_hub, hubs, leaves, place)
+        place[hubs] = np.arange(len(hubs))
+        is_link = ~(is_hub[likelihood.a] & is_hub[likelihood.b])
+        first = likelihood.a[is_link]
+        second = likelihood.b[is_link]
+        link_leaf = np.where(is_hub[first], second, first)
+        link_hub = place[np.where(is_hub[first], first, second)]
+        return _NewtonSolver(
+            likelihood, hubs, place, is_link, link_leaf, link_hub, _pair_equal_values(link_leaf)
+        )
 
-    def step(self, strength: Vector) -> tuple[Vector, Vector]:
-        """Return the Newton step and each strength's variance. Both are 0 for the anchor."""
-        games, hubs, leaves = self.likelihood, self.hubs[1:], self.leaves
+    def step(self, strength: Vector) -> Vector:
+        """Return the Newton step, which is 0 for the anchor."""
+        system = self._eliminate_leaves(strength)
+        pull = system.spread * system.gradient[self.link_leaf]
+        reduced = system.gradient[self.hubs] + np.bincount(self.link_hub, pull, len(self.hubs))
+        hub_step = np.zeros(len(self.hubs))
+        hub_step[1:] = np.linalg.solve(system.among_hubs, reduced[1:])
+        following = system.spread * hub_step[self.link_hub]
+        step = system.gradient / system.own
+        step += self.likelihood.sum_by_player(self.link_leaf, following)
+        step[self.hubs] = hub_step
+        return step
+
+    def compute_variances(self, strength: Vector) -> Vector:
+        """Return each strength's variance, which is 0 for the anchor."""
+        system = self._eliminate_leaves(strength)
+        covariance = np.zeros((len(self.hubs), len(self.hubs)))
+        covariance[1:, 1:] = np.linalg.inv(system.among_hubs)
+        one, other = self.link_pairs
+        shared = covariance[self.link_hub[one], self.link_hub[other]]
+        inherited = system.spread[one] * system.spread[other] * shared
+        variance = 1 / system.own + self.likelihood.sum_by_player(self.link_leaf[one], inherited)
+        variance[self.hubs] = np.diag(covariance)
+        return variance
+
+    def _eliminate_leaves(self, strength: Vector) -> _Information:
+        games = self.likelihood
         gradient, weight = games.derivatives(strength)
         # A step can move a pairing so far that its information rounds to zero, which makes the
         # matrix singular. The damping prevents that, and vanishes with the gradient at the maximum.
         weight = weight + _DAMPING * float(np.max(np.abs(gradient[1:])))
         own = games.sum_by_player(games.a, weight) + games.sum_by_player(games.b, weight)
-        among_hubs = np.diag(own[self.hubs]).astype(np.float64)
-        across = np.zeros((len(leaves), len(self.hubs)))
-        for one, other in ((games.a, games.b), (games.b, games.a)):
-            both, mixed = self.is_hub[one] & self.is_hub[other], ~self.is_hub[one]
-            among_hubs -= self._build_hub_matrix(
-                one[both], other[both], weight[both], len(self.hubs)
-            )
-            across -= self._build_hub_matrix(one[mixed], other[mixed], weight[mixed], len(leaves))
-        across = across[:, 1:]
-        spread = across / own[leaves][:, None]
-        covariance = np.linalg.inv(among_hubs[1:, 1:] - across.T @ spread)
-        step, variance = np.zeros(games.players), np.zeros(games.players)
-        step[hubs] = covariance @ (gradient[hubs] - spread.T @ gradient[leaves])
-        step[leaves] = gradient[leaves] / own[leaves] - spread @ step[hubs]
-        variance[hubs] = np.diag(covariance)
-        variance[leaves] = 1 / own[leaves] + np.sum((spread @ covariance) * spread, axis=1)
-        return step, variance
+        link_weight = weight[self.is_link]
+        spread = link_weight / own[self.link_leaf]
+        direct = ~self.is_link
+        a = self.place[games.a[direct]]
+        b = self.place[games.b[direct]]
+        one, other = self.link_pairs
+        matrix = np.diag(own[self.hubs])
+        np.subtract.at(matrix, (a, b), weight[direct])
+        np.subtract.at(matrix, (b, a), weight[direct])
+        through_leaves = link_weight[one] * spread[other]
+        np.subtract.at(matrix, (self.link_hub[one], self.link_hub[other]), through_leaves)
+        return _Information(gradient, own, spread, matrix[1:, 1:])
 
-    def _build_hub_matrix(
-        self, rows: NDArray[np.intp], hubs: NDArray[np.intp], weight: Vector, height: int
-    ) -> Vector:
-        """Sum the weights of matches against hubs into a [height, hubs] matrix."""
-        width = len(self.hubs)
-        cells = np.bincount(self.place[rows] * width + self.place[hubs], weight, height * width)
-        return cells.reshape(height, width).astype(np.float64)
+
+def _pair_equal_values(values: NDArray[np.intp]) -> NDArray[np.intp]:
+    """Return a [2, n] array of all ordered pairs of positions that hold the same value."""
+    order = np.argsort(values, kind="stable")
+    starts = np.searchsorted(values[order], values, side="left")
+    sizes = np.searchsorted(values[order], values, side="right") - starts
+    one = np.repeat(np.arange(len(values)), sizes)
+    offsets = np.arange(len(one)) - np.repeat(np.cumsum(sizes) - sizes, sizes)
+    return np.stack([one, order[starts[one] + offsets]])
