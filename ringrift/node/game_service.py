@@ -183,11 +183,7 @@ class GameService:
         )
 
     def _list_playing(self) -> set[tuple[str, str]]:
-        return {
-            (item.config, item.claim.node)
-            for item in self._replica.state.work.rows.values()
-            if item.state == "claimed" and item.kind == "selfplay" and item.claim is not None
-        }
+        return {(config, node) for node, config in self._replica.state.work.selfplay_claims}
 
     def _complete(self, summary: GameSummaryView, node: str) -> GameSummaryView:
         """Add the facts that a job does not know: its node and the model's generation."""

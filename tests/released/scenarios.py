@@ -187,11 +187,13 @@ def queueing(log: Transcript) -> None:
     log.do(add_work(replace(SELFPLAY, weights=A)))
     log.do(add_work(needs=Needs(gpu=True, memory_bytes=7), target="n"))
     item = log.state.index
-    with log.limit("MAX_LIVE_ITEMS", 1), log.limit("MAX_LIVE_ITEMS_V3", 1):
+    is_large = log.format >= formats.LARGE_QUEUES
+    live_limit = "MAX_LIVE_ITEMS_V15" if is_large else "MAX_LIVE_ITEMS_V3"
+    with log.limit("MAX_LIVE_ITEMS", 1), log.limit(live_limit, 1):
         log.do(add_work())
     with log.limit("MAX_PENDING", {"selfplay": 1}):
         log.do(add_work())
-    with log.limit("MAX_ITEMS", 1):
+    with log.limit("MAX_ITEMS_V15" if is_large else "MAX_ITEMS", 1):
         log.do(add_work())
     with log.limit("MAX_STATE_BYTES", 1_000_000), log.limit("RESERVE_BYTES", 999_999):
         log.do(add_work())

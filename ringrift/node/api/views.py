@@ -35,7 +35,7 @@ from ringrift.node.state import formats
 from ringrift.node.state.members import NODE_ROLES, Member
 from ringrift.node.state.models import ConfigRow
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, Kind
+from ringrift.node.state.work import Item, Kind, WorkState
 from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (
@@ -59,7 +59,7 @@ from ringrift.wire.views import (
 )
 
 T = TypeVar("T")
-STATES = ("pending", "claimed", "completed", "failed", "cancelled")
+STATES: tuple[WorkState, ...] = ("pending", "claimed", "completed", "failed", "cancelled")
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,19 +113,22 @@ def build_stage_views(
         export = ("running", f"building the dataset for {exporting[0].config}", {})
     stages: dict[str, Stage] = {
         "SELFPLAY": _describe_work_stage(
-            running.selfplay, reasons["selfplay"], games_per_s, _explain_idle_selfplay(state)
+            running.selfplay_by_config,
+            reasons["selfplay"],
+            games_per_s,
+            _explain_idle_selfplay(state),
         ),
         "SYNC": _describe_sync_stage(state, observed),
         "NPZ_EXPORT": export,
         "NPZ_COMBINATION": ("idle", "not needed: each training job exports one dataset", {}),
         "TRAINING": _describe_work_stage(
-            training,
+            Counter(item.config for item in training),
             reasons["training"],
             _sum_rates(training, observed),
             _explain_idle_training(state),
         ),
         "EVALUATION": _describe_work_stage(
-            evaluation,
+            Counter(item.config for item in evaluation),
             reasons["evaluation"],
             _sum_rates(evaluation, observed),
             "no candidates to evaluate",
@@ -151,14 +154,17 @@ def _sum_rates(items: list[Item], observed: Observation) -> float | None:
 
 
 def _describe_work_stage(
-    running: list[Item], reasons: list[WaitReasonView], rate: float | None, idle: str
+    running: Counter[str], reasons: list[WaitReasonView], rate: float | None, idle: str
 ) -> Stage:
-    """Describe one kind of work. The stage is blocked only if all of its pending items are."""
-    metrics: dict[str, MetricValue] = {"running": len(running), "pending": len(reasons)}
+    """Describe one kind of work, given its running items by configuration.
+
+    The stage is blocked only if all of its pending items are.
+    """
+    metrics: dict[str, MetricValue] = {"running": running.total(), "pending": len(reasons)}
     if running:
         metrics |= {} if rate is None else {"rate": rate}
-        where = ", ".join(sorted({item.config for item in running}))
-        return "running", f"{len(running)} running for {where}", metrics
+        where = ", ".join(sorted(running))
+        return "running", f"{running.total()} running for {where}", metrics
     if not reasons:
         return "idle", idle, metrics
     # Describe the item that is next in line.
@@ -216,7 +222,6 @@ def build_status_view(
     ready = readiness(state, observed)
     healthy, reason = _assess_local_health(state, observed, ready)
     ratings = {model.sha256: model.rating for model in models.models}
-    counts = Counter([item.state for item in state.work.rows.values()])
     running = RunningWork.from_state(state)
     stages = compute_stage_ages(state, observed, running)
     waiting = QueueExplainer(state, observed, running).explain_pending()
@@ -270,7 +275,7 @@ def build_status_view(
             )
             for row in state.configs.rows.values()
         ),
-        work_counts={name: counts[name] for name in STATES},
+        work_counts={name: state.work.count(name) for name in STATES},
         work=tuple(
             build_work_view(item, observed, waiting) for item in select_work_items(state, running)
         ),

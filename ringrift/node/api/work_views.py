@@ -49,28 +49,25 @@ def select_work_items(state: ClusterState, running: RunningWork) -> list[Item]:
     The order is running training and evaluation, recent failures that have not been retried,
     running self-play, pending items, and other recently finished items.
     """
-    rows = state.work.rows.values()
-    retried = {item.retry_of for item in rows}
-    failed = [item for item in rows if item.state == "failed" and item.id not in retried]
+    failed = list(state.work.select("failed"))
+    if failed:
+        retried = {item.retry_of for item in state.work.rows.values()}
+        failed = [item for item in failed if item.id not in retried]
     first = running.others + heapq.nlargest(MAX_FAILED_SHOWN, failed, key=_get_end_order)
     pending = list(islice(state.work.pending(), MAX_WORK_SHOWN))
     room = max(0, MAX_WORK_SHOWN - len(first) - min(len(pending), MIN_PENDING_SHOWN))
-    selected = [*first, *running.selfplay[:room], *pending][:MAX_WORK_SHOWN]
+    selfplay = islice(state.work.select("claimed", "selfplay"), room)
+    selected = [*first, *selfplay, *pending][:MAX_WORK_SHOWN]
     if len(selected) == MAX_WORK_SHOWN:
         return selected
     shown = {item.id for item in first}
-    finished = (item for item in _list_finished(state) if item.id not in shown)
+    finished = (item for item in state.work.finished() if item.id not in shown)
     return list(islice(chain(selected, finished), MAX_WORK_SHOWN))
 
 
 def list_work_items(state: ClusterState) -> list[Item]:
     """Return all items: claimed, then pending in claim order, then finished, newest first."""
-    return [*state.work.claimed(), *state.work.pending(), *_list_finished(state)]
-
-
-def _list_finished(state: ClusterState) -> list[Item]:
-    finished = [item for item in state.work.rows.values() if item.ended_at_ms is not None]
-    return sorted(finished, key=_get_end_order, reverse=True)
+    return [*state.work.claimed(), *state.work.pending(), *state.work.finished()]
 
 
 def _get_end_order(item: Item) -> tuple[int, int]:

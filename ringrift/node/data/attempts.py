@@ -3,7 +3,7 @@
 import sqlite3
 
 from ringrift.node.state.results import Applied
-from ringrift.node.state.work import MAX_ITEMS
+from ringrift.node.state.work import MAX_ITEMS_V15
 from ringrift.wire.details import AttemptOutcome, AttemptView
 from ringrift.wire.events import (
     AnyEvent,
@@ -81,4 +81,4 @@ def list_attempts(db: sqlite3.Connection, item: int, now_ms: int) -> tuple[Attem
 def list_last_nodes(db: sqlite3.Connection) -> dict[int, str]:
     """Return the node of each recent item's latest attempt, oldest first."""
     query = "SELECT item, node FROM attempts ORDER BY rowid DESC LIMIT ?"
-    return dict(reversed(db.execute(query, (MAX_ITEMS,)).fetchall()))
+    return dict(reversed(db.execute(query, (MAX_ITEMS_V15,)).fetchall()))

@@ -25,7 +25,7 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.results import Applied
 from ringrift.node.state.shards import Shard
-from ringrift.node.state.work import MAX_ITEMS
+from ringrift.node.state.work import MAX_ITEMS_V15
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.details import AttemptView
 from ringrift.wire.events import (
@@ -496,7 +496,7 @@ class Recorder:
                 self._count_games(event.config, applied.at_ms, event.games)
             elif isinstance(event, WorkClaimed):
                 self.last_nodes[event.item] = event.node
-                if len(self.last_nodes) > MAX_ITEMS:
+                if len(self.last_nodes) > MAX_ITEMS_V15:
                     del self.last_nodes[next(iter(self.last_nodes))]
 
     async def run_local(self, reporter: LoopReporter) -> None:

@@ -1,10 +1,10 @@
-"""Summarize the claimed work items in one pass, for all the views that count them."""
+"""Summarize the claimed work items for all the views that count them."""
 
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, SelfplayWork
+from ringrift.node.state.work import Item
 
 
 @dataclass(frozen=True, slots=True)
@@ -12,14 +12,12 @@ class RunningWork:
     """The claimed items, oldest first. A large cluster runs thousands, nearly all self-play.
 
     Attributes:
-        selfplay: The self-play items.
         others: The training and evaluation items.
         others_by_node: The training and evaluation items, by node.
         selfplay_by_node: The number of self-play items of each game configuration, by node.
         selfplay_by_config: The number of self-play items of each game configuration.
     """
 
-    selfplay: list[Item]
     others: list[Item]
     others_by_node: dict[str, list[Item]]
     selfplay_by_node: dict[str, Counter[str]]
@@ -27,24 +25,17 @@ class RunningWork:
 
     @staticmethod
     def from_state(state: ClusterState) -> "RunningWork":
-        selfplay, others = list[Item](), list[Item]()
+        others = state.work.claimed_without_selfplay()
         others_by_node = defaultdict[str, list[Item]](list)
-        configs_by_node = defaultdict[str, list[str]](list)
-        for item in state.work.claimed():
+        for item in others:
             assert item.claim is not None, item
-            if isinstance(item.payload, SelfplayWork):
-                selfplay.append(item)
-                configs_by_node[item.claim.node].append(item.config)
-            else:
-                others.append(item)
-                others_by_node[item.claim.node].append(item)
-        return RunningWork(
-            selfplay=selfplay,
-            others=others,
-            others_by_node=dict(others_by_node),
-            selfplay_by_node={node: Counter(names) for node, names in configs_by_node.items()},
-            selfplay_by_config=Counter([item.config for item in selfplay]),
-        )
+            others_by_node[item.claim.node].append(item)
+        by_node = defaultdict[str, Counter[str]](Counter)
+        by_config = Counter[str]()
+        for (node, config), claims in sorted(state.work.selfplay_claims.items()):
+            by_node[node][config] = claims
+            by_config[config] += claims
+        return RunningWork(others, dict(others_by_node), dict(by_node), by_config)
 
     def count_selfplay(self, node: str) -> int:
         """Return the number of self-play items that a node has claimed."""

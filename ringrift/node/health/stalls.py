@@ -70,9 +70,8 @@ def find_stalls(
             continue
         yield from find_learning_problems(state, observed, config)
         for kind in WORK_KINDS:
-            items = list(state.work.matching(config, kind))
-            stuck = _detect_unschedulable(state, observed, items)
-            failed = _detect_failure(state, observed, items)
+            stuck = _detect_unschedulable(state, observed, config, kind)
+            failed = _detect_failure(state, observed, config, kind)
             if failed is not None:
                 yield failed if stuck is None else replace(failed, so=stuck.because)
                 continue
@@ -81,6 +80,7 @@ def find_stalls(
             elif kind == "selfplay":
                 stall = _detect_no_games(state, config, quiet_s)
             else:
+                items = list(state.work.matching(config, kind))
                 stall = _detect_long_wait(observed, items) or _detect_overdue(
                     state, observed, config, kind, items
                 )
@@ -134,8 +134,12 @@ def find_configs_expecting_games(
     """
     if not any(_can_run_selfplay(state, observed, row) for row in state.members.nodes()):
         return {}
-    live = (*state.work.pending(), *state.work.claimed())
-    scheduled = {item.config for item in live if item.kind == "selfplay"}
+    scheduled = {
+        config
+        for config in state.configs.rows
+        if state.work.count("pending", "selfplay", config)
+        or state.work.count("claimed", "selfplay", config)
+    }
     return {
         (config, newest_shard_hash(state, config)): 0.0
         for config in state.configs.rows
@@ -158,11 +162,11 @@ def _can_run_selfplay(state: ClusterState, observed: Observation, row: Member) -
 
 
 def _detect_unschedulable(
-    state: ClusterState, observed: Observation, items: list[Item]
+    state: ClusterState, observed: Observation, config: str, kind: Kind
 ) -> ProblemView | None:
     """Report pending work that no node can claim, with the number of nodes for each reason."""
-    waiting = [item for item in items if item.state == "pending" and not item.waits_for]
-    if not waiting or any(item.state == "claimed" for item in items):
+    waiting = [item for item in state.work.select("pending", kind, config) if not item.waits_for]
+    if not waiting or state.work.count("claimed", kind, config):
         return None
     distinct = {(item.needs, item.target, item.excluded): item for item in reversed(waiting)}
     reasons, draining = Counter[str](), list[str]()
@@ -238,29 +242,23 @@ def _get_ineligibility(
 
 
 def _detect_failure(
-    state: ClusterState, observed: Observation, items: list[Item]
+    state: ClusterState, observed: Observation, config: str, kind: Kind
 ) -> ProblemView | None:
     """Report the most recent item if it failed permanently and no similar work succeeded since.
 
     The failure is reported until a node claims its retry. If the same error keeps occurring, a
     retry alone is not offered as the fix.
     """
-    ended = sorted(
-        (item for item in items if item.ended_at_ms is not None and item.state != "cancelled"),
-        key=lambda item: (item.ended_at_ms or 0, item.id),
-    )
-    last = ended[-1] if ended else None
+    finished = (item for item in state.work.finished(kind, config) if item.state != "cancelled")
+    recent = list(islice(finished, REPEAT_FAILURE_WINDOW))
+    last = recent[0] if recent else None
     # A panel continues without a failed task. The node's circuit breaker reports the failures.
     if last is None or last.state != "failed" or last.panel_task is not None:
         return None
-    retry = next((item for item in items if item.retry_of == last.id and item.live), None)
+    retry = next((item for item in state.work.live(config, kind) if item.retry_of == last.id), None)
     if retry is not None and retry.state == "claimed":
         return None
-    repeats = sum(
-        item.error == last.error
-        for item in ended[-REPEAT_FAILURE_WINDOW:]
-        if item.state == "failed"
-    )
+    repeats = sum(item.error == last.error for item in recent if item.state == "failed")
     failed_on = [row.id for row in state.members.nodes() if row.id in last.excluded]
     if retry is not None:
         fix = (FixStep(text=f"Wait for its retry, which is queued as #{retry.id}"),)
@@ -273,8 +271,8 @@ def _detect_failure(
         )
     else:
         fix = (_build_command_step("work", "retry", str(last.id)),)
-    games = state.shards.by_age(last.config)[-1:] if last.kind == "selfplay" else []
-    if any(state.shards.rows[sha256].at_ms > (last.ended_at_ms or 0) for sha256 in games):
+    newest = next(state.shards.newest_first(config), None) if kind == "selfplay" else None
+    if newest is not None and newest.at_ms > (last.ended_at_ms or 0):
         return None
     return ProblemView(
         kind="work_failed",
@@ -426,12 +424,12 @@ def _detect_no_games(
     if quiet_s.get(config, 0.0) < compute_selfplay_deadline_s(state, config):
         return None
     usual_s = compute_median_interval_s(recent_shard_times_ms(state, config))
-    running = [job for job in state.work.live(config, "selfplay") if job.state == "claimed"]
+    running = state.work.count("claimed", "selfplay", config)
     return ProblemView(
         kind="no_games",
         severity="problem",
         what=STALL_TITLES["selfplay"].format(config),
-        because=f"no games have arrived from {len(running)} running job(s)"
+        because=f"no games have arrived from {running} running job(s)"
         if running
         else "no node has claimed self-play work",
         so="" if usual_s is None else f"games usually arrive every {usual_s / 60:.0f} min",

@@ -3,11 +3,11 @@
 from collections import Counter
 from collections.abc import Collection, Mapping
 from collections.abc import Set as AbstractSet
-from heapq import nlargest
+from itertools import islice
 
 from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import MAX_PENDING, Item
+from ringrift.node.state.work import MAX_PENDING
 from ringrift.wire.peer import SoftState
 
 FAILED_ITEMS_BEFORE_PROBE = 3
@@ -47,26 +47,21 @@ def compute_queue_allowances(
     max_pending = MAX_PENDING["selfplay"] // (len(blocked_slots) + 1)
     allowances: dict[str, int] = {}
     for config in configs:
-        items = list(state.work.matching(config, "selfplay"))
-        if _needs_probe(state, config, items):
-            allowances[config] = 0 if any(item.live for item in items) else 1
+        pending = state.work.count("pending", "selfplay", config)
+        if _needs_probe(state, config):
+            is_probing = pending or state.work.count("claimed", "selfplay", config)
+            allowances[config] = 0 if is_probing else 1
         elif config in blocked_slots:
             limit = max(1, min(slots - blocked_slots[config], max_pending))
-            allowances[config] = max(0, limit - sum(item.state == "pending" for item in items))
+            allowances[config] = max(0, limit - pending)
     return allowances
 
 
-def _needs_probe(state: ClusterState, config: str, items: list[Item]) -> bool:
+def _needs_probe(state: ClusterState, config: str) -> bool:
     """Return whether the latest items failed permanently and no games have arrived since."""
-    latest = nlargest(
-        FAILED_ITEMS_BEFORE_PROBE,
-        (
-            (item.ended_at_ms, item.state)
-            for item in items
-            if item.ended_at_ms is not None and item.state != "cancelled"
-        ),
-    )
-    if [ended for _, ended in latest] != ["failed"] * FAILED_ITEMS_BEFORE_PROBE:
+    ended = (item for item in state.work.finished("selfplay", config) if item.state != "cancelled")
+    latest = list(islice(ended, FAILED_ITEMS_BEFORE_PROBE))
+    if [item.state for item in latest] != ["failed"] * FAILED_ITEMS_BEFORE_PROBE:
         return False
     newest = next(state.shards.newest_first(config, archive=False), None)
-    return newest is None or newest.at_ms <= latest[0][0]
+    return newest is None or newest.at_ms <= (latest[0].ended_at_ms or 0)

@@ -241,8 +241,11 @@ def _compute_claim_timeouts(state: ClusterState) -> dict[ClaimKey, int]:
 
 MAX_FINISHED_ITEMS = 5_000
 """Maximum number of finished items in the state, regardless of age."""
-MAX_WORK_BYTES = 8 * 1024 * 1024
-"""Size budget of the work table. A training item lists up to 100 KB of shard hashes."""
+MAX_FINISHED_BYTES = 4 * 1024 * 1024
+"""Size budget of the finished items. A training item lists up to 100 KB of shard hashes.
+
+Live items do not count, so that a large cluster keeps as much history as a small one.
+"""
 EVICTION_BATCH_SIZE = 512
 """Maximum number of items per `EvictWork` command."""
 
@@ -250,20 +253,18 @@ EVICTION_BATCH_SIZE = 512
 def evict_finished_work(state: ClusterState, retention_s: float, now_ms: int) -> list[Command]:
     """Evict finished items older than `retention_s` by the wall clock.
 
-    The oldest items are evicted early if the table exceeds its count or size budget.
+    The oldest items are evicted early if they exceed their count or size budget.
     """
-    ended = sorted(
-        (item.ended_at_ms, item.id)
-        for item in state.work.rows.values()
-        if item.ended_at_ms is not None
-    )
-    excess_items = max(len(ended) - MAX_FINISHED_ITEMS, 0)
-    excess_bytes = state.work.rows.bytes - MAX_WORK_BYTES
+    work = state.work
+    excess_items = len(work.rows) - work.live_count - MAX_FINISHED_ITEMS
+    excess_bytes = work.finished_bytes - MAX_FINISHED_BYTES
     evicted: list[int] = []
-    for position, (at_ms, item) in enumerate(ended):
-        if position < excess_items or excess_bytes > 0 or now_ms - at_ms >= retention_s * 1000:
-            evicted.append(item)
-            excess_bytes -= state.work.rows.row_size(item)
+    for item in work.finished(newest_first=False):
+        is_old = now_ms - (item.ended_at_ms or 0) >= retention_s * 1000
+        if len(evicted) >= excess_items and excess_bytes <= 0 and not is_old:
+            break
+        evicted.append(item.id)
+        excess_bytes -= work.rows.row_size(item.id)
     return [
         EvictWork(items=tuple(evicted[start : start + EVICTION_BATCH_SIZE]))
         for start in range(0, len(evicted), EVICTION_BATCH_SIZE)

@@ -32,7 +32,6 @@ from ringrift.node.state.work import (
     TrainingWork,
     TransferOutcome,
     TransferWork,
-    live_item_limit,
     training_track,
 )
 from ringrift.wire.events import EvaluationSubmitted, TrainingRolledBack, WorkClaimed
@@ -209,7 +208,7 @@ def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effec
             waits_for=tuple(item for item in sorted({*command.depends_on}) if rows[item].live),
             target=command.target,
         ),
-        live_item_limit(tables.charter.current.format),
+        tables.charter.current.format,
     )
     match command.payload:
         case TrainingWork(parent=str() as parent, rollback=str() as reason):
@@ -281,7 +280,7 @@ def retry_work(tables: Tables, command: c.RetryWork, position: LogPosition) -> E
             excluded=(),
             retry_of=row.id,
         ),
-        live_item_limit(tables.charter.current.format),
+        tables.charter.current.format,
     )
 
 

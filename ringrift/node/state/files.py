@@ -61,7 +61,7 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         for undoable in (row.former_champions or (), row.rolled_back or ()):
             weights |= dict.fromkeys(undoable[-FORMER_CHAMPIONS:])
             resumable |= dict.fromkeys(undoable[-1:])
-    for item in [*tables.work.pending(), *tables.work.claimed()]:
+    for item in [*tables.work.pending(), *tables.work.claimed_without_selfplay()]:
         match item.payload:
             case TrainingWork(parent=str() as parent):
                 resumable[parent] = None

@@ -116,6 +116,9 @@ PANEL_REFILLS = 15
 FROZEN_MATCHES = 15
 """A verdict freezes the model's promotion matches."""
 
+LARGE_QUEUES = 15
+"""Allows 20,000 live items."""
+
 NEWEST = 15
 """The newest format that this version supports."""
 

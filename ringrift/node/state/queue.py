@@ -19,17 +19,21 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ringrift.node.state.messages import Message, Text
+from ringrift.node.state.queue_index import StateIndex
 from ringrift.node.state.results import Done, Effect, Queued, Refused
 from ringrift.node.state.table import Table
 from ringrift.node.state.work import (
     MAX_EXCLUDED,
-    MAX_ITEMS,
-    MAX_LIVE_ITEMS_V3,
+    MAX_ITEMS_V15,
+    MAX_LIVE_ITEMS_V15,
     MAX_PENDING,
     Claim,
     Item,
     Kind,
     SelfplayOutcome,
+    WorkState,
+    live_item_limit,
+    total_item_limit,
 )
 from ringrift.wire.events import (
     AnyEvent,
@@ -134,12 +138,21 @@ class Failure(NamedTuple):
 
 
 class WorkQueue:
-    """Work items by ID, with secondary indexes."""
+    """Work items by ID, with secondary indexes.
+
+    A large cluster has over 10,000 self-play items. Code that runs for every entry or view should
+    use `count`, `finished` or `claimed_without_selfplay` instead of visiting them.
+
+    Attributes:
+        finished_bytes: The encoded size of the finished items.
+    """
 
     def __init__(self, store: Callable[[Text], Text]) -> None:
         self._store = store
         self.rows: Table[int, Item] = Table("work")
+        self.finished_bytes = 0
         self._live = LiveIndex()
+        self._states = StateIndex()
         self._by_config_and_kind: dict[tuple[str, Kind], dict[int, None]] = {}
 
     def pending(self) -> Iterator[Item]:
@@ -149,6 +162,33 @@ class WorkQueue:
     def claimed(self) -> Iterator[Item]:
         """Iterate over claimed items, oldest first."""
         return (self.rows[item] for item in self._live.claimed())
+
+    def claimed_without_selfplay(self) -> list[Item]:
+        """Return the claimed training and evaluation items, oldest first."""
+        items = [*self.select("claimed", "training"), *self.select("claimed", "evaluation")]
+        return sorted(items, key=lambda item: item.id)
+
+    def select(
+        self, state: WorkState, kind: Kind | None = None, config: str | None = None
+    ) -> Iterator[Item]:
+        """Iterate over the items in a state, oldest first. None matches any kind or config."""
+        return map(self.rows.__getitem__, self._states.select(state, kind, config))
+
+    def count(self, state: WorkState, kind: Kind | None = None, config: str | None = None) -> int:
+        """Return the number of items that `select` would yield."""
+        return self._states.count(state, kind, config)
+
+    def finished(
+        self, kind: Kind | None = None, config: str | None = None, *, newest_first: bool = True
+    ) -> Iterator[Item]:
+        """Iterate lazily over finished items by end time. The queue must not change meanwhile."""
+        items = self._states.iter_finished(kind, config, newest_first=newest_first)
+        return map(self.rows.__getitem__, items)
+
+    @property
+    def selfplay_claims(self) -> Mapping[tuple[str, str], int]:
+        """The number of claimed self-play items, by node and configuration."""
+        return self._states.selfplay_claims
 
     def claimed_by(self, node: str) -> Iterator[Item]:
         """Iterate over the items claimed by a node, oldest first."""
@@ -160,10 +200,8 @@ class WorkQueue:
 
     def live(self, config: str, kind: Kind) -> list[Item]:
         """Return a configuration's unfinished items of one kind, pending before claimed."""
-        items = [item for item in self.matching(config, kind) if item.live]
-        waiting = [item for item in items if item.state == "pending"]
-        claimed = [item for item in items if item.state == "claimed"]
-        return [*sorted(waiting, key=lambda item: -item.priority), *claimed]
+        waiting = sorted(self.select("pending", kind, config), key=lambda item: -item.priority)
+        return [*waiting, *self.select("claimed", kind, config)]
 
     def find_panel_tasks(self, config: str, stage: int) -> dict[int, Item]:
         """Return the items of a panel's stage, by task number."""
@@ -186,9 +224,9 @@ class WorkQueue:
         """The number of pending items per kind."""
         return self._live.kinds
 
-    def add(self, item: Item, max_live: int) -> Effect:
-        """Queue a pending item, unless `max_live` or another limit has been reached."""
-        refused = self._validate_capacity(item.kind, max_live)
+    def add(self, item: Item, state_format: int) -> Effect:
+        """Queue a pending item, unless a limit of the state format has been reached."""
+        refused = self._validate_capacity(item.kind, state_format)
         if refused is not None:
             return Effect(refused)
         assert item.id not in self.rows and item.state == "pending"
@@ -197,13 +235,15 @@ class WorkQueue:
             Queued(item.id), (WorkQueued(item=item.id, kind=item.kind, config=item.config),)
         )
 
-    def _validate_capacity(self, kind: Kind, max_live: int) -> Refused | None:
+    def _validate_capacity(self, kind: Kind, state_format: int) -> Refused | None:
+        max_live = live_item_limit(state_format)
+        max_items = total_item_limit(state_format)
         if self.live_count >= max_live:
             return Refused.of("queue_full", limit=max_live)
         if self._live.kinds[kind] >= MAX_PENDING[kind]:
             return Refused.of("too_many_pending", limit=MAX_PENDING[kind], kind=kind)
-        if len(self.rows) >= MAX_ITEMS:
-            return Refused.of("too_many_items", limit=MAX_ITEMS)
+        if len(self.rows) >= max_items:
+            return Refused.of("too_many_items", limit=max_items)
         return None
 
     def grant(self, item: Item, claim: Claim) -> Item:
@@ -306,6 +346,8 @@ class WorkQueue:
         for item in evicted:
             row = self.rows[item]
             _discard(self._by_config_and_kind, (row.config, row.kind), item)
+            self._states.remove(row)
+            self.finished_bytes -= self.rows.row_size(item)
             del self.rows[item]
         return Effect(Done.of("items_evicted", count=len(evicted)))
 
@@ -338,6 +380,9 @@ class WorkQueue:
         """Add a newly inserted row to the secondary indexes."""
         self._by_config_and_kind.setdefault((item.config, item.kind), {})[item.id] = None
         self._live.add(item)
+        self._states.add(item)
+        if not item.live:
+            self.finished_bytes += self.rows.row_size(item.id)
 
     def check_row(self, item: Item) -> None:
         """Assert the invariants of an item and its dependencies."""
@@ -360,13 +405,15 @@ class WorkQueue:
         }
         assert listed == {item: (row.config, row.kind) for item, row in self.rows.items()}
         assert self.live_count == sum(item.live for item in self.rows.values())
-        assert self.live_count <= MAX_LIVE_ITEMS_V3 and len(self.rows) <= MAX_ITEMS
+        assert self.live_count == self.count("pending") + self.count("claimed")
+        assert self.live_count <= MAX_LIVE_ITEMS_V15 and len(self.rows) <= MAX_ITEMS_V15
 
     def _put(self, item: Item) -> None:
         before = self.rows.get(item.id)
         if before is not None:
             assert before.live, f"item {item.id} has ended and may not change"
             self._live.remove(before)
+            self._states.remove(before)
         self.rows[item.id] = item
         self.index_row(item)
 

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ringrift.node.state.formats import REPLICA_TRACKING, Actor
+from ringrift.node.state.formats import LARGE_QUEUES, REPLICA_TRACKING, Actor
 from ringrift.node.state.messages import Text
 from ringrift.train.stats.scores import build_histogram
 from ringrift.wire.job import (
@@ -40,15 +40,23 @@ ArchitectureName = Annotated[str, msgspec.Meta(max_length=64)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 SourceElo = tuple[Annotated[str, msgspec.Meta(max_length=12)], int]
 
-MAX_LIVE_ITEMS, MAX_LIVE_ITEMS_V3 = 1_000, 5_000
-"""Limits on pending plus claimed items, for state formats 1 to 2 and for later formats.
+MAX_LIVE_ITEMS = 1_000
+MAX_LIVE_ITEMS_V3 = 5_000
+MAX_LIVE_ITEMS_V15 = 20_000
+"""Limits on pending plus claimed items, from state formats 1, 3 and 15.
 
-Each busy slot holds an item, so this also limits the number of usable slots.
+Each busy slot holds an item, so this also limits the number of usable slots. Fifty nodes with 256
+slots each hold 12,800 items, which take about 2 MiB.
 """
 MAX_PENDING: dict[Kind, int] = {"selfplay": 100, "training": 50, "evaluation": 50}
-"""Limits on pending items per kind. Requeued items may exceed them."""
+"""Limits on pending items per kind. Requeued items may exceed them.
+
+They do not grow with the cluster, because every claim visits every pending item, and the leader
+replaces claimed items within a controller round.
+"""
 MAX_ITEMS = 10_000
-"""Limit on all items in the state, including finished items until they are evicted."""
+MAX_ITEMS_V15 = 30_000
+"""Limits on all items, including finished items until they are evicted, from formats 1 and 15."""
 MAX_TRAINING_SHARDS = 1_500
 """Limit on shards per training item: about 100 KiB of hashes, which fits in one command."""
 
@@ -65,7 +73,14 @@ MAX_EXCLUDED = 8
 
 def live_item_limit(state_format: int) -> int:
     """Return the limit on pending plus claimed items in a state format."""
+    if state_format >= LARGE_QUEUES:
+        return MAX_LIVE_ITEMS_V15
     return MAX_LIVE_ITEMS if state_format < REPLICA_TRACKING else MAX_LIVE_ITEMS_V3
+
+
+def total_item_limit(state_format: int) -> int:
+    """Return the limit on items of any state in a state format."""
+    return MAX_ITEMS if state_format < LARGE_QUEUES else MAX_ITEMS_V15
 
 
 Track = Annotated[str, msgspec.Meta(min_length=1, max_length=32)]

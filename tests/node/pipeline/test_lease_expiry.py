@@ -148,11 +148,12 @@ def test_finished_work_is_evicted_early_when_over_the_size_budget(
     for item in items[:3]:
         ledger.do(c.CancelWork(item=item, by="n"))
     rows = ledger.state.work.rows
-    bounds(MAX_WORK_BYTES=rows.bytes - rows.row_size(items[0]) - 1)
+    finished_bytes = rows.bytes - rows.row_size(items[3])
+    bounds(MAX_FINISHED_BYTES=finished_bytes - rows.row_size(items[0]) - 1)
     assert expiry.evict_finished_work(ledger.state, 1e9, 0) == [
         c.EvictWork(items=(items[0], items[1]))
     ]
-    bounds(MAX_WORK_BYTES=rows.bytes)
+    bounds(MAX_FINISHED_BYTES=finished_bytes)
     assert expiry.evict_finished_work(ledger.state, 1e9, 0) == []
 
 

@@ -107,14 +107,14 @@ def test_total_row_count_is_limited() -> None:
         + charter.MAX_SESSIONS
         + models.MAX_MODELS
         + shards.MAX_SHARDS
-        + queue.MAX_ITEMS
+        + queue.MAX_ITEMS_V15
         + charter.MAX_LINES
         + 2 * configs
         + charter.MAX_SETTINGS
         + shards.MAX_REMEMBERED_BYTES // 450  # the shortest row of retired shards
         + 1
     )
-    assert max_rows <= 100_000
+    assert max_rows <= 120_000
 
 
 def test_token_count_is_limited(bounds: ConstantPatcher) -> None:
