@@ -10,7 +10,7 @@ DRIVER = $(shell nvidia-smi --query-gpu=driver_version --format=csv,noheader 2>/
 TORCH ?= $(if $(shell d='$(DRIVER)'; [ "$${d:-0}" -ge 525 ] && [ "$$d" -lt 580 ] && echo old),$(TORCH_CUDA_12))
 TORCH_CUDA_12 = --extra-index-url https://download.pytorch.org/whl/cu126 $(shell grep '^torch==' constraints.txt)+cu126
 
-.PHONY: up test integration check lint docs nightly wheel clean
+.PHONY: up test integration check lint docs nightly soak wheel clean
 
 # The tests start hundreds of Python processes, which load faster from cached bytecode.
 test: export PYTHONDONTWRITEBYTECODE =
@@ -40,6 +40,9 @@ nightly: $(VENV)/.dev  ## run the slow tests, long cluster simulations and rando
 	$(BIN)/ringrift sim --seeds 200 --nodes 5 --tier driver
 	$(BIN)/python tests/engine/fresh_games.py 2000
 	$(BIN)/python -m pytest -m slow
+
+soak: $(VENV)/.dev  ## train on a local cluster whose workers fail, lie and leave (20 to 60 minutes)
+	@$(BIN)/python -m pytest tests/soak --capture=no --tb=short $(ARGS)
 
 wheel: export XDG_CACHE_HOME = $(CURDIR)/build
 wheel: export RINGRIFT_COMPILED = $(CURDIR)/build/ringrift/numba

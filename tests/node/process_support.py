@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
 import httpx
@@ -68,17 +68,21 @@ class NodeProcess:
             *("--data", str(self.data), "--port-offset", str(self.offset)),
         ]
 
+    def running(self, module: str) -> AbstractContextManager[subprocess.Popen[bytes]]:
+        return self.running_command(self.command(module))
+
     @contextmanager
-    def running(self, module: str) -> Iterator[subprocess.Popen[bytes]]:
+    def running_command(self, command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
+        """Start `command`, and kill it and its descendants when the context exits."""
         with (self.profile.parent / "stderr").open("wb") as stderr:
-            process = subprocess.Popen(self.command(module), stderr=stderr)
+            process = subprocess.Popen(command, stderr=stderr)
         processes = [psutil.Process(process.pid)]
         try:
             yield process
         finally:
             processes += descendants(process.pid)
             for member in processes:
-                if member.is_running():
+                with suppress(psutil.NoSuchProcess):  # A job exits when its node is killed.
                     member.kill()
             process.wait(DEADLINE_S)
 
