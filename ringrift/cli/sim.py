@@ -2,7 +2,7 @@
 
 import sys
 import time
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import msgspec
 from cyclopts import Parameter
@@ -14,19 +14,40 @@ if TYPE_CHECKING:
     from ringrift.node.sim.simulation import Tier
 
 _PROGRESS_INTERVAL_S = 5.0
+_DEFAULT_VOTERS, _MAX_VOTERS = 5, 7
+
+
+class _Setup(NamedTuple):
+    """The options that determine a run, together with its seed."""
+
+    tier: "Tier"
+    nodes: int | None
+    hours: int
 
 
 def sim(
     *,
     seeds: Annotated[int, number("Number of seeds to run.", 1, 1_000_000)] = 100,
     first: Annotated[int, number("First seed.", 0)] = 0,
-    nodes: Annotated[int, number("Number of voters in each cluster.", 3, 7)] = 5,
+    nodes: Annotated[
+        int | None,
+        number(
+            "Number of nodes in each cluster: 3 to 7 voters, by default 5. In the pipeline tier, "
+            "three voters and the workers, by default a number that depends on the seed.",
+            3,
+            200,
+        ),
+    ] = None,
     tier: Annotated[
-        Literal["core", "driver"],
+        Literal["core", "driver", "pipeline"],
         Parameter(
-            help="Code to simulate: core runs the state machines; driver adds their I/O drivers."
+            help="Code to simulate: core runs the state machines; driver adds their I/O drivers; "
+            "pipeline runs the controllers and panels with modelled jobs, but without Raft."
         ),
     ] = "core",
+    hours: Annotated[
+        int | None, number("Simulated hours per seed in the pipeline tier. Default: 3.", 1, 720)
+    ] = None,
     jobs: Annotated[
         int | None, number("Number of processes. Default: one per core.", 1, 1_024)
     ] = None,
@@ -35,35 +56,53 @@ def sim(
     verbose: Annotated[bool, flag("With --replay, also trace every message and request.")] = False,
 ) -> None:
     """Run simulations and report coverage and invariant violations."""
+    setup = _validate_setup(tier, nodes, hours)
     if replay is not None:
         if as_json:
             fail("--json cannot be combined with --replay.", 2)
-        _replay(tier, replay, nodes, verbose=verbose)
+        _replay(setup, replay, verbose=verbose)
     if verbose:
         fail("--verbose requires --replay SEED.", 2)
     from ringrift.node.runtime.limits import detect_usable_cores
 
     started = time.monotonic()
-    summary = _run_campaign(tier, range(first, first + seeds), nodes, jobs or detect_usable_cores())
+    summary = _run_campaign(setup, range(first, first + seeds), jobs or detect_usable_cores())
     seconds = time.monotonic() - started
     if as_json:
-        sys.stdout.write(_format_json(summary, nodes, tier, seconds) + "\n")
+        sys.stdout.write(_format_json(summary, setup, seconds) + "\n")
     else:
-        sys.stdout.write("\n".join(_format_summary(summary, nodes, tier, seconds)) + "\n")
-    raise SystemExit(1 if summary.failures or summary.coverage_gaps() else 0)
+        sys.stdout.write("\n".join(_format_summary(summary, setup, seconds)) + "\n")
+    has_failed = summary.failures or summary.coverage_gaps() or summary.find_rate_violations()
+    raise SystemExit(1 if has_failed else 0)
 
 
-def _replay(tier: "Tier", seed: int, nodes: int, *, verbose: bool) -> None:
+def _validate_setup(tier: "Tier", nodes: int | None, hours: int | None) -> _Setup:
+    from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, VOTERS
+
+    if tier == "pipeline":
+        if nodes is not None and nodes <= VOTERS:
+            fail(f"--tier pipeline needs a worker besides its {VOTERS} voters. Raise --nodes.", 2)
+        return _Setup(tier, nodes, hours or DEFAULT_HOURS)
+    if hours is not None:
+        fail("--hours requires --tier pipeline.", 2)
+    if nodes is not None and nodes > _MAX_VOTERS:
+        fail(f"--nodes must be at most {_MAX_VOTERS} in the {tier} tier, got {nodes}.", 2)
+    return _Setup(tier, nodes or _DEFAULT_VOTERS, DEFAULT_HOURS)
+
+
+def _replay(setup: _Setup, seed: int, *, verbose: bool) -> None:
     from ringrift.node.sim.runner import run_seed
 
-    outcome = run_seed(tier, seed, nodes, "verbose" if verbose else "plain")
+    outcome = run_seed(
+        setup.tier, seed, setup.nodes, "verbose" if verbose else "plain", setup.hours
+    )
     sys.stdout.write("\n".join(outcome.trace) + "\n")
     if outcome.violation is None:
-        sys.stdout.write(f"Seed {seed} with {nodes} nodes passed.\n")
+        sys.stdout.write(f"Seed {seed} with {outcome.size} nodes passed.\n")
     raise SystemExit(0 if outcome.violation is None else 1)
 
 
-def _run_campaign(tier: "Tier", seeds: range, nodes: int, jobs: int) -> "Summary":
+def _run_campaign(setup: _Setup, seeds: range, jobs: int) -> "Summary":
     from concurrent.futures.process import BrokenProcessPool
 
     from ringrift.node.sim.runner import Summary, run_seeds
@@ -71,12 +110,14 @@ def _run_campaign(tier: "Tier", seeds: range, nodes: int, jobs: int) -> "Summary
     summary = Summary()
     last_report = time.monotonic()
     try:
-        for result in run_seeds(tier, seeds, nodes, jobs):
+        for result in run_seeds(setup.tier, seeds, setup.nodes, jobs, setup.hours):
             summary.add(result)
             if time.monotonic() - last_report >= _PROGRESS_INTERVAL_S:
                 last_report = time.monotonic()
-                done, failures = len(summary.coverage), len(summary.failures)
-                print(f"  {done} of {len(seeds)} seeds, {failures} failed", file=sys.stderr)
+                failures = len(summary.failures)
+                print(
+                    f"  {summary.seeds} of {len(seeds)} seeds, {failures} failed", file=sys.stderr
+                )
     except BrokenProcessPool:
         fail(
             "A simulation process was killed, possibly because memory ran out. Try fewer --jobs.", 1
@@ -84,27 +125,29 @@ def _run_campaign(tier: "Tier", seeds: range, nodes: int, jobs: int) -> "Summary
     return summary
 
 
-def _format_summary(summary: "Summary", nodes: int, tier: str, seconds: float) -> list[str]:
+def _format_summary(summary: "Summary", setup: _Setup, seconds: float) -> list[str]:
+    size = "" if setup.nodes is None else f" with {setup.nodes} nodes"
     head = (
-        f"{len(summary.coverage)} seeds of the {tier} tier with {nodes} nodes in {seconds:.1f} s, "
+        f"{summary.seeds} seeds of the {setup.tier} tier{size} in {seconds:.1f} s, "
         f"{summary.speedup:.0f}x real time per core: {len(summary.failures) or 'none'} failed"
     )
     lines = [
         head,
         *(f"  {line}" for line in summary.format_counts()),
         *(f"Insufficient coverage: {gap}" for gap in summary.coverage_gaps()),
+        *(f"All seeds: {text}" for text in summary.find_rate_violations()),
     ]
     lines += [f"Seed {outcome.seed}: {outcome.violation}" for outcome in summary.failures]
     if summary.failures:
-        seed = summary.failures[0].seed
-        tier_option = "" if tier == "core" else f" --tier {tier}"
-        lines.append(
-            f"Replay the first with `ringrift sim --replay {seed} --nodes {nodes}{tier_option}`."
-        )
+        options = [f"--replay {summary.failures[0].seed}"]
+        options += [] if setup.nodes is None else [f"--nodes {setup.nodes}"]
+        options += [] if setup.tier == "core" else [f"--tier {setup.tier}"]
+        options += [f"--hours {setup.hours}"] if setup.tier == "pipeline" else []
+        lines.append(f"Replay the first with `ringrift sim {' '.join(options)}`.")
     return lines
 
 
-def _format_json(summary: "Summary", nodes: int, tier: str, seconds: float) -> str:
+def _format_json(summary: "Summary", setup: _Setup, seconds: float) -> str:
     from ringrift.node.sim.checkers.rules import RELEASED_NAMES
 
     failures = [
@@ -119,14 +162,19 @@ def _format_json(summary: "Summary", nodes: int, tier: str, seconds: float) -> s
         for o in summary.failures
         if (v := o.violation) is not None
     ]
-    report = {
-        "tier": tier,
-        "nodes": nodes,
-        "seeds": len(summary.coverage),
+    report: dict[str, object] = {
+        "tier": setup.tier,
+        "nodes": setup.nodes,
+        "seeds": summary.seeds,
         "seconds": round(seconds, 3),
         "pace": round(summary.speedup, 1),
         "counts": summary.totals(),
         "missing": summary.coverage_gaps(),
         "broken": failures,
     }
+    if summary.pipeline is not None:
+        report["hours"] = setup.hours
+        report["applied"] = dict(sorted(summary.pipeline.applied.items()))
+        report["not_applied"] = summary.pipeline.list_unapplied()
+        report["rate_violations"] = summary.find_rate_violations()
     return msgspec.json.encode(report).decode()

@@ -2,7 +2,8 @@
 
 The `core` tier runs only the state machines, without trio, so seeds are cheap. The `driver` tier
 runs the production drivers under trio with virtual time. Voters and their tasks are real; disks,
-the network and clocks are virtual, and trio's scheduling order is derived from the seed.
+the network and clocks are virtual, and trio's scheduling order is derived from the seed. The
+`pipeline` tier omits Raft, and runs the controllers for hours of virtual time.
 """
 
 import multiprocessing
@@ -25,6 +26,9 @@ from trio.testing import MockClock
 from ringrift.node.sim.checkers.history import unwrap_error_group
 from ringrift.node.sim.checkers.monitor import CoverageCounts, find_coverage_gaps, format_coverage
 from ringrift.node.sim.network import Action, EventQueue
+from ringrift.node.sim.pipeline.coverage import PipelineCounts
+from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, generate_plan
+from ringrift.node.sim.pipeline.simulation import run_plan
 from ringrift.node.sim.process import CoreProcess, DriverProcess
 from ringrift.node.sim.simulation import FAULT_FREE_S, RUN_DURATION_S, SeedResult, Simulation, Tier
 from ringrift.node.sim.trace import Detail
@@ -76,8 +80,16 @@ class TrioEventQueue(EventQueue):
                 await self._wakeup.wait()
 
 
-def run_seed(tier: Tier, seed: int, size: int, detail: Detail = "none") -> SeedResult:
-    """Run one seed with `size` machines in the given tier."""
+def run_seed(
+    tier: Tier, seed: int, size: int | None, detail: Detail = "none", hours: int = DEFAULT_HOURS
+) -> SeedResult:
+    """Run one seed with `size` machines in the given tier.
+
+    Only the pipeline tier uses `hours`, and lets the seed select the size if `size` is None.
+    """
+    if tier == "pipeline":
+        return run_plan(seed, generate_plan(seed, size, hours), detail)
+    assert size is not None
     if tier == "core":
         return _run_core_tier(seed, size, detail)
     with _deterministic_scheduling(random.Random(f"trio {size} {seed}")):
@@ -131,20 +143,22 @@ class TimedResult:
     cpu_s: float
 
 
-def run_seeds(tier: Tier, seeds: Sequence[int], size: int, jobs: int) -> Iterator[TimedResult]:
+def run_seeds(
+    tier: Tier, seeds: Sequence[int], size: int | None, jobs: int, hours: int = DEFAULT_HOURS
+) -> Iterator[TimedResult]:
     """Run seeds with `size` machines each in `jobs` processes, yielding results in order.
 
     Raises:
         BrokenProcessPool: A worker process was killed.
     """
-    tasks: list[tuple[Tier, int, int]] = [(tier, seed, size) for seed in seeds]
+    run_timed = partial(_run_timed, tier, size, hours)
     if jobs == 1:
-        yield from map(_run_timed, tasks)
+        yield from map(run_timed, seeds)
         return
     # Use spawn: the caller may have threads, and a seed must not depend on inherited state.
     context = multiprocessing.get_context("spawn")
-    with safe_spawning(), ProcessPoolExecutor(min(jobs, len(tasks)), context, _init_worker) as pool:
-        yield from pool.map(_run_timed, tasks)
+    with safe_spawning(), ProcessPoolExecutor(min(jobs, len(seeds)), context, _init_worker) as pool:
+        yield from pool.map(run_timed, seeds)
 
 
 def _init_worker() -> None:
@@ -160,22 +174,34 @@ def _exit_with_parent() -> None:
     os._exit(1)  # otherwise the worker would wait for tasks forever
 
 
-def _run_timed(task: tuple[Tier, int, int]) -> TimedResult:
+def _run_timed(tier: Tier, size: int | None, hours: int, seed: int) -> TimedResult:
     started_at = time.process_time()
-    outcome = run_seed(*task)
+    outcome = run_seed(tier, seed, size, "none", hours)
     return TimedResult(outcome, time.process_time() - started_at)
 
 
 @dataclass(slots=True)
 class Summary:
-    """Aggregated results of several seeds."""
+    """Aggregated results of several seeds of one tier.
 
+    Attributes:
+        coverage: Each seed's counts in the core and driver tiers.
+        pipeline: The sum of the seeds' counts in the pipeline tier.
+    """
+
+    seeds: int = 0
     coverage: list[CoverageCounts] = field(default_factory=list[CoverageCounts])
+    pipeline: PipelineCounts | None = None
     failures: list[SeedResult] = field(default_factory=list[SeedResult])
     cpu_s: float = 0.0
 
     def add(self, result: TimedResult) -> None:
-        self.coverage.append(result.outcome.coverage)
+        self.seeds += 1
+        if isinstance(counts := result.outcome.coverage, PipelineCounts):
+            self.pipeline = self.pipeline or PipelineCounts()
+            self.pipeline.add(counts)
+        else:
+            self.coverage.append(counts)
         self.cpu_s += result.cpu_s
         if result.outcome.violation is not None:
             self.failures.append(result.outcome)
@@ -183,22 +209,27 @@ class Summary:
     @property
     def speedup(self) -> float:
         """Virtual seconds simulated per CPU second."""
-        return len(self.coverage) * RUN_DURATION_S / self.cpu_s if self.cpu_s else 0.0
+        simulated_s = self.pipeline.simulated_s if self.pipeline else self.seeds * RUN_DURATION_S
+        return simulated_s / self.cpu_s if self.cpu_s else 0.0
 
     def coverage_gaps(self) -> list[str]:
         """Return a message for each coverage counter below its minimum, given enough seeds."""
-        return (
-            find_coverage_gaps(self.coverage)
-            if len(self.coverage) >= MIN_SEEDS_FOR_COVERAGE
-            else []
-        )
+        if self.pipeline is not None:
+            return self.pipeline.find_coverage_gaps(self.seeds)
+        return find_coverage_gaps(self.coverage) if self.seeds >= MIN_SEEDS_FOR_COVERAGE else []
+
+    def find_rate_violations(self) -> list[str]:
+        """Return a message for each error rate that the seeds exceed together."""
+        return [] if self.pipeline is None else self.pipeline.find_rate_violations()
 
     def totals(self) -> dict[str, int]:
         """Return the total of each coverage counter across all seeds."""
+        if self.pipeline is not None:
+            return self.pipeline.totals()
         return {
             f.name: sum(getattr(t, f.name) for t in self.coverage) for f in fields(CoverageCounts)
         }
 
     def format_counts(self) -> list[str]:
         """Return one line of text per coverage counter."""
-        return format_coverage(self.coverage)
+        return self.pipeline.format_lines() if self.pipeline else format_coverage(self.coverage)

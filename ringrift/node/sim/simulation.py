@@ -22,6 +22,7 @@ from ringrift.node.sim.machine import (
     SimulationContext,
 )
 from ringrift.node.sim.network import EventQueue, Network
+from ringrift.node.sim.pipeline.coverage import PipelineCounts
 from ringrift.node.sim.trace import Detail, Trace
 from ringrift.node.sim.workloads import MIN_VOTERS, Operator, Reader, Worker
 from ringrift.wire.raft import Voters
@@ -39,7 +40,7 @@ READERS = ("r0", "r1")
 READER_INTERVAL_S = 0.25
 
 
-Tier = Literal["core", "driver"]
+Tier = Literal["core", "driver", "pipeline"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +49,32 @@ class SeedResult:
 
     seed: int
     size: int
-    coverage: CoverageCounts
+    coverage: CoverageCounts | PipelineCounts
     checksum: int
     violation: Violation | None
     trace: tuple[str, ...]
+
+
+def build_seed_result(
+    seed: int,
+    size: int,
+    coverage: CoverageCounts | PipelineCounts,
+    trace: Trace,
+    error: Exception | None,
+    now: float,
+) -> SeedResult:
+    """Build the result of a run that ended at `now`, because of `error` if there is one."""
+    violation = error if isinstance(error, Violation) else None
+    if error is not None and violation is None:
+        # Any other exception from a node also counts as a violation.
+        node = _find_failing_machine(error.__traceback__) or CLUSTER
+        violation = wrap_unexpected_error(error, node, now)
+        violation.__cause__ = error
+    if violation is not None and violation.__cause__ is not None:
+        trace.lines += "".join(traceback.format_exception(violation.__cause__)).splitlines()
+    if violation is not None:
+        trace.add_event("rule", str(violation))
+    return SeedResult(seed, size, coverage, trace.checksum, violation, tuple(trace.lines))
 
 
 class Simulation:
@@ -86,20 +109,12 @@ class Simulation:
 
     def build_result(self, error: Exception | None) -> SeedResult:
         """Build the seed's result. `error` is the exception that ended the run early, if any."""
-        trace = self._context.trace
-        violation = error if isinstance(error, Violation) else None
-        if error is not None and violation is None:
-            # Any other exception from a node also counts as a violation.
-            node = _find_failing_machine(error.__traceback__) or CLUSTER
-            violation = wrap_unexpected_error(error, node, self._context.events.now)
-            violation.__cause__ = error
-        if violation is not None and violation.__cause__ is not None:
-            trace.lines += "".join(traceback.format_exception(violation.__cause__)).splitlines()
-        if violation is not None:
-            trace.add_event("rule", str(violation))
-        seed, size, lines = self.seed, len(self.machines), tuple(trace.lines)
-        coverage = self._context.monitor.coverage
-        return SeedResult(seed, size, coverage, trace.checksum, violation, lines)
+        context = self._context
+        coverage = context.monitor.coverage
+        size = len(self.machines)
+        return build_seed_result(
+            self.seed, size, coverage, context.trace, error, context.events.now
+        )
 
     def _fork_rng(self) -> random.Random:
         return random.Random(self._rng.getrandbits(64))

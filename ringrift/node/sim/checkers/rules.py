@@ -37,6 +37,21 @@ Rule = Literal[
     "voters catch up",
     "operations terminate",
     "no unexpected exceptions",
+    # Only the pipeline tier checks the remaining rules.
+    "no command is refused forever",
+    "controllers converge",
+    "honest reports are accepted",
+    "snapshots reload",
+    "views decode",
+    "the state stays below half of its limit",
+    "verdicts freeze their matches",
+    "only voters control promotion work",
+    "weaker models are not promoted",
+    "required promotions are certified",
+    "stronger models are promoted",
+    "self-play and training continue",
+    "health explains stalls",
+    "upgrades finish",
 ]
 
 RELEASED_NAMES: Final[dict[Rule, str]] = {

@@ -1,0 +1,121 @@
+"""Run the production controllers and the voter autopilot for the current leader."""
+
+import random
+from typing import Final
+
+from ringrift.node.controllers import (
+    ControlContext,
+    Controller,
+    build_controllers,
+    create_lease_table,
+)
+from ringrift.node.pipeline.allocation import ShareAllocator, Shares
+from ringrift.node.raft.autopilot import LeadershipTransfer, plan_voter_change
+from ringrift.node.sim.pipeline.cluster import Cluster
+from ringrift.node.state.results import Refused
+from ringrift.wire.views import ModelsView
+from ringrift.wire.work_kinds import Kind
+
+MAX_RUNS_PER_STEP: Final = 50
+"""A reactive controller runs until it is idle. The longest chain raises the format step by step."""
+MAX_REFUSED_S: Final = 600.0
+"""Nothing races with a controller here, so refusals for this long will not end."""
+
+
+class Leader:
+    """The controllers of one term.
+
+    Attributes:
+        models: The latest ratings.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.models: ModelsView | None = None
+        self._cluster = cluster
+        self._leases = create_lease_table(cluster.settings)
+        rng = random.Random(cluster.rng.getrandbits(64))
+        self._controllers = build_controllers(cluster.settings, self._leases, rng)
+        self._allocator = ShareAllocator()
+        self._due_at: dict[str, float] = {}
+        self._refused_since: dict[str, float] = {}
+
+    def compute_shares(self) -> Shares:
+        cluster = self._cluster
+        profile = cluster.settings.pipeline
+        return self._allocator.compute(cluster.state, profile, self.models, cluster.log.now_ms)
+
+    def run_controllers(self, *, only_due: bool = True) -> None:
+        """Renew the running nodes' leases, then run the controllers."""
+        cluster = self._cluster
+        for node in cluster.list_running():
+            if claims := node.list_claims():
+                self._leases.renew(cluster.log.term, cluster.state, node.name, claims, cluster.now)
+        context = self._build_context()
+        for controller in self._controllers:
+            if not only_due or cluster.now >= self._due_at.get(controller.name, 0.0):
+                self._due_at[controller.name] = cluster.now + controller.interval_s
+                self._run(controller, context)
+
+    def run_autopilot(self) -> str | None:
+        """Change the voters if needed. Return the voter that should take over, if any."""
+        cluster = self._cluster
+        log = cluster.log
+        linked = {node.name for node in cluster.list_running()}
+        change = plan_voter_change(cluster.state, log.leader, log.term, linked)
+        if isinstance(change, LeadershipTransfer):
+            return change.to
+        if change is not None:
+            log.change_voters(change.voters)
+        return None
+
+    def _build_context(self) -> ControlContext:
+        cluster = self._cluster
+        unreachable = cluster.find_unreachable()
+        blocked: dict[Kind, frozenset[str]] = {}
+
+        def find_blocked_nodes(kind: Kind) -> frozenset[str]:
+            if kind not in blocked:
+                running = cluster.list_running()
+                blocked[kind] = frozenset(node.name for node in running if node.is_blocked(kind))
+            return blocked[kind]
+
+        return ControlContext(
+            state=cluster.state,
+            profile=cluster.settings,
+            term=cluster.log.term,
+            now=cluster.now,
+            now_ms=cluster.log.now_ms,
+            unreachable=lambda: unreachable,
+            blocked_nodes=find_blocked_nodes,
+            blocked_slots=dict,
+            shares=self.compute_shares,
+            models=self.models,
+            is_recovering_files=lambda: False,
+        )
+
+    def _run(self, controller: Controller, context: ControlContext) -> None:
+        cluster = self._cluster
+        for _ in range(MAX_RUNS_PER_STEP):
+            commands = controller.decide(context)
+            refusals = [
+                f"{type(command).__name__}: {result.reason}"
+                for command in commands
+                if isinstance(result := cluster.leader.propose(command), Refused)
+            ]
+            if refusals:
+                self._record_refusal(controller, refusals[0])
+                return
+            self._refused_since.pop(controller.name, None)
+            if not commands or not controller.reactive:
+                return
+        text = f"controller {controller.name} still proposes after {MAX_RUNS_PER_STEP} runs."
+        raise cluster.log.build_violation("controllers converge", text, cluster.log.leader)
+
+    def _record_refusal(self, controller: Controller, refusal: str) -> None:
+        cluster = self._cluster
+        since = self._refused_since.setdefault(controller.name, cluster.now)
+        if cluster.now - since >= MAX_REFUSED_S:
+            text = f"controller {controller.name} is refused for {MAX_REFUSED_S:.0f} s. {refusal}"
+            raise cluster.log.build_violation(
+                "no command is refused forever", text, cluster.log.leader
+            )

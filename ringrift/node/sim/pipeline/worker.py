@@ -1,0 +1,196 @@
+"""An honest worker: claims work under the production admission and backoff rules, and reports."""
+
+from dataclasses import dataclass
+from typing import ClassVar, Final
+
+from ringrift.node.runtime.circuits import CircuitBreakers
+from ringrift.node.sim.pipeline.cluster import Cluster, Node
+from ringrift.node.sim.pipeline.jobs import DECISIONS_PER_GAME, Jobs, summarize_games
+from ringrift.node.state import commands as c
+from ringrift.node.state.members import Abilities
+from ringrift.node.state.results import Claimed, Refused
+from ringrift.node.state.work import (
+    EvaluationWork,
+    Item,
+    Outcome,
+    SelfplayOutcome,
+    SelfplayWork,
+    TrainingWork,
+    TransferWork,
+)
+from ringrift.node.worker.admission import choose_kinds
+from ringrift.node.worker.worker import JOB_BACKOFF, PREEMPTION_DELAY_S
+from ringrift.wire.panels import TaskResult
+from ringrift.wire.views import CircuitState
+from ringrift.wire.work_kinds import Kind
+
+MAX_SLOWDOWN: Final = 3.0
+BACKENDS: Final = ("avx2", "avx512", "neon")
+
+
+@dataclass(slots=True)
+class Job:
+    """A running job. `ends_at` is infinite if it hangs."""
+
+    item: Item
+    claim: int
+    started_at: float
+    ends_at: float
+
+
+class Worker(Node):
+    """A node that runs modelled jobs.
+
+    Attributes:
+        task_results: The results of this boot's panel tasks, by stage and task number.
+    """
+
+    is_honest: ClassVar[bool] = True
+    """Whether it reports only true results and proposes only what a worker should."""
+    is_healthy: ClassVar[bool] = True
+    """Whether it delivers evaluation results at a normal speed."""
+
+    def __init__(
+        self, cluster: Cluster, name: str, abilities: Abilities, supports: int, jobs: Jobs
+    ) -> None:
+        super().__init__(cluster, name, abilities, supports)
+        self.jobs = jobs
+        self.running: list[Job] = []
+        self.task_results: dict[int, dict[int, TaskResult]] = {}
+        self._slowdown = cluster.rng.uniform(1, MAX_SLOWDOWN)
+        self._backend = cluster.rng.choice(BACKENDS) if cluster.plan.has_mixed_backends else ""
+        self._circuits = CircuitBreakers()
+        self._circuits_generation = 0
+        self._waiting_since: float | None = None
+
+    def stop(self) -> None:
+        super().stop()
+        self.running.clear()
+        self.task_results.clear()
+        self._circuits.reset()
+
+    def list_claims(self) -> list[tuple[int, int]]:
+        return [(job.item.id, job.claim) for job in self.running]
+
+    def follow_state(self) -> None:
+        super().follow_state()
+        if self.row.circuits_generation > self._circuits_generation:
+            self._circuits_generation = self.row.circuits_generation
+            self._circuits.reset()
+        if self.row.mode == "draining":
+            self.release_jobs("the node is draining")
+        work = self.cluster.state.work
+        for job in list(self.running):
+            if work.validate_claim(job.item.id, job.claim) is not None:
+                self.running.remove(job)
+            elif job.ends_at <= self.cluster.now:
+                self.running.remove(job)
+                self.finish(job)
+
+    def release_jobs(self, reason: str) -> None:
+        while self.running:
+            job = self.running.pop()
+            self.propose(c.ReturnWork(item=job.item.id, claim=job.claim, reason=reason))
+
+    def claim_work(self, workers: int, urgent: list[Item]) -> None:
+        """Fill the free slots, and preempt self-play for the pending items in `urgent`."""
+        if len(self.running) >= self.abilities.slots:
+            self._preempt(workers, urgent)
+        while (free := self.abilities.slots - len(self.running)) > 0:
+            kinds, is_single = self._choose_kinds(self.check_admission().kinds)
+            if not kinds:
+                return
+            slots = 1 if is_single else free
+            boot = self.proposer.boot
+            result = self.propose(c.ClaimWork(node=self.name, boot=boot, kinds=kinds, slots=slots))
+            if not isinstance(result, Claimed) or not result.items:
+                return
+            now = self.cluster.now
+            for number in result.items:
+                item = self.cluster.state.work.rows[number]
+                self.running.append(Job(item, result.claim, now, now + self.measure_job_s(item)))
+
+    def _choose_kinds(self, admitted: tuple[Kind, ...]) -> tuple[tuple[Kind, ...], bool]:
+        claimable = self.cluster.state.filter_claimable_kinds(self.name, admitted)
+        circuits: dict[Kind, CircuitState] = {
+            kind: self._circuits.state(kind, self.cluster.now) for kind in claimable
+        }
+        return choose_kinds(circuits, {job.item.kind for job in self.running})
+
+    def _preempt(self, workers: int, urgent: list[Item]) -> None:
+        now = self.cluster.now
+        targets = {item.target for item in urgent} & {None, self.name}
+        admitted = self.check_admission().kinds if targets else ()
+        kinds: tuple[Kind, ...] = tuple(kind for kind in admitted if kind != "selfplay")
+        if not kinds or not self._choose_kinds(kinds)[0]:
+            self._waiting_since = None
+            return
+        if self._waiting_since is None:
+            self._waiting_since = now
+        delay_s = 0.0 if self.name in targets else PREEMPTION_DELAY_S * (workers - 1)
+        preemptible = [
+            job
+            for job in self.running
+            if job.item.kind == "selfplay" and job.ends_at < float("inf")
+        ]
+        if preemptible and now - self._waiting_since >= delay_s:
+            self.running.remove(preemptible[0])
+            self.finish(preemptible[0])
+
+    def measure_job_s(self, item: Item) -> float:
+        return self._slowdown * self.jobs.estimate_duration_s(item)
+
+    def finish(self, job: Job) -> None:
+        """Report the result of a job that has ended or was preempted."""
+        item = job.item
+        seconds = min(self.cluster.now, job.ends_at) - job.started_at
+        match item.payload:
+            case SelfplayWork() as work:
+                games = int(work.games * seconds / (job.ends_at - job.started_at))
+                if not games:
+                    self.propose(c.ReturnWork(item=item.id, claim=job.claim, reason="preempted"))
+                    return
+                self._register_shards(job, work, games)
+                outcome = SelfplayOutcome(games, DECISIONS_PER_GAME * games, seconds)
+            case TrainingWork() as work:
+                outcome = self.train(item, work, seconds)
+            case TransferWork() as work:
+                outcome = self.jobs.transfer(work)
+            case EvaluationWork() as work:
+                outcome = summarize_games(item.config, work, self.play(item, work), seconds)
+        self.complete(job, outcome)
+
+    def _register_shards(self, job: Job, work: SelfplayWork, games: int) -> None:
+        run_id = self.cluster.draw_hex(32)
+        for first in range(0, games, work.games_per_shard):
+            count = min(work.games_per_shard, games - first)
+            shard = self.jobs.play_shard(job.item.config, work, run_id, first, count)
+            self.report(c.RegisterShard(item=job.item.id, claim=job.claim, shard=shard))
+
+    def train(self, item: Item, work: TrainingWork, seconds: float) -> Outcome:
+        return self.jobs.train(item.config, work, seconds)
+
+    def play(self, item: Item, work: EvaluationWork) -> list[bool]:
+        return self.jobs.play_games(item.config, work, self._backend)
+
+    def complete(self, job: Job, outcome: Outcome) -> None:
+        if (task := job.item.panel_task) is not None and isinstance(outcome, TaskResult):
+            self.task_results.setdefault(task.stage, {})[task.number] = outcome
+        self.report(c.CompleteWork(item=job.item.id, claim=job.claim, outcome=outcome))
+        self._circuits.record_success(job.item.kind, self.cluster.now)
+
+    def fail(self, job: Job, reason: str) -> None:
+        self.propose(c.FailWork(item=job.item.id, claim=job.claim, reason=reason))
+        self._circuits.record_failure(job.item.kind, reason, self.cluster.now, JOB_BACKOFF)
+
+    def report(self, command: c.RegisterShard | c.CompleteWork) -> None:
+        """Submit a report, which the state machine must accept because it is plausible."""
+        result = self.propose(command)
+        item = self.cluster.state.work.rows[command.item]
+        if isinstance(command, c.CompleteWork):
+            is_accepted = item.state == "completed"
+        else:
+            is_accepted = command.shard.sha256 in self.cluster.state.shards.rows
+        if isinstance(result, Refused) or not is_accepted:
+            text = f"{type(command).__name__} for {item.kind} item {item.id} returned {result}."
+            raise self.cluster.log.build_violation("honest reports are accepted", text, self.name)
