@@ -226,7 +226,7 @@ class Ledger:
 
     def record(self, model: str, opponent: str, *histogram: int) -> None:
         """Queue, claim and complete a match."""
-        item = self.add(EvaluationWork(model, opponent, 20, 32), priority=1000)
+        item = self.add(EvaluationWork(model, opponent, max(20, sum(histogram)), 32), priority=1000)
         claimed = self.claim()
         assert claimed.items == (item,)
         self.do(c.CompleteWork(item=item, claim=claimed.claim, outcome=match(*histogram)))

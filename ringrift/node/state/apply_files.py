@@ -6,11 +6,14 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
+from ringrift.node.state.apply_work import reject_report
 from ringrift.node.state.files import find_models_in_use
-from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.node.state.formats import CHECKED_REPORTS, SAFE_OPERATIONS
 from ringrift.node.state.models import MAX_MODELS, Imported, Model, Retirement
+from ringrift.node.state.reports import check_shard
 from ringrift.node.state.results import Done, Effect, Refused
-from ringrift.node.state.shards import Shard
+from ringrift.node.state.shards import MAX_TOTAL, Shard
+from ringrift.node.state.table import MAX_STORED_INT
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.work import SelfplayWork
 from ringrift.wire.events import (
@@ -35,6 +38,12 @@ def register_shard(tables: Tables, command: c.RegisterShard, position: LogPositi
     if maker is not None and maker.is_quarantined:
         return Effect(Refused.of("node_in_quarantine", node=maker.id))
     late = tables.work.validate_claim(command.item, command.claim) is not None
+    if tables.charter.current.format >= CHECKED_REPORTS:
+        violation = check_shard(facts, None if item is None else item.payload)
+        if violation is not None and late:
+            return Effect(violation.refusal)
+        if violation is not None:
+            return reject_report(tables, command.item, command.claim, violation, position)
     effect = tables.shards.register(
         Shard(
             facts=facts,
@@ -43,13 +52,18 @@ def register_shard(tables: Tables, command: c.RegisterShard, position: LogPositi
             item=command.item,
             late=late,
             maker=position.owner,
-        )
+        ),
+        _get_max_total(tables),
     )
     work = None if item is None or isinstance(effect.result, Refused) else item.payload
     if isinstance(work, SelfplayWork) and work.active_teacher is not None:
         row = tables.configs.rows[facts.config]
         tables.configs.rows[facts.config] = replace(row, teacher=work.active_teacher)
     return effect
+
+
+def _get_max_total(tables: Tables) -> int:
+    return MAX_TOTAL if tables.charter.current.format >= CHECKED_REPORTS else MAX_STORED_INT
 
 
 def import_games(tables: Tables, command: c.ImportGames, position: LogPosition) -> Effect:
@@ -166,6 +180,9 @@ def undrop_games(tables: Tables, command: c.UndropGames, position: LogPosition) 
     shards = _select_shards(tables, config, command.shards, dropped=True)
     if not shards:
         return Effect(Done.of("nothing_to_undrop", config=config))
+    restored = [shard.facts for shard in shards.values()]
+    if refused := tables.shards.validate_totals(restored, _get_max_total(tables)):
+        return Effect(refused)
     for shard in shards.values():
         tables.shards.undrop(shard)
     # Like any other shard, a restored shard gets a full grace period before it is retired.

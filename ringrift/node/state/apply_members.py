@@ -38,7 +38,11 @@ def open_session(tables: Tables, command: c.OpenSession, position: LogPosition) 
     row = tables.members.rows.get(command.owner)
     if row is not None and row.revoked is not None:
         return Effect(Refused.of("caller_revoked", member=command.owner))
-    return tables.sessions.open(position.index, command.owner, command.boot)
+    effect = tables.sessions.open(position.index, command.owner, command.boot)
+    if tables.charter.current.format >= formats.CHECKED_REPORTS:
+        # Refusing the new session instead could lock out a node whose requests were retried.
+        tables.sessions.close_surplus(command.owner)
+    return effect
 
 
 def expire_session(tables: Tables, command: c.ExpireSession, position: LogPosition) -> Effect:

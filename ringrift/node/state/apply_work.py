@@ -7,10 +7,15 @@ from typing import Literal
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.state import apply_panels
+from ringrift.node.state import apply_panels, reports
 from ringrift.node.state import commands as c
 from ringrift.node.state.capacity import MissingCapability, find_missing_capability
-from ringrift.node.state.formats import FROZEN_MATCHES, LEARNING_CONTROLS, PANEL_REFILLS
+from ringrift.node.state.formats import (
+    CHECKED_REPORTS,
+    FROZEN_MATCHES,
+    LEARNING_CONTROLS,
+    PANEL_REFILLS,
+)
 from ringrift.node.state.members import Member
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MODELS, Imported, Model
@@ -187,6 +192,7 @@ def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effec
     )
     if isinstance(command.payload, EvaluationWork) and command.payload.task is not UNSET:
         refused = refused or apply_panels.validate_task(tables, command, command.payload)
+    refused = refused or _validate_coverage(tables, command)
     if refused is not None:
         return Effect(refused)
     rows = tables.work.rows
@@ -233,6 +239,19 @@ def _redirect_frozen_match(tables: Tables, payload: Payload) -> Payload:
     played = tables.models.rows[payload.candidate].matches.get(RATING_PREFIX + payload.opponent)
     first_opening = 0 if played is None else sum(played.histogram)
     return replace(payload, error=None, first_opening=first_opening, rating="manual")
+
+
+def _validate_coverage(tables: Tables, command: c.AddWork) -> Refused | None:
+    """Refuse a requested training job that would mark future games as already trained on."""
+    work = command.payload
+    if not _checks_reports(tables) or command.by is None or not isinstance(work, TrainingWork):
+        return None
+    violation = reports.check_coverage(work, tables.shards.totals_for(command.config))
+    return None if violation is None else violation.refusal
+
+
+def _checks_reports(tables: Tables) -> bool:
+    return tables.charter.current.format >= CHECKED_REPORTS
 
 
 def _validate_constraints(tables: Tables, command: c.AddWork) -> Refused | None:
@@ -313,6 +332,8 @@ def _validate_openings(tables: Tables, config: str, work: EvaluationWork) -> Ref
     candidate, opponent = work.candidate, work.opponent
     if work.task is not UNSET:
         return None
+    if _checks_reports(tables) and (violation := reports.check_opening_range(work)):
+        return violation.refusal
     if not work.rating and tables.panels.find_open(candidate) is not None:
         return Refused.of("panel_in_progress", model=candidate[:12])
     played = tables.models.rows[candidate].matches.get(work.match_key)
@@ -350,11 +371,31 @@ def complete_work(tables: Tables, command: c.CompleteWork, position: LogPosition
     if refused is not None or item is None:
         return Effect(refused or Refused.of("unknown_item", item=command.item))
     assert item.claim is not None, item
+    if _checks_reports(tables) and (violation := _check_outcome(tables, item, command.outcome)):
+        return reject_report(tables, item.id, command.claim, violation, position)
     effect = _complete(tables, item, command.outcome, position)
     # A panel task is delivered only once the panel agrees on its result.
     if not isinstance(effect.result, Refused) and item.panel_task is None:
         tables.failures.clear(item.claim.node, item.kind)
     return effect
+
+
+def _check_outcome(tables: Tables, item: Item, outcome: Outcome) -> reports.Violation | None:
+    """Check an outcome, and for a chunk also the match that it would be added to."""
+    violation = reports.check_outcome(item, outcome)
+    match violation, item.payload, outcome:
+        case None, EvaluationWork() as work, EvaluationOutcome():
+            before = tables.models.rows[work.candidate].matches.get(work.match_key)
+            return before and reports.check_match_total(item.config, before.plus(outcome))
+        case _:
+            return violation
+
+
+def reject_report(
+    tables: Tables, item: int, claim: int, violation: reports.Violation, position: LogPosition
+) -> Effect:
+    """Fail the attempt that reported an impossible value. Its registered shards are kept."""
+    return _end_claim(tables, item, claim, Failure(violation.reason, counts=True), position)
 
 
 def _complete(tables: Tables, item: Item, outcome: Outcome, position: LogPosition) -> Effect:

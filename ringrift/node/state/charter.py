@@ -150,6 +150,8 @@ class SharedSettings:
 WINDOW = 64
 """Maximum number of outstanding requests per session."""
 MAX_SESSIONS = 2_000
+MAX_SESSIONS_PER_OWNER = 16
+"""Limit from format 15. A node uses one session, and each retry to open it can leave another."""
 
 
 class CachedResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -192,6 +194,14 @@ class Sessions:
             return Effect(Refused.of("too_many_sessions", limit=MAX_SESSIONS))
         self.rows[index] = Session(id=index, owner=owner, boot=boot, last_index=index)
         return Effect(SessionOpened(index))
+
+    def close_surplus(self, owner: str) -> int:
+        """Close an owner's least recently used sessions above its limit, and return how many."""
+        owned = sorted((row.last_index, row.id) for row in self.rows.values() if row.owner == owner)
+        surplus = owned[:-MAX_SESSIONS_PER_OWNER]
+        for _, session in surplus:
+            del self.rows[session]
+        return len(surplus)
 
     def expire(self, session: int, last_index: int) -> Effect:
         row = self.rows.get(session)

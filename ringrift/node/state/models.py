@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state.messages import Message
 from ringrift.node.state.results import Done, Effect
-from ringrift.node.state.table import Table
+from ringrift.node.state.table import MAX_STORED_INT, Table
 from ringrift.node.state.work import (
     MAIN_TRACK,
     RATING_PREFIX,
@@ -291,6 +291,9 @@ class Models:
                 return ()
         elif partial:
             outcome = before.plus(outcome)
+            counts = (*outcome.histogram, outcome.distinct_openings, outcome.distinct_games)
+            if max(counts) > MAX_STORED_INT:
+                return ()
         else:
             return ()
         self.rows[sha256] = replace(model, matches=model.matches | {key: outcome})

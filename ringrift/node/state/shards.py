@@ -11,7 +11,8 @@ excluded from the totals and from every listing by age.
 """
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import reduce
 from itertools import pairwise
 from operator import add, sub
 from typing import Annotated
@@ -30,6 +31,8 @@ from ringrift.wire.job import ConfigName, GameStats, Positive, RunId, Sha256, Sh
 MAX_SHARDS = 60_000
 MAX_REMEMBERED_BYTES = 1 << 20
 """Size budget for retired game ranges: a day at 100 games per second, or months on a laptop."""
+MAX_TOTAL = 2**53
+"""Limit on each of a configuration's totals from format 15, so that commands can carry them."""
 
 
 class ShardFacts(
@@ -212,7 +215,14 @@ class Shards:
         rows = [row for row in self.retired.values() if row.config == config]
         return max((row.forgotten_ms for row in rows), default=0)
 
-    def register(self, shard: Shard) -> Effect:
+    def validate_totals(self, added: Sequence[ShardFacts], max_total: int) -> Refused | None:
+        """Return a refusal if shards of one configuration would push a total past `max_total`."""
+        totals = reduce(Totals.plus, added, self.totals_for(added[0].config))
+        if max(astuple(totals)) > max_total:
+            return Refused.of("too_many_shards", limit=len(self.rows))
+        return None
+
+    def register(self, shard: Shard, max_total: int = MAX_TOTAL) -> Effect:
         """Add a shard to the index unless any of its games has already been counted."""
         facts = shard.facts
         known = self.rows.get(facts.sha256)
@@ -239,6 +249,8 @@ class Shards:
             return Effect(
                 Refused.of("games_already_counted", first=first, last=last, run=facts.run_id[:12])
             )
+        if refused := self.validate_totals([facts], max_total):
+            return Effect(refused)
         self.rows[facts.sha256] = shard
         self.index_row(shard)
         total = self.totals[facts.config] = self._counted[facts.config]

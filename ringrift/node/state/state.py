@@ -43,8 +43,9 @@ from ringrift.node.state import tables as checks
 from ringrift.node.state.apply_work import Rejection, build_claimant, find_rejection
 from ringrift.node.state.charter import AuditLine, CachedResult
 from ringrift.node.state.files import NeededFile
-from ringrift.node.state.formats import REPLICA_TRACKING
+from ringrift.node.state.formats import CHECKED_REPORTS, REPLICA_TRACKING
 from ringrift.node.state.models import Model, Status
+from ringrift.node.state.reports import check_request
 from ringrift.node.state.results import (
     Applied,
     Done,
@@ -228,7 +229,7 @@ class ClusterState:
         return result
 
     def _check_admission(self, command: c.Command) -> Refused | None:
-        """Return a refusal if the actor is not authorized or the state is full."""
+        """Return a refusal if the actor is unauthorized, the state full or a value impossible."""
         row = self.members.rows.get(c.audit_actor(command) or "")
         if row is not None and row.revoked is not None:
             return Refused.of("caller_revoked", member=row.id)
@@ -236,6 +237,8 @@ class ClusterState:
             return Refused.of("caller_read_only", member=row.id)
         if self.full and isinstance(command, _GROWTH_COMMANDS):
             return Refused.of("state_full", size=self.size_bytes, limit=MAX_STATE_BYTES)
+        if self.charter.current.format >= CHECKED_REPORTS and (violation := check_request(command)):
+            return violation.refusal
         return None
 
     def tables(self) -> dict[str, Table[Any, Any]]:

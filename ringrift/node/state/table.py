@@ -14,6 +14,9 @@ from ringrift.node.state import formats
 K = TypeVar("K", int, str)
 V = TypeVar("V")
 
+MAX_STORED_INT = 2**64 - 1
+"""The largest integer that a row can encode. Before format 15, nothing else limits a sum."""
+
 
 class RowFingerprint(NamedTuple):
     """A row's contribution to its table's hash and size."""
