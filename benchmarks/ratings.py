@@ -25,8 +25,9 @@ from itertools import product
 from typing import NamedTuple
 
 from cluster_support import SELFPLAY, SELFPLAY_DONE, Ledger
+from evaluation_support import decide_promotions, schedule_evaluations
 
-from ringrift.node.pipeline import evaluation, tournament
+from ringrift.node.pipeline import tournament
 from ringrift.node.pipeline.expiry import evict_finished_work
 from ringrift.node.pipeline.ratings import (
     ANCHOR,
@@ -124,8 +125,8 @@ class Run:
     def play_next_match(self) -> bool:
         """Run the controllers, and return whether they queued a match, which is then played."""
         state, settings = self.state, self.settings
-        self._apply(evaluation.decide_promotions(state, PromotionSettings()))
-        self._apply(evaluation.schedule_evaluations(state, settings))
+        self._apply(decide_promotions(state, PromotionSettings()))
+        self._apply(schedule_evaluations(state, settings))
         if not state.work.live_count and not state.models.with_verdict(self.config, None):
             now_ms = self.ledger.entries[-1].at_ms
             self._apply(tournament.schedule_rating_matches(state, settings, self.view(), now_ms))

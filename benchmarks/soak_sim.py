@@ -1,6 +1,6 @@
 """Simulate a year of training and check that state size, disk usage and latency stay bounded.
 
-    python benchmarks/soak_sim.py [--days 365] [--games-per-s 100] [--nodes 50] [--seed 1]
+    PYTHONPATH=tests python benchmarks/soak_sim.py [--days 365] [--games-per-s 100] [--nodes 50]
 
 The replicated state, controllers and file replication and retention policies are real. Time, games
 and nodes are simulated, for all twelve configurations. A tenth of the nodes are offline at night,
@@ -25,6 +25,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from evaluation_support import decide_promotions, schedule_evaluations
+
 from ringrift.client import Client, ClientError
 from ringrift.node.data.placement import (
     ReplicaPlacement,
@@ -35,10 +37,6 @@ from ringrift.node.data.placement import (
 from ringrift.node.lifecycle import backup
 from ringrift.node.pipeline import allocation, expiry
 from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.evaluation import (
-    decide_promotions,
-    schedule_evaluations,
-)
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
 from ringrift.node.pipeline.retirement import retire
 from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots

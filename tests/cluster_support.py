@@ -2,9 +2,9 @@
 
 import random
 
+from evaluation_support import decide_promotions, list_remaining_opponents
 from msgspec.structs import replace
 
-from ringrift.node.pipeline import evaluation
 from ringrift.node.runtime.settings import PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import REPLICA_TRACKING, SAFE_OPERATIONS
@@ -364,8 +364,8 @@ def win_promotion(ledger: Ledger, model: str) -> None:
     for item in list(ledger.state.work.rows.values()):
         if item.live:
             ledger.do(c.CancelWork(item=item.id, by="n"))
-    while due := evaluation.list_remaining_opponents(ledger.state, ledger.state.models.rows[model]):
+    while due := list_remaining_opponents(ledger.state, model):
         ledger.record(model, due[0], 0, 0, 20)
-    (command,) = evaluation.decide_promotions(ledger.state, PromotionSettings())
+    (command,) = decide_promotions(ledger.state, PromotionSettings())
     assert isinstance(command, c.Promote), command
     ledger.do(command)

@@ -11,12 +11,9 @@ from dataclasses import dataclass
 
 from ringrift.node.pipeline import departures, expiry, panels, seeding, shared, tournament
 from ringrift.node.pipeline.allocation import Shares
-from ringrift.node.pipeline.evaluation import (
-    decide_promotions,
-    schedule_evaluations,
-)
+from ringrift.node.pipeline.candidates import CandidateLifecycle, Candidates
+from ringrift.node.pipeline.evaluators import Evaluators
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
-from ringrift.node.pipeline.panel_members import find_panel_candidates
 from ringrift.node.pipeline.retirement import retire
 from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
@@ -44,7 +41,7 @@ class ControlContext:
         now_ms: Unix time in milliseconds.
         unreachable: Returns the nodes that gossip considers dead.
         blocked_nodes: Returns the nodes that decline a kind of work because they lack disk or
-            memory, or are backing off.
+            memory.
         blocked_slots: Returns the slots, by configuration, that are backing off from its self-play.
         shares: Returns each configuration's share of self-play, derived from the ratings.
         models: The latest ratings, or None until they have been computed.
@@ -107,7 +104,7 @@ def build_controllers(
         itertools.count(),
     )
 
-    panel_controller = panels.PanelController(rng)
+    lifecycle = CandidateLifecycle(rng)
 
     def queue_selfplay(ctx: ControlContext) -> Sequence[Command]:
         slots = count_active_slots(ctx.state, ctx.unreachable())
@@ -129,19 +126,10 @@ def build_controllers(
     def retire_data(ctx: ControlContext) -> Sequence[Command]:
         return retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms)
 
-    def record_verdicts(ctx: ControlContext) -> Sequence[Command]:
-        skip = find_panel_candidates(ctx.state, ctx.settings, ctx.unreachable())
-        return decide_promotions(ctx.state, ctx.settings.promotion, skip)
-
-    def queue_matches(ctx: ControlContext) -> Sequence[Command]:
-        skip = find_panel_candidates(ctx.state, ctx.settings, ctx.unreachable())
-        return schedule_evaluations(ctx.state, ctx.pipeline, ctx.unreachable(), skip)
-
-    def lead_panels(ctx: ControlContext) -> Sequence[Command]:
+    def observe_candidates(ctx: ControlContext) -> Candidates:
         blocked = ctx.blocked_nodes("evaluation")
-        return panel_controller.decide(
-            ctx.state, ctx.settings, ctx.unreachable(), blocked, ctx.now, ctx.now_ms
-        )
+        evaluators = Evaluators(ctx.state, ctx.settings, ctx.unreachable(), blocked)
+        return lifecycle.observe(evaluators, ctx.term, ctx.now, ctx.now_ms)
 
     def replace_champions(ctx: ControlContext) -> Sequence[Command]:
         commands = leases.replace_lost_champions(ctx.term, ctx.state, ctx.unreachable(), ctx.now)
@@ -166,9 +154,9 @@ def build_controllers(
         Controller(seeding.NAME, fast, queue_transfers),
         Controller("training-trigger", fast, queue_training),
         Controller("retirement", fast, retire_data, reactive=False),
-        Controller("evaluation", fast, queue_matches),
-        Controller("promotion", fast, record_verdicts),
-        Controller(panels.NAME, fast, lead_panels),
+        Controller("evaluation", fast, lambda ctx: observe_candidates(ctx).schedule_matches()),
+        Controller("promotion", fast, lambda ctx: observe_candidates(ctx).record_verdicts()),
+        Controller(panels.NAME, fast, lambda ctx: observe_candidates(ctx).lead_panels()),
         Controller(tournament.NAME, fast, queue_rating_matches, reactive=False),
         Controller(
             "generator", fast, lambda ctx: choose_selfplay_models(ctx.state, ctx.unreachable())

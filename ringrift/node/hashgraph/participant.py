@@ -42,6 +42,11 @@ _decode_response: Final = msgspec.msgpack.Decoder[list[bytes]](_Response).decode
 EMPTY_RESPONSE: Final = msgspec.msgpack.encode([])
 
 
+def compute_straggler_timeout_s(needed_s: float) -> float:
+    """Return how long the last members are awaited after the first needed `needed_s`."""
+    return max(MIN_STRAGGLER_TIMEOUT_S, STRAGGLER_TIMEOUT_FACTOR * needed_s)
+
+
 class Participant:
     """An honest member of a hashgraph.
 
@@ -145,8 +150,7 @@ class Participant:
         if not self._known.has_quorum:
             return False
         if self._deadline is None:
-            timeout_s = STRAGGLER_TIMEOUT_FACTOR * (now - self._started_at)
-            self._deadline = now + max(MIN_STRAGGLER_TIMEOUT_S, timeout_s)
+            self._deadline = now + compute_straggler_timeout_s(now - self._started_at)
         awaited = self._known.awaited
         # The consensus order may never include a fork, so it does not end the wait on its own.
         is_futile = bool(awaited or self.graph.forks) and awaited <= unavailable

@@ -1,53 +1,144 @@
-"""Report quarantined nodes, and clusters that are too small for mandatory consensus."""
+"""Report quarantined nodes, and evaluation panels that cannot form or finish."""
 
 import hashlib
 from collections.abc import Iterator, Mapping
+from typing import Final
 
 from msgspec import UNSET
 
 from ringrift.node.health.observed import Observation
-from ringrift.node.pipeline.evaluation import group_candidates
-from ringrift.node.pipeline.panel_members import list_evaluators
+from ringrift.node.pipeline.candidates import group_candidates
+from ringrift.node.pipeline.evaluators import Evaluators
+from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.members import Conduct, Member
+from ringrift.node.state.panels import Abandonments
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.views import FixStep, ProblemView
+
+_ALLOW_UNCERTIFIED: Final = FixStep(
+    text="Or allow uncertified promotions",
+    command=("config", "set", "promotion.consensus=auto"),
+    voter=True,
+)
+MIN_REPEATED_ABANDONMENTS: Final = 2
+"""One abandoned panel is routine when workers come and go."""
+ABANDONMENT_MEMORY_S: Final = 6 * 3600.0
+"""The age at which abandonments are no longer reported, because no panel has been tried since."""
 
 
 def find_panel_problems(
     state: ClusterState, observed: Observation, names: Mapping[str, str]
 ) -> Iterator[ProblemView]:
-    """Yield a problem for each quarantined node, and one if a required panel cannot form."""
+    """Yield problems for quarantined nodes, and for panels that cannot form or finish."""
     for row in state.members.nodes():
         if row.conduct is not UNSET and row.conduct.is_quarantined:
             yield _describe_quarantine(observed, row, row.conduct, names[row.id])
     settings = observed.settings
-    if settings is None or settings.promotion.consensus != "required":
+    if settings is None or settings.promotion.consensus == "off":
         return
-    unreachable = {row.id for row in state.members.nodes() if observed.is_alive(row.id) is False}
-    counts = [
-        len(list_evaluators(state, group[-1], settings, unreachable))
-        for config in filter(state.configs.is_active, settings.pipeline.configs)
-        for group in group_candidates(state, config)
-        if not any(state.panels.find_open(model.sha256) for model in group)
+    is_required = settings.promotion.consensus == "required"
+    configs = list(filter(state.configs.is_active, settings.pipeline.configs))
+    if is_required and (shortage := _find_shortage(state, observed, settings, configs, names)):
+        yield shortage
+        return
+    repeated = [
+        row
+        for config in configs
+        if (row := state.panels.abandonments.get(config)) is not None
+        and row.count >= MIN_REPEATED_ABANDONMENTS
+        and (observed.age_s(row.at_ms) or 0.0) < ABANDONMENT_MEMORY_S
     ]
-    if counts and min(counts) < MIN_PANEL_SIZE:
-        yield ProblemView(
-            kind="too_few_evaluators",
-            severity="problem",
-            what="candidates cannot be evaluated",
-            because=f"promotion.consensus requires {MIN_PANEL_SIZE} upgraded nodes that can run "
-            f"their matches, and the cluster has {min(counts)}",
-            so="no model is promoted",
-            fix=(
-                FixStep(text="Add nodes whose worker.kinds setting includes evaluation"),
-                FixStep(
-                    text="Or allow uncertified promotions",
-                    command=("config", "set", "promotion.consensus=auto"),
-                    voter=True,
-                ),
-            ),
-        )
+    if repeated:
+        latest = max(repeated, key=lambda row: row.at_ms)
+        yield _describe_abandonments(state, latest, names, is_required=is_required)
+
+
+def _find_shortage(
+    state: ClusterState,
+    observed: Observation,
+    settings: Settings,
+    configs: list[str],
+    names: Mapping[str, str],
+) -> ProblemView | None:
+    """Report the candidate with the fewest evaluators, if they are too few for its panel."""
+    nodes = [row.id for row in state.members.nodes()]
+    evaluators = Evaluators(
+        state,
+        settings,
+        unreachable={node for node in nodes if observed.is_alive(node) is False},
+        blocked={
+            node
+            for node in nodes
+            if "evaluation" in dict(observed.get_soft_state(node).hindered or ())
+        },
+    )
+    counts = [
+        (len(evaluators.list_seatable(group[0])), group[0])
+        for config in configs
+        for group in group_candidates(state, config)
+    ]
+    count, model = min(counts, key=lambda pair: pair[0], default=(MIN_PANEL_SIZE, None))
+    if model is None or count >= MIN_PANEL_SIZE:
+        return None
+    unusable = {
+        row.id: reason
+        for row in evaluators.list_capable(model)
+        if row.is_node and (reason := _explain_exclusion(evaluators, row)) is not None
+    }
+    because = (
+        f"promotion.consensus requires {MIN_PANEL_SIZE} upgraded nodes that can run their "
+        f"matches, and the cluster has {count}"
+    )
+    listed = sorted(unusable, key=names.__getitem__)[:MIN_PANEL_SIZE]
+    return ProblemView(
+        kind="too_few_evaluators",
+        severity="problem",
+        what="candidates cannot be evaluated",
+        because="; ".join([because, *(f"{names[node]} {unusable[node]}" for node in listed)]),
+        so="no model is promoted",
+        fix=(
+            *(FixStep(text="Find the cause", command=("doctor",), node=it) for it in listed[:1]),
+            FixStep(text="Add nodes whose worker.kinds setting includes evaluation"),
+            _ALLOW_UNCERTIFIED,
+        ),
+    )
+
+
+def _explain_exclusion(evaluators: Evaluators, row: Member) -> str | None:
+    """Return why a capable node cannot join a panel, or None if it can."""
+    if row.id in evaluators.unreachable:
+        return "is unreachable"
+    if row.is_quarantined:
+        return "is quarantined"
+    if not row.is_schedulable:
+        return "is draining"
+    if row.id in evaluators.blocked:
+        return "cannot claim work"
+    if evaluators.is_failing(row.id):
+        return "keeps failing its evaluation jobs"
+    return None if row.panel_key else "needs an upgrade"
+
+
+def _describe_abandonments(
+    state: ClusterState, row: Abandonments, names: Mapping[str, str], *, is_required: bool
+) -> ProblemView:
+    members = state.members.rows
+    present = [node for node in row.nodes if node in members and members[node].is_node]
+    culprits = ", ".join(names.get(node, node) for node in row.nodes)
+    because = f"the last {row.count} panels were abandoned, most recently because {row.reason}"
+    return ProblemView(
+        kind="panels_failing",
+        severity="problem" if is_required else "warning",
+        what="evaluation panels cannot finish",
+        because=f"{because} ({culprits})" if row.nodes else because,
+        so="no model is promoted" if is_required else "promotions continue, but are uncertified",
+        fix=(
+            *(FixStep(text="Find the cause", command=("doctor",), node=it) for it in present[:1]),
+            FixStep(text="Add long-lived nodes whose worker.kinds setting includes evaluation"),
+            *([_ALLOW_UNCERTIFIED] if is_required else []),
+        ),
+    )
 
 
 def _describe_quarantine(

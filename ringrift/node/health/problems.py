@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.collapse import find_collapses
+from ringrift.node.health.failing_nodes import find_failing_nodes
 from ringrift.node.health.fleet import find_fleet_problems
 from ringrift.node.health.loop_failures import (
     diagnose_loops,
@@ -50,6 +51,7 @@ SCAN_INTERVAL_S = 1.0
 REPORT_AFTER_S: dict[str, float] = {
     "no_leader": 5.0,
     "loop_fails": 15.0,
+    "jobs_failing": 15.0,
     "files_unavailable": 15.0,
     "loop_lags": 60.0,
     "nobody_can": 60.0,
@@ -318,6 +320,10 @@ def find_problems(
             explained.update((node, "worker") for node in nodes)
         elif found.kind == "no_signer":
             explained.update((node, "credentials") for node in names if node != observed.me)
+        yield found
+    with_failed_work = {node for node, loop in explained if loop == "worker"}
+    for found in find_failing_nodes(state, observed, names, with_failed_work):
+        explained.add((found.about, "worker"))
         yield found
     yield from diagnose_loops(state, observed, names, explained)
 

@@ -1,31 +1,32 @@
-"""Lead evaluation panels from their first stage to a verdict.
+"""Lead a candidate's evaluation panel from its first stage to a verdict.
 
-The leader chooses the stages and queues their tasks, but cannot choose the results: those are
-agreed by the members. `ringrift.train.stats.panel` provides the statistics.
+The leader chooses the members and stages and queues the tasks, but cannot choose the results: those
+are agreed by the members. `ringrift.train.stats.panel` provides the statistics.
 """
 
 import random
-from collections.abc import Iterator, Sequence
-from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
+from collections.abc import Iterable
+from functools import cached_property
 from typing import Final
 
 from msgspec import UNSET
 
+from ringrift.node.hashgraph.participant import compute_straggler_timeout_s
 from ringrift.node.pipeline import evaluation
-from ringrift.node.pipeline.expiry import TimeoutTracker, compute_work_timeout_s
-from ringrift.node.pipeline.panel_members import (
-    draw_members,
-    find_panel_candidates,
-    list_evaluators,
+from ringrift.node.pipeline.evaluation_budget import may_start_match
+from ringrift.node.pipeline.evaluators import Evaluators
+from ringrift.node.pipeline.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.panel_timers import (
+    PanelTimers,
+    list_reachable_members,
+    list_unfinished_members,
 )
-from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
-from ringrift.node.state.models import Model
+from ringrift.node.state.apply_panels import may_take_seat
+from ringrift.node.state.formats import PANEL_REFILLS
+from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.panels import OpenStage, Panel
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import MAX_PENDING, EvaluationWork
-from ringrift.train.stats import promotion as rules
+from ringrift.node.state.work import EvaluationWork
 from ringrift.train.stats.panel.audits import Finding, list_findings
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.panel.plan import list_active_members, plan_stage
@@ -34,13 +35,18 @@ from ringrift.train.stats.panel.verdict import (
     favours_candidate,
     find_next_opponent,
 )
-from ringrift.wire.panels import MAX_STAGES, MIN_PANEL_SIZE, Evidence, Terms
+from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.wire.panels import MAX_STAGES, MIN_PANEL_SIZE, Evidence, PanelMember, Terms
 
 NAME: Final = "panels"
 MAX_ATTEMPTS: Final = 3
-"""The number of tests after which a candidate is left undecided."""
+"""The number of panels after which a candidate is left undecided if consensus is required."""
 UNREACHABLE_TIMEOUT_S: Final = 120.0
-"""The time for which a panel waits for a supermajority of its members to return."""
+"""The time for which a required panel waits for its members before it is drawn again."""
+FALLBACK_TIMEOUT_S: Final = 30.0
+"""The time for which an optional panel waits for its members. It covers the restart of a node."""
+MAX_STAGE_RESTARTS: Final = 2
+"""A stage that needs more restarts lasts about as long as the members stay."""
 VOTE_TIMEOUT_S: Final = 300.0
 STAGE_TIMEOUT_FACTOR: Final = 2
 """A stage's timeout relative to that of an evaluation job, which may first wait for a slot."""
@@ -48,133 +54,108 @@ AUDIT_MEMORY_MS: Final = 7 * 86_400_000
 """A node that fails two audits within this time is quarantined."""
 
 
-class PanelController:
-    """The leader's panel decisions, with timers for the panels that make no progress.
+class PanelSource:
+    """The evidence of a candidate's panel, which may not be open yet. Valid for one state."""
 
-    Args:
-        rng: Draws seeds and audit samples, which members must not be able to predict.
-    """
-
-    def __init__(self, rng: random.Random) -> None:
-        self._rng = rng
-        self._timers = TimeoutTracker[tuple[str, int, str]]()
-
-    def decide(
+    def __init__(
         self,
-        state: ClusterState,
-        settings: Settings,
-        unreachable: AbstractSet[str],
-        blocked: AbstractSet[str],
-        now: float,
+        evaluators: Evaluators,
+        model: Model,
+        timers: PanelTimers,
+        rng: random.Random,
         now_ms: int,
-    ) -> list[c.Command]:
-        """Return the next commands for every candidate that requires a panel.
+    ) -> None:
+        self.model = model
+        self._evaluators = evaluators
+        self._state = evaluators.state
+        self._settings = evaluators.settings
+        self._timers = timers
+        self._rng = rng
+        self._now_ms = now_ms
+        self._panel = self._state.panels.find_open(model.sha256)
+        self._champion = self._state.configs.rows[model.config].champion
+        self._is_required = self._settings.promotion.consensus == "required"
+        self._can_refill = self._state.charter.current.format >= PANEL_REFILLS
 
-        Args:
-            state: The cluster state.
-            settings: The effective settings.
-            unreachable: The nodes that gossip considers dead.
-            blocked: The nodes that currently decline evaluation work.
-            now: Monotonic seconds.
-            now_ms: Unix time in milliseconds.
-        """
-        planner = _Planner(state, settings, unreachable, blocked, now_ms, self._rng)
-        if overdue := self._timers.overdue(dict(planner.list_timeouts()), now):
-            return [_abandon(state.panels.rows[model], reason) for model, _, reason in overdue[:1]]
-        candidates = find_panel_candidates(state, settings, unreachable)
-        commands = [
-            command
-            for config in filter(state.configs.is_active, settings.pipeline.configs)
-            for group in (evaluation.group_candidates(state, config) if candidates else ())
-            if group[0].sha256 in candidates
-            for command in planner.plan_track(group)
-        ]
-        room = MAX_PENDING["evaluation"] - state.work.pending_counts["evaluation"]
-        items = [command for command in commands if isinstance(command, c.AddWork)]
-        return [it for it in commands if not isinstance(it, c.AddWork)] + items[: max(0, room)]
-
-
-@dataclass(frozen=True, slots=True)
-class _Planner:
-    state: ClusterState
-    settings: Settings
-    unreachable: AbstractSet[str]
-    blocked: AbstractSet[str]
-    now_ms: int
-    rng: random.Random
-
-    def list_timeouts(self) -> Iterator[tuple[tuple[str, int, str], float]]:
-        """Yield ((candidate, step, reason to abandon), timeout) for each running timer."""
-        factor = STAGE_TIMEOUT_FACTOR * self.settings.pipeline.timeout_factor
-        for panel in self.state.panels.iter_open():
-            candidate, config = panel.terms.candidate, panel.terms.config
-            if not self.state.configs.is_active(config):
-                continue
-            if len(self._list_reachable(panel)) < panel.quorum:
-                yield (candidate, panel.id, "too few members are reachable"), UNREACHABLE_TIMEOUT_S
-            elif panel.current is not None:
-                timeout_s = compute_work_timeout_s("evaluation", config, factor)
-                yield (candidate, panel.current.id, "a stage timed out"), timeout_s
-            elif panel.proposal is not None:
-                yield (candidate, panel.id, "the vote timed out"), VOTE_TIMEOUT_S
-
-    def plan_track(self, candidates: Sequence[Model]) -> list[c.Command]:
-        """Advance a track's oldest candidate that a newer one does not supersede."""
-        *older, newest = candidates
-        commands: list[c.Command] = []
-        current: Model | None = None
-        for model in older:
-            if (when := self._check_superseded(model)) is None:
-                current = current or model
-            else:
-                reason = f"superseded by generation {newest.generation} {when}"
-                commands += evaluation.abandon_candidate(self.state, model, reason)
-        model = current or newest
-        panel = self.state.panels.find_open(model.sha256)
-        return commands + (self._open(model) if panel is None else self._advance(model, panel))
-
-    def _check_superseded(self, model: Model) -> str | None:
-        panel = self.state.panels.find_open(model.sha256)
-        if panel is None:
-            return "before evaluation" if model.imported is UNSET else None
-        if panel.current is not None or panel.terms.champion is None:
+    def describe_weak_start(self) -> str | None:
+        panel = self._panel
+        if panel is None or self._champion is None:
             return None
-        evidence = collect_evidence(panel.terms, panel.stages, panel.excluded)
-        if (
-            find_next_opponent(evidence) != panel.terms.champion
-            or favours_candidate(evidence)
-            or evaluation.count_superseded(self.state, model) >= rules.MAX_SUPERSEDED
-        ):
+        evidence = self._evidence
+        if find_next_opponent(evidence) != self._champion or favours_candidate(evidence):
             return None
         games = panel.terms.seats * sum(sum(totals.histogram) for totals in evidence.matches)
         return f"after {games} games"
 
-    def _open(self, model: Model) -> list[c.Command]:
-        state, pipeline, promotion = self.state, self.settings.pipeline, self.settings.promotion
-        champion, previous = (
-            state.configs.rows[model.config].champion,
-            state.panels.rows.get(model.sha256),
-        )
-        restarts = int(champion in model.matches)
-        attempt = 1 + restarts + (0 if previous is None else previous.terms.attempt)
-        if attempt > MAX_ATTEMPTS:
-            return evaluation.abandon_candidate(
-                state, model, "its panels repeatedly failed to finish"
-            )
-        evaluators = list_evaluators(state, model, self.settings, self.unreachable)
-        if len(evaluators) < MIN_PANEL_SIZE or not evaluation.may_start_match(
-            state, model, pipeline
-        ):
+    def plan(self) -> list[c.Command]:
+        panel = self._panel
+        if panel is None:
+            return self._open()
+        if len(panel.terms.members) - len(panel.excluded) < panel.quorum:
+            return self._abandon(panel, "too many members were excluded", panel.excluded)
+        if panel.current is not None:
+            return self._run_stage(panel, panel.current)
+        if panel.proposal is not None:
+            return self._run_vote(panel)
+        return self._start_next_step(panel)
+
+    def decide(self) -> Verdict | None:
+        panel = self._panel
+        if panel is None:
+            if self._count_attempts() < MAX_ATTEMPTS:
+                return None
+            reason = "its panels repeatedly failed to finish"
+            return evaluation.build_undecided_verdict(self._state, self.model, reason)
+        if panel.proposal is not None:
+            is_approved = sum(vote.approve for vote in panel.votes) >= panel.quorum
+            return _build_verdict(panel, panel.proposal) if is_approved else None
+        if panel.current is not None or self._list_new_findings(panel):
+            return None
+        # Only the existence of a next stage matters here, so its sample may be predictable.
+        if plan_stage(self._evidence, panel.stages, random.Random(0)) is not None:
+            return None
+        verdict = _build_verdict(panel, self._evidence)
+        return None if verdict.decision == "promoted" else verdict
+
+    @cached_property
+    def _evidence(self) -> Evidence:
+        assert self._panel is not None
+        return collect_evidence(self._panel.terms, self._panel.stages, self._panel.excluded)
+
+    def _count_attempts(self) -> int:
+        """Count the tests that the candidate has started against the champion."""
+        previous = self._state.panels.rows.get(self.model.sha256)
+        panels = 0 if previous is None else previous.terms.attempt
+        return panels + int(self._champion in self.model.matches)
+
+    def _open(self) -> list[c.Command]:
+        state = self._state
+        model = self.model
+        pipeline = self._settings.pipeline
+        promotion = self._settings.promotion
+        if self._count_attempts() >= MAX_ATTEMPTS:
             return []
-        seed = f"{self.rng.getrandbits(128):032x}"
-        baseline = state.models.rows[champion].matches.get(rules.HEURISTIC) if champion else None
+        if len(self._evaluators.list_seatable(model)) < MIN_PANEL_SIZE:
+            return []
+        if not may_start_match(state, model, pipeline):
+            return []
+        seed = f"{self._rng.getrandbits(128):032x}"
+        nodes = self._evaluators.list_seatable(model, seed)
+        # Failing nodes rank last, and are seated only to reach the minimum size.
+        healthy = sum(not self._evaluators.is_failing(row.id) for row in nodes)
+        size = max(MIN_PANEL_SIZE, min(promotion.panel_size, healthy))
+        champion = state.models.rows.get(self._champion or "")
+        baseline = None if champion is None else champion.matches.get(HEURISTIC)
+        restarts = int(self._champion in model.matches)
         terms = Terms(
             config=model.config,
             candidate=model.sha256,
-            champion=champion,
+            champion=self._champion,
             seed=seed,
-            members=draw_members(evaluators, self.blocked, seed, promotion.panel_size),
-            attempt=attempt,
+            members=tuple(
+                PanelMember(node=row.id, key=row.panel_key) for row in nodes[:size] if row.panel_key
+            ),
+            attempt=self._count_attempts() + 1,
             error=evaluation.build_champion_test(state, model, restarts).error,
             simulations=evaluation.choose_match_simulations(state, model.config, pipeline),
             openings=pipeline.evaluation_openings,
@@ -185,60 +166,79 @@ class _Planner:
         )
         return [c.OpenPanel(terms=terms)]
 
-    def _advance(self, model: Model, panel: Panel) -> list[c.Command]:
-        terms, members = panel.terms, len(panel.terms.members)
-        if members - len(panel.excluded) < panel.quorum:
-            return [_abandon(panel, "too many members were excluded")]
-        if panel.current is not None:
-            return self._run_stage(panel, panel.current)
-        if panel.proposal is not None:
-            if sum(vote.approve for vote in panel.votes) >= panel.quorum:
-                return [_build_verdict_command(panel, panel.proposal)]
-            is_lost = sum(not vote.approve for vote in panel.votes) > members - panel.quorum
-            return [_abandon(panel, "its members rejected the proposal")] if is_lost else []
-        findings = list_findings(terms, panel.stages)
-        if new := [finding for finding in findings if finding.member not in panel.excluded]:
-            return [self._fail_audit(terms, finding) for finding in new]
-        evidence = collect_evidence(terms, panel.stages, panel.excluded)
-        if len(list_active_members(evidence, panel.stages)) < panel.quorum:
-            return [_abandon(panel, "too few members deliver results")]
-        plan = plan_stage(evidence, panel.stages, self.rng)
+    def _start_next_step(self, panel: Panel) -> list[c.Command]:
+        """Refill the seats, then start the next stage or the vote."""
+        terms = panel.terms
+        evidence = self._evidence
+        if findings := self._list_new_findings(panel):
+            return [self._fail_audit(terms, finding) for finding in findings]
+        plan = plan_stage(evidence, panel.stages, self._rng)
         if plan is None:
-            if assess_evidence(evidence).decision == "promoted":
-                return [c.ProposePromotion(evidence=evidence)]
-            return [_build_verdict_command(panel, evidence)]
+            if assess_evidence(evidence).decision != "promoted":
+                return []
+            return self._restore_quorum(panel) or [c.ProposePromotion(evidence=evidence)]
+        active = list_active_members(evidence, panel.stages)
+        vacant = [
+            seat
+            for seat, member in enumerate(terms.members)
+            if seat not in active
+            or (row := self._state.members.rows.get(member.node)) is None
+            or not self._evaluators.is_healthy(row)
+        ]
+        if refill := self._refill(panel, vacant):
+            return [refill]
+        if len(active) < panel.quorum or not plan.tasks:
+            return self._abandon(panel, "too few members deliver results", vacant)
         if len(panel.stages) >= MAX_STAGES:
-            return [_abandon(panel, f"it has no verdict after {MAX_STAGES} stages")]
+            return self._abandon(panel, f"it has no verdict after {MAX_STAGES} stages", vacant)
+        if len(list_reachable_members(self._evaluators, panel)) < panel.quorum:
+            return self._restore_quorum(panel)
+        failing = [it for it in vacant if self._evaluators.is_failing(terms.members[it].node)]
+        if not self._is_required and len(terms.members) - len(failing) < panel.quorum:
+            return self._abandon(panel, "too few members deliver results", failing)
         is_budgeted = bool(panel.stages) and find_next_opponent(evidence) == (terms.champion or "")
-        may_start = not is_budgeted or evaluation.may_start_match(
-            self.state, model, self.settings.pipeline
-        )
-        if not may_start or len(self._list_reachable(panel)) < panel.quorum:
+        if is_budgeted and not may_start_match(self._state, self.model, self._settings.pipeline):
             return []
         number = len(panel.stages)
         return [
-            c.StartStage(candidate=model.sha256, number=number, kind=plan.kind, tasks=plan.tasks)
+            c.StartStage(candidate=terms.candidate, number=number, kind=plan.kind, tasks=plan.tasks)
         ]
 
     def _run_stage(self, panel: Panel, stage: OpenStage) -> list[c.Command]:
         """Queue a stage's tasks, or restart it if its hashgraph cannot finish."""
-        terms, rows, pipeline = panel.terms, self.state.members.rows, self.settings.pipeline
-        reachable = self._list_reachable(panel)
-        present = [m for m in reachable if rows[terms.members[m].node].boot == stage.boots[m]]
+        terms = panel.terms
+        rows = self._state.members.rows
+        reachable = list_reachable_members(self._evaluators, panel)
+        present = [it for it in reachable if rows[terms.members[it].node].boot == stage.boots[it]]
         # A member that forked may have filled the graph to its size limit.
         has_excluded_member = any(stage.boots[member] for member in panel.excluded)
-        if len(reachable) >= panel.quorum and (len(present) < panel.quorum or has_excluded_member):
-            number = len(panel.stages)
-            return [
-                c.StartStage(
-                    candidate=terms.candidate, number=number, kind=stage.kind, tasks=stage.tasks
-                )
-            ]
-        queued = self.state.work.find_panel_tasks(terms.config, stage.id)
+        if len(present) < panel.quorum or has_excluded_member:
+            if not self._is_required and self._timers.count_restarts(panel) >= MAX_STAGE_RESTARTS:
+                absent = _list_others(panel, present)
+                return self._abandon(panel, "its members keep leaving during a stage", absent)
+            if len(reachable) < panel.quorum:
+                return self._restore_quorum(panel)
+            restart = c.StartStage(
+                candidate=terms.candidate,
+                number=len(panel.stages),
+                kind=stage.kind,
+                tasks=stage.tasks,
+            )
+            return [self._refill(panel, _list_others(panel, reachable)) or restart]
+        if queue := self._queue_tasks(panel, stage, present):
+            return queue
+        return self._cancel_hopeless_tasks(panel, stage) or self._check_stage_timeouts(panel, stage)
+
+    def _queue_tasks(self, panel: Panel, stage: OpenStage, present: list[int]) -> list[c.Command]:
+        terms = panel.terms
+        pipeline = self._settings.pipeline
+        queued = self._state.work.find_panel_tasks(terms.config, stage.id)
         commands: list[c.Command] = []
         for number, task in enumerate(stage.tasks):
             node = terms.members[task.member].node
-            if number not in queued and task.member in present and rows[node].is_schedulable:
+            if number in queued or task.member not in present:
+                continue
+            if self._state.members.rows[node].is_schedulable:
                 work = EvaluationWork.for_task(terms, stage.id, number, stage.tasks)
                 factor = pipeline.timeout_factor * max(1, work.openings / terms.openings)
                 commands.append(
@@ -246,19 +246,109 @@ class _Planner:
                 )
         return commands
 
-    def _list_reachable(self, panel: Panel) -> list[int]:
-        """Return the positions of the members that can take part in consensus."""
+    def _cancel_hopeless_tasks(self, panel: Panel, stage: OpenStage) -> list[c.Command]:
+        """Cancel the tasks of failing and straggling members, which then report no result.
+
+        A required panel without a spare node waits for its stragglers, because it needs them.
+        """
+        waited_s = self._timers.measure(panel, "stragglers")
+        needed_s = self._timers.measure(panel, "stage") - waited_s
+        is_late = waited_s >= compute_straggler_timeout_s(needed_s)
+        unfinished = list_unfinished_members(self._state, panel, stage)
+        if is_late and self._is_required:
+            is_late = self._refill(panel, sorted(unfinished)) is not None
+
+        def is_failing(node: str) -> bool:
+            streak = self._state.failures.find(node, "evaluation")
+            return streak is not None and streak.is_failing and streak.index > stage.id
+
+        items = self._state.work.find_panel_tasks(panel.terms.config, stage.id)
         return [
-            at
-            for at, member in enumerate(panel.terms.members)
-            if at not in panel.excluded
-            and member.node not in self.unreachable
-            and (row := self.state.members.rows.get(member.node)) is not None
-            and row.is_node
+            c.CancelWork(item=item.id, by=NAME)
+            for _, item in sorted(items.items())
+            if item.live and (is_late or is_failing(item.target or ""))
         ]
 
+    def _check_stage_timeouts(self, panel: Panel, stage: OpenStage) -> list[c.Command]:
+        stage_s = self._timers.measure(panel, "stage")
+        waited_s = self._timers.measure(panel, "agreement")
+        # The members first wait for each other, for as long as they would for a straggler.
+        if waited_s >= compute_straggler_timeout_s(stage_s - waited_s) + VOTE_TIMEOUT_S:
+            silent = _list_others(panel, (member for member, _ in stage.confirmations))
+            return self._abandon(panel, "its members did not agree on a stage", silent)
+        factor = STAGE_TIMEOUT_FACTOR * self._settings.pipeline.timeout_factor
+        if stage_s >= compute_work_timeout_s("evaluation", panel.terms.config, factor):
+            late = list_unfinished_members(self._state, panel, stage)
+            return self._abandon(panel, "a stage timed out", late)
+        return []
+
+    def _run_vote(self, panel: Panel) -> list[c.Command]:
+        approvers = [vote.member for vote in panel.votes if vote.approve]
+        objectors = [vote.member for vote in panel.votes if not vote.approve]
+        if len(approvers) >= panel.quorum:
+            return []
+        if len(objectors) > len(panel.terms.members) - panel.quorum:
+            return self._abandon(panel, "its members rejected the proposal", objectors)
+        if self._timers.measure(panel, "vote") >= VOTE_TIMEOUT_S:
+            return self._abandon(panel, "the vote timed out", _list_others(panel, approvers))
+        return self._restore_quorum(panel)
+
+    def _restore_quorum(self, panel: Panel) -> list[c.Command]:
+        """Replace the absent members if a supermajority needs them, or else wait or give up."""
+        reachable = list_reachable_members(self._evaluators, panel)
+        if len(reachable) >= panel.quorum:
+            return []
+        absent = _list_others(panel, reachable)
+        refill = self._refill(panel, absent)
+        if refill is not None and len(reachable) + len(refill.seats) >= panel.quorum:
+            return [refill]
+        waited_s = self._timers.measure(panel, "quorum")
+        if self._is_required:
+            # Without enough nodes for a new panel, this one keeps its stages and waits.
+            can_redraw = len(self._evaluators.list_seatable(self.model)) >= MIN_PANEL_SIZE
+            gives_up = can_redraw and waited_s >= UNREACHABLE_TIMEOUT_S
+        else:
+            gives_up = waited_s >= FALLBACK_TIMEOUT_S
+        return self._abandon(panel, "too few members are reachable", absent) if gives_up else []
+
+    def _refill(self, panel: Panel, vacant: Iterable[int]) -> c.RefillSeats | None:
+        """Return the command that gives as many seats as possible to healthy nodes, if any."""
+        vacant = list(vacant)
+        if not vacant or not self._can_refill:
+            return None
+        nodes = self._evaluators.list_seatable(self.model, panel.terms.seed)
+        spares = {row.id: row.panel_key for row in nodes if self._evaluators.is_healthy(row)}
+        seats: list[tuple[int, str]] = []
+        for seat in vacant:
+            for node, key in spares.items():
+                if key is not None and may_take_seat(panel, seat, node, key):
+                    seats.append((seat, node))
+                    del spares[node]
+                    break
+        if not seats:
+            return None
+        return c.RefillSeats(candidate=panel.terms.candidate, panel=panel.id, seats=tuple(seats))
+
+    def _abandon(self, panel: Panel, reason: str, seats: Iterable[int]) -> list[c.Command]:
+        """Close a panel because of the members in `seats`."""
+        nodes = tuple(panel.terms.members[seat].node for seat in sorted(seats))
+        return [
+            c.AbandonPanel(
+                candidate=panel.terms.candidate,
+                panel=panel.id,
+                reason=reason,
+                nodes=nodes if self._can_refill else UNSET,
+                fall_back=not self._is_required if self._can_refill else UNSET,
+            )
+        ]
+
+    def _list_new_findings(self, panel: Panel) -> list[Finding]:
+        findings = list_findings(panel.terms, panel.stages)
+        return [finding for finding in findings if finding.member not in panel.excluded]
+
     def _fail_audit(self, terms: Terms, finding: Finding) -> c.FailAudit:
-        rows, node = self.state.members.rows, terms.members[finding.member].node
+        rows = self._state.members.rows
+        node = terms.members[finding.member].node
         auditors = (terms.members[auditor].node for auditor in finding.auditors)
         replays = ", ".join(
             f"{wins} on {rows[auditor].name if auditor in rows else auditor}"
@@ -272,17 +362,15 @@ class _Planner:
                 f"it reported {finding.claimed_wins} wins in {finding.games} games, but replays "
                 f"gave {replays}"
             ),
-            quarantine=earlier is not UNSET and self.now_ms - earlier.at_ms < AUDIT_MEMORY_MS,
+            quarantine=earlier is not UNSET and self._now_ms - earlier.at_ms < AUDIT_MEMORY_MS,
         )
 
 
-def _abandon(panel: Panel, reason: str) -> c.AbandonPanel:
-    return c.AbandonPanel(candidate=panel.terms.candidate, panel=panel.id, reason=reason)
+def _list_others(panel: Panel, seats: Iterable[int]) -> list[int]:
+    """Return the positions that are not in `seats`."""
+    return sorted({*range(len(panel.terms.members))}.difference(seats))
 
 
-def _build_verdict_command(panel: Panel, evidence: Evidence) -> c.Promote | c.Reject:
-    terms = panel.terms
-    verdict = evaluation.convert_assessment(assess_evidence(evidence), terms.champion)
-    verdict = verdict.with_evidence(evidence, panel.votes)
-    command = c.Promote if verdict.decision == "promoted" else c.Reject
-    return command(config=terms.config, model=terms.candidate, verdict=verdict)
+def _build_verdict(panel: Panel, evidence: Evidence) -> Verdict:
+    verdict = evaluation.convert_assessment(assess_evidence(evidence), panel.terms.champion)
+    return verdict.with_evidence(evidence, panel.votes)

@@ -16,9 +16,8 @@ from ringrift.node.pipeline.evaluation import (
     build_evaluation_item,
     choose_match_simulations,
     count_evaluation_nodes,
-    is_automatic_rating_match,
-    measure_core_time,
 )
+from ringrift.node.pipeline.evaluation_budget import is_automatic_rating_match, measure_core_time
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, CancelWork, Command
 from ringrift.node.state.formats import LEARNING_CONTROLS

@@ -1,27 +1,30 @@
 """Run the real controllers and state machine against scripted panel members."""
 
 import random
+from collections import Counter
 
-from cluster_support import CONFIG, Ledger, make_boot
+from cluster_support import CONFIG, Ledger, make_boot, match
 from msgspec.structs import replace
 
 from ringrift.consensus import SigningKey, TaskResult, vote_on_promotion
-from ringrift.node.pipeline.evaluation import decide_promotions, schedule_evaluations
-from ringrift.node.pipeline.panel_members import find_panel_candidates
-from ringrift.node.pipeline.panels import PanelController
+from ringrift.node.pipeline.candidates import CandidateLifecycle
+from ringrift.node.pipeline.evaluators import Evaluators
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import NEWEST
+from ringrift.node.state.formats import NEWEST, require
 from ringrift.node.state.results import Refused
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.hashgraph import Event
 
 
 class PanelCluster:
-    """Nodes "n", "n1", "n2" and so on. A model wins a game with its probability in `strengths`."""
+    """Nodes "n", "n1", "n2" and so on. A model wins a game with its probability in `strengths`.
 
-    def __init__(self, size: int = 4, **promotion) -> None:
-        self.ledger, self.events = Ledger.bootstrap(NEWEST), list[AnyEvent]()
+    `liars` report the opposite of a model's strength, and the jobs of `broken` nodes crash.
+    """
+
+    def __init__(self, size: int = 4, state_format: int = NEWEST, **promotion) -> None:
+        self.ledger, self.events = Ledger.bootstrap(state_format), list[AnyEvent]()
         self.state = self.ledger.state
         self.keys = {f"n{number or ''}": SigningKey(bytes([number])) for number in range(size)}
         self.settings = Settings(
@@ -29,17 +32,23 @@ class PanelCluster:
             pipeline=PipelineSettings(evaluation_share=1.0),
             promotion=PromotionSettings(**promotion),
         )
-        self.controller, self.now = PanelController(random.Random(0)), 0.0
+        self.controller, self.now = CandidateLifecycle(random.Random(0)), 0.0
         self.strengths: dict[str, float] = {}
         self.liars, self.unreachable, self.blocked = set[str](), set[str](), set[str]()
+        self.broken = set[str]()
         for node in self.keys:
             self.boot(node, 1)
+
+    def join(self, node: str, **fields) -> None:
+        self.keys[node] = SigningKey(node.encode())
+        self.boot(node, 1, **fields)
 
     def boot(self, node: str, boot: int, **fields) -> None:
         life = replace(make_boot(boot, supports=NEWEST), panel_key=self.keys[node].public_key)
         self.do(c.JoinMember(node=node, name=node, life=replace(life, **fields)))
 
     def do(self, command: c.Command):
+        require(command, self.state.charter.current.format)
         applied = self.ledger.apply(command)
         assert not isinstance(applied.result, Refused), (command, applied.result)
         self.events += applied.events
@@ -59,15 +68,14 @@ class PanelCluster:
         return model
 
     def plan(self) -> list[c.Command]:
-        state, settings = self.state, self.settings
-        skip = find_panel_candidates(state, settings, self.unreachable)
-        return [
-            *schedule_evaluations(state, settings.pipeline, self.unreachable, skip),
-            *decide_promotions(state, settings.promotion, skip),
-            *self.controller.decide(
-                state, settings, self.unreachable, self.blocked, self.now, 2000
-            ),
-        ]
+        """Return the commands of the first controller that has any."""
+        evaluators = Evaluators(self.state, self.settings, self.unreachable, self.blocked)
+        candidates = self.controller.observe(evaluators, 1, self.now, 2000)
+        return (
+            candidates.record_verdicts()
+            or candidates.schedule_matches()
+            or candidates.lead_panels()
+        )
 
     def lead(self) -> None:
         while commands := self.plan():
@@ -79,12 +87,8 @@ class PanelCluster:
         members, stage = panel.terms.members, panel.current
         results = [None] * len(stage.tasks)
         for number, item in sorted(self.state.work.find_panel_tasks(CONFIG, stage.id).items()):
-            if item.target not in self.unreachable:
-                claimed = self.ledger.claim(
-                    node=item.target, boot=self.state.members.rows[item.target].boot
-                )
-                results[number] = self._play(self.state.work.rows[claimed.items[0]])
-                self.do(c.CompleteWork(item=item.id, claim=claimed.claim, outcome=results[number]))
+            while self.state.work.rows[item.id].live and item.target not in self.unreachable:
+                results[number] = self.run_job(item.target)
         for at, member in enumerate(members):
             if (
                 self.state.panels.rows[model].current
@@ -97,15 +101,50 @@ class PanelCluster:
                     )
                 )
 
-    def _play(self, item) -> TaskResult:
-        work, games = item.payload, item.panel_task.games
+    def run_job(self, node: str):
+        """Claim and finish one item on a node. Return its outcome, or None if there is none."""
+        claimed = self.ledger.claim(node=node, boot=self.state.members.rows[node].boot)
+        if not claimed.items:
+            return None
+        item = self.state.work.rows[claimed.items[0]]
+        if node in self.broken:
+            self.do(c.FailWork(item=item.id, claim=claimed.claim, reason="crashed"))
+            return None
+        if item.panel_task is not None:
+            outcome = self._play(item, item.panel_task.seed, item.panel_task.games)
+        else:
+            first = item.payload.first_opening or 0
+            games = range(2 * first, 2 * (first + item.payload.openings))
+            blocks = Counter(self._play(item, item.payload.candidate, games).count_block_wins(2))
+            outcome = match(blocks[0], blocks[1], blocks[2])
+        self.do(c.CompleteWork(item=item.id, claim=claimed.claim, outcome=outcome))
+        return outcome
+
+    def run(self, model: str, seconds: float = 3600.0):
+        """Run every reachable node in steps of ten seconds, and return the verdict, if any."""
+        end = self.now + seconds
+        self.lead()
+        while self.state.models.rows[model].verdict is None and self.now < end:
+            panel = self.state.panels.find_open(model)
+            if panel is None:
+                for row in list(self.state.members.nodes()):
+                    if row.is_schedulable and row.id not in self.unreachable | self.blocked:
+                        self.run_job(row.id)
+            elif panel.current is not None:
+                self.play_stage(model)
+            elif panel.proposal is not None:
+                self.vote(model)
+            self.now += 10
+            self.lead()
+        self.state.check()
+        return self.state.models.rows[model].verdict
+
+    def _play(self, item, seed: str, games) -> TaskResult:
+        work = item.payload
         strength = self.strengths[work.candidate]
         rate = strength if work.opponent in self.strengths else 0.95
-        wins = [
-            random.Random(f"{work.task.seed} {work.opponent} {game}").random() < rate
-            for game in games
-        ]
-        if item.target in self.liars:
+        wins = [random.Random(f"{seed} {work.opponent} {game}").random() < rate for game in games]
+        if item.claim.node in self.liars:
             wins = [strength < 0.6] * len(games)
         return TaskResult(
             "".join("01"[won] for won in wins), len({game // 2 for game in games}), len(games)

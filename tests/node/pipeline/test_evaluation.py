@@ -13,10 +13,10 @@ from cluster_support import (
     sha,
     win_promotion,
 )
+from evaluation_support import decide_promotions, schedule_evaluations
 from msgspec import UNSET
 
 from ringrift.node.pipeline import evaluation
-from ringrift.node.pipeline import evaluation as promotion
 from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
@@ -47,33 +47,33 @@ def apply_all(ledger: Ledger, commands: list[c.Command]) -> None:
 
 def test_candidate_plays_the_champion_before_the_baselines() -> None:
     ledger = Ledger.bootstrap()
-    assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
     first = ledger.publish(5)
-    planned = evaluation.schedule_evaluations(ledger.state, PIPELINE)
+    planned = schedule_evaluations(ledger.state, PIPELINE)
     assert opponents(planned) == [(first, RANDOM), (first, HEURISTIC)]
     apply_all(ledger, planned)
-    assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
     win_promotion(ledger, first)
     second = ledger.publish(6)
-    assert opponents(evaluation.schedule_evaluations(ledger.state, PIPELINE)) == [(second, first)]
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [(second, first)]
     ledger.record(second, first, *STRONG)
-    assert opponents(evaluation.schedule_evaluations(ledger.state, PIPELINE)) == [
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [
         (second, RANDOM),
         (second, HEURISTIC),
     ]
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
-    assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
 
 
 def test_format_1_runs_the_champion_test_as_one_match() -> None:
     ledger = Ledger.bootstrap()
     champion = ledger.publish(5)
-    (fixed, _) = evaluation.schedule_evaluations(ledger.state, PIPELINE)
+    (fixed, _) = schedule_evaluations(ledger.state, PIPELINE)
     win_promotion(ledger, champion)
     errors: list[float] = []
     for number in (6, 7):
         ledger.publish(number)
-        (planned,) = evaluation.schedule_evaluations(ledger.state, PIPELINE)
+        (planned,) = schedule_evaluations(ledger.state, PIPELINE)
         assert isinstance(planned, c.AddWork) and isinstance(planned.payload, EvaluationWork)
         assert (planned.payload.openings, planned.payload.first_opening) == (500, UNSET)
         # A sequential test can need more openings than a fixed match, so it gets more time.
@@ -81,14 +81,14 @@ def test_format_1_runs_the_champion_test_as_one_match() -> None:
         assert planned.payload.error is not None
         errors.append(planned.payload.error)
         ledger.record(sha(number), champion, *WEAK)
-        apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
+        apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
         assert verdicts(ledger)[-1] == "rejected"
     assert errors[1] < errors[0]
 
 
 def queue_chunks(ledger: Ledger, settings: PipelineSettings = PIPELINE) -> list[tuple[int, int]]:
     """Queue the next chunks and return them as (first opening, opening count)."""
-    planned = evaluation.schedule_evaluations(ledger.state, settings)
+    planned = schedule_evaluations(ledger.state, settings)
     apply_all(ledger, planned)
     payloads = [w.payload for w in planned if isinstance(w, c.AddWork)]
     works = [payload for payload in payloads if isinstance(payload, EvaluationWork)]
@@ -120,7 +120,7 @@ def test_champion_test_runs_in_chunks_until_it_ends() -> None:
     ledger = ledger_with_challenger()
     for first in (0, 20, 40):
         assert queue_chunks(ledger) == [(first, 20)]
-        assert (queue_chunks(ledger), promotion.decide_promotions(ledger.state, PROMOTION)) == (
+        assert (queue_chunks(ledger), decide_promotions(ledger.state, PROMOTION)) == (
             [],
             [],
         )
@@ -128,7 +128,7 @@ def test_champion_test_runs_in_chunks_until_it_ends() -> None:
     assert ledger.state.models.rows[sha(6)].matches[sha(5)].histogram == (12, 30, 18)
     assert queue_chunks(ledger) == [(60, 20)]
     play(ledger, *WEAK)
-    apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
     assert verdicts(ledger) == ["promoted", "rejected"]
     assert queue_chunks(ledger) == []
 
@@ -157,9 +157,9 @@ def test_concurrent_chunks_are_analyzed_after_all_finish() -> None:
     # Concurrency is capped at the number of chunks already played.
     assert queue_chunks(ledger) == [(40, 20), (60, 20)]
     play(ledger, *STRONG, node="m")
-    assert (queue_chunks(ledger), promotion.decide_promotions(ledger.state, PROMOTION)) == ([], [])
+    assert (queue_chunks(ledger), decide_promotions(ledger.state, PROMOTION)) == ([], [])
     play(ledger, 4, 10, 6, node="o")
-    assert opponents(evaluation.schedule_evaluations(ledger.state, PIPELINE)) == [
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [
         (sha(6), RANDOM),
         (sha(6), HEURISTIC),
     ]
@@ -172,7 +172,7 @@ def test_promising_candidate_is_not_superseded() -> None:
     ledger.publish(7)
     assert queue_chunks(ledger) == [(20, 20)]
     play(ledger, *WEAK)
-    apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
     assert verdicts(ledger) == ["promoted", "rejected"]
 
 
@@ -196,7 +196,7 @@ def test_at_most_two_consecutive_candidates_are_superseded() -> None:
     while ledger.state.models.rows[sha(8)].verdict is None:
         assert queue_chunks(ledger) != []
         play(ledger, *EVEN)
-        apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
+        apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
     assert verdicts(ledger)[3:] == ["rejected"]
     # A finished test resets the limit.
     queue_chunks(ledger)
@@ -211,9 +211,9 @@ def test_candidate_waits_while_evaluation_is_over_budget() -> None:
     ledger.publish(5)
     win_promotion(ledger, sha(5))
     ledger.publish(6)
-    assert evaluation.schedule_evaluations(ledger.state, PIPELINE) != []
+    assert schedule_evaluations(ledger.state, PIPELINE) != []
     no_budget = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
-    assert evaluation.schedule_evaluations(ledger.state, no_budget) == []
+    assert schedule_evaluations(ledger.state, no_budget) == []
 
 
 def test_approaching_deadline_overrides_the_budget() -> None:
@@ -224,11 +224,11 @@ def test_approaching_deadline_overrides_the_budget() -> None:
     for waited_s, queued in ((1_700, 0), (1_800, 1)):  # The deadline is one hour.
         ledger.clock_offset_ms = 1000 * waited_s
         ledger.register(waited_s)
-        assert len(evaluation.schedule_evaluations(ledger.state, no_budget)) == queued
+        assert len(schedule_evaluations(ledger.state, no_budget)) == queued
     # A match that never ran does not reset the deadline.
-    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, no_budget))
+    apply_all(ledger, schedule_evaluations(ledger.state, no_budget))
     ledger.publish(7)
-    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, no_budget))
+    apply_all(ledger, schedule_evaluations(ledger.state, no_budget))
     assert len(ledger.state.work.live(CONFIG, "evaluation")) == 1
 
 
@@ -244,15 +244,15 @@ def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float
     ledger.publish(6)
     for allowed, queued in ((share - 0.01, 0), (share + 0.01, 1)):
         settings = msgspec.structs.replace(PIPELINE, evaluation_share=allowed)
-        assert len(evaluation.schedule_evaluations(ledger.state, settings)) == queued
+        assert len(schedule_evaluations(ledger.state, settings)) == queued
 
 
 def test_candidate_superseded_before_evaluation_is_undecided() -> None:
     ledger = Ledger.bootstrap()
     first = ledger.publish(5)
-    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, PIPELINE))
+    apply_all(ledger, schedule_evaluations(ledger.state, PIPELINE))
     second = ledger.publish(6)
-    planned = evaluation.schedule_evaluations(ledger.state, PIPELINE)
+    planned = schedule_evaluations(ledger.state, PIPELINE)
     assert [type(command) for command in planned] == [
         c.CancelWork, c.CancelWork, c.Reject, c.AddWork, c.AddWork,
     ]  # fmt: skip
@@ -262,21 +262,21 @@ def test_candidate_superseded_before_evaluation_is_undecided() -> None:
     assert verdict.reason == "superseded by generation 2 before evaluation"
     assert ledger.state.model_status(ledger.state.models.rows[first]) == "retired"
     assert {pair[0] for pair in opponents(planned)} == {second}
-    assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
 
 
 def test_started_baseline_evaluation_is_not_superseded() -> None:
     ledger = Ledger.bootstrap()
     first = ledger.publish(5)
-    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, PIPELINE))
+    apply_all(ledger, schedule_evaluations(ledger.state, PIPELINE))
     ledger.claim()
     ledger.publish(6)
     ledger.publish(7)
-    planned = evaluation.schedule_evaluations(ledger.state, PIPELINE)
+    planned = schedule_evaluations(ledger.state, PIPELINE)
     assert [command.model for command in planned if isinstance(command, c.Reject)] == [sha(6)]
     assert opponents(planned) == []
     apply_all(ledger, planned)
-    assert evaluation.schedule_evaluations(ledger.state, PIPELINE) == []
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
     assert ledger.state.models.rows[first].verdict is None
 
 
@@ -285,19 +285,20 @@ def test_failed_or_cancelled_match_leaves_the_candidate_undecided(how: str) -> N
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     once = msgspec.structs.replace(PIPELINE, max_attempts=1)
-    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, once))
+    apply_all(ledger, schedule_evaluations(ledger.state, once))
     claimed = ledger.claim()
     if how == "fail":
         ledger.do(c.FailWork(item=claimed.items[0], claim=claimed.claim, reason="no weights"))
     else:
         ledger.do(c.CancelWork(item=claimed.items[0], by="n"))
-    planned = evaluation.schedule_evaluations(ledger.state, once)
+    assert schedule_evaluations(ledger.state, once) == []
+    planned = decide_promotions(ledger.state, PROMOTION)
     assert [type(command) for command in planned] == [c.CancelWork, c.Reject]
     apply_all(ledger, planned)
     verdict = ledger.state.models.rows[model].verdict
     assert verdict is not None and "random-1" in verdict.reason
     assert ("no weights" in verdict.reason) == (how == "fail")
-    assert evaluation.schedule_evaluations(ledger.state, once) == []
+    assert schedule_evaluations(ledger.state, once) == []
 
 
 def transfer_seed(ledger: Ledger, config: str) -> str:
@@ -326,11 +327,11 @@ def test_transferred_model_plays_only_the_needed_baselines_without_waiting_for_b
     seed = transfer_seed(ledger, "hexagonal_2p")
     settings = PipelineSettings(configs=("hexagonal_2p",), evaluation_share=0.0)
     for opponent, result in zip(played, results, strict=True):
-        planned = evaluation.schedule_evaluations(ledger.state, settings)
+        planned = schedule_evaluations(ledger.state, settings)
         assert opponents(planned) == [(seed, opponent)]
         apply_all(ledger, planned)
         play(ledger, *result)
-    apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
     verdict = ledger.state.models.rows[seed].verdict
     assert verdict is not None and verdict.decision == decision
 
@@ -338,10 +339,10 @@ def test_transferred_model_plays_only_the_needed_baselines_without_waiting_for_b
 def test_repetitive_win_against_the_heuristic_does_not_skip_the_random_baseline() -> None:
     ledger = Ledger.bootstrap(LEARNING_CONTROLS)
     model = ledger.publish(5)
-    apply_all(ledger, evaluation.schedule_evaluations(ledger.state, PIPELINE))
+    apply_all(ledger, schedule_evaluations(ledger.state, PIPELINE))
     claimed, outcome = ledger.claim(), msgspec.structs.replace(match(*STRONG), distinct_games=3)
     ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
-    assert opponents(evaluation.schedule_evaluations(ledger.state, PIPELINE)) == [(model, RANDOM)]
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [(model, RANDOM)]
 
 
 @pytest.mark.parametrize(
@@ -374,12 +375,12 @@ def test_stopped_baseline_match_resumes_before_the_verdict() -> None:
     model = ledger.publish(5)
     queue_chunks(ledger)
     for openings, remainder in ((12, [(12, 8)]), (7, [(19, 1)]), (1, [])):
-        assert promotion.decide_promotions(ledger.state, PROMOTION) == []
+        assert decide_promotions(ledger.state, PROMOTION) == []
         play(ledger, 0, 0, openings)
         assert (queue_chunks(ledger), list_live_ranges(ledger)) == ([], remainder)
     played = ledger.state.models.rows[model].matches[HEURISTIC]
     assert (played.histogram, played.distinct_games, played.early) == (STRONG, 40, False)
-    apply_all(ledger, promotion.decide_promotions(ledger.state, PROMOTION))
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
     assert verdicts(ledger) == ["promoted"]
 
 
@@ -389,8 +390,7 @@ def test_cancelled_remainder_leaves_the_candidate_undecided() -> None:
     queue_chunks(ledger)
     play(ledger, 0, 0, 15)
     ledger.do(c.CancelWork(item=next(ledger.state.work.pending()).id, by="n"))
-    assert promotion.decide_promotions(ledger.state, PROMOTION) == []
-    queue_chunks(ledger)
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
     assert verdicts(ledger) == ["undecided"]
 
 
@@ -418,15 +418,15 @@ def test_verdict_waits_for_all_matches_and_records_its_reasons() -> None:
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     ledger.record(model, RANDOM, *STRONG)
-    assert promotion.decide_promotions(ledger.state, PROMOTION) == []
+    assert decide_promotions(ledger.state, PROMOTION) == []
     ledger.record(model, HEURISTIC, *WEAK)
-    (command,) = promotion.decide_promotions(ledger.state, PROMOTION)
+    (command,) = decide_promotions(ledger.state, PROMOTION)
     assert isinstance(command, c.Promote)
     assert command.verdict.against is None
     assert [check.name for check in command.verdict.checks][:1] == ["better than random"]
     assert "better than random: 100.0%" in command.verdict.reason
     ledger.do(command)
-    assert promotion.decide_promotions(ledger.state, PROMOTION) == []
+    assert decide_promotions(ledger.state, PROMOTION) == []
 
 
 @pytest.mark.parametrize(
@@ -442,9 +442,9 @@ def test_candidate_must_be_significantly_better_than_the_champion(
     challenger = ledger.publish(6)
     ledger.record(challenger, RANDOM, *STRONG)
     ledger.record(challenger, HEURISTIC, *STRONG)
-    assert promotion.decide_promotions(ledger.state, PROMOTION) == []
+    assert decide_promotions(ledger.state, PROMOTION) == []
     ledger.record(challenger, champion, *against_champion)
-    (command,) = promotion.decide_promotions(ledger.state, PROMOTION)
+    (command,) = decide_promotions(ledger.state, PROMOTION)
     assert isinstance(command, c.Promote | c.Reject)
     assert (command.verdict.decision, command.verdict.against) == (decision, champion)
     ledger.do(command)
@@ -459,7 +459,7 @@ def test_regression_against_the_heuristic_blocks_promotion() -> None:
     challenger = ledger.publish(6)
     for opponent, result in ((RANDOM, STRONG), (HEURISTIC, WEAK), (champion, STRONG)):
         ledger.record(challenger, opponent, *result)
-    (command,) = promotion.decide_promotions(ledger.state, PROMOTION)
+    (command,) = decide_promotions(ledger.state, PROMOTION)
     assert isinstance(command, c.Reject)
     assert "not worse than heuristic" in command.verdict.reason
 
@@ -469,7 +469,7 @@ def test_too_few_games_leave_the_candidate_undecided() -> None:
     model = ledger.publish(5)
     ledger.record(model, RANDOM, 0, 0, 5)
     ledger.record(model, HEURISTIC, 0, 0, 5)
-    (command,) = promotion.decide_promotions(ledger.state, PROMOTION)
+    (command,) = decide_promotions(ledger.state, PROMOTION)
     assert isinstance(command, c.Reject) and command.verdict.decision == "undecided"
     assert "games against random: 10 (required: >= 40)" in command.verdict.reason
 

@@ -18,10 +18,11 @@ from cluster_support import (
     shard,
     training_outcome,
 )
+from evaluation_support import decide_promotions, schedule_evaluations
 from msgspec.structs import replace
 
 from ringrift.node.health.problems import find_problems
-from ringrift.node.pipeline import evaluation, training
+from ringrift.node.pipeline import training
 from ringrift.node.pipeline.allocation import ShareAllocator
 from ringrift.node.pipeline.devices import has_gpu_node
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
@@ -108,8 +109,8 @@ class Fleet:
                 self.allocation.compute(state, PIPELINE, None, int(1000 * now)),
             ),
             lambda: training.schedule_training(state, PIPELINE, unreachable, self.full),
-            lambda: evaluation.schedule_evaluations(state, PIPELINE),
-            lambda: evaluation.decide_promotions(state, PromotionSettings()),
+            lambda: schedule_evaluations(state, PIPELINE),
+            lambda: decide_promotions(state, PromotionSettings()),
             lambda: choose_selfplay_models(state, unreachable),
             lambda: self.leases.expire_claims(1, state, now),
             lambda: self.leases.relax_constraints(1, state, now, unreachable | self.full),

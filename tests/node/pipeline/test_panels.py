@@ -80,8 +80,8 @@ def test_old_audit_failure_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None
     assert cluster.state.members.rows["n3"].is_schedulable
 
 
-def test_results_reported_without_a_panel_do_not_promote() -> None:
-    cluster = PanelCluster()
+def test_results_reported_without_a_required_panel_do_not_promote() -> None:
+    cluster = PanelCluster(consensus="required")
     champion, model = cluster.crown(), cluster.publish(WEAK)
     for opponent in (champion, HEURISTIC):
         cluster.ledger.record(model, opponent, 0, 0, 20)
@@ -182,8 +182,8 @@ def test_stage_restarts_if_too_many_members_have_rebooted() -> None:
     assert not cluster.evaluate(model).evidence.disputed
 
 
-def test_panel_without_a_quorum_is_redrawn_with_a_stricter_test() -> None:
-    cluster, model = start(6, panel_size=4)
+def test_required_panel_that_cannot_be_refilled_is_redrawn_with_a_stricter_test() -> None:
+    cluster, model = start(5, consensus="required")
     cluster.play_stage(model)
     first = cluster.state.panels.rows[model].terms
     cluster.unreachable |= {member.node for member in first.members[:2]}
@@ -197,7 +197,7 @@ def test_panel_without_a_quorum_is_redrawn_with_a_stricter_test() -> None:
 
 
 def test_candidate_is_left_undecided_after_three_stuck_panels() -> None:
-    cluster, model = start()
+    cluster, model = start(consensus="required")
     for _ in range(panels.MAX_ATTEMPTS):
         cluster.now += 86_400
         cluster.lead()
@@ -251,9 +251,8 @@ def test_node_cannot_copy_another_key() -> None:
     assert cluster.refuse(c.JoinMember(node="n1", name="n1", life=life)) == "key_in_use"
 
 
-@pytest.mark.parametrize(("size", "mode"), [(2, "auto"), (4, "off")])
-def test_without_a_panel_the_verdict_counts_its_nodes(size: int, mode: str) -> None:
-    cluster, model = start(size, consensus=mode)
+def test_without_a_panel_the_verdict_counts_its_nodes() -> None:
+    cluster, model = start(consensus="off")
     for node in ("n", "n1"):
         claimed = cluster.ledger.claim(node=node)
         cluster.do(
@@ -274,7 +273,7 @@ def test_required_consensus_waits_for_a_third_evaluator() -> None:
     assert cluster.evaluate(model).certificate is not None
 
 
-def test_blocked_nodes_are_drawn_last() -> None:
+def test_blocked_node_is_not_seated() -> None:
     cluster = PanelCluster(5)
     cluster.blocked.add("n1")
     model = cluster.publish(STRONG)

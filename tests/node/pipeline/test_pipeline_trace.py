@@ -9,10 +9,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, match, sha, shard, training_outcome
+from evaluation_support import decide_promotions, schedule_evaluations
 from msgspec import UNSET
 
-from ringrift.node.pipeline import evaluation, expiry, selfplay, training
-from ringrift.node.pipeline import evaluation as promotion
+from ringrift.node.pipeline import expiry, selfplay, training
 from ringrift.node.pipeline.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
@@ -48,8 +48,8 @@ class StandaloneNode:
             )
         )
         self.run_controller(lambda state: training.schedule_training(state, PIPELINE))
-        self.run_controller(lambda state: evaluation.schedule_evaluations(state, PIPELINE))
-        self.run_controller(lambda state: promotion.decide_promotions(state, PromotionSettings()))
+        self.run_controller(lambda state: schedule_evaluations(state, PIPELINE))
+        self.run_controller(lambda state: decide_promotions(state, PromotionSettings()))
         self.run_controller(choose_selfplay_models)
         self.run_controller(lambda state: expiry.evict_finished_work(state, 1e9, 0))
 
@@ -142,12 +142,12 @@ def test_busy_node_fully_evaluates_every_third_candidate() -> None:
     for generation in range(1, 17):
         ledger.publish(generation)
         node.lines.append(f"generation {generation} is trained")
-        node.run_controller(lambda state: evaluation.schedule_evaluations(state, PIPELINE))
+        node.run_controller(lambda state: schedule_evaluations(state, PIPELINE))
         claimed = ledger.claim()
         (number,) = claimed.items
         work = ledger.state.work.rows[number].payload
         assert isinstance(work, EvaluationWork)
         outcome = match(5, 11, 4) if work.first_opening == 0 else match(0, 4, 16)
         ledger.do(c.CompleteWork(item=number, claim=claimed.claim, outcome=outcome))
-        node.run_controller(lambda state: promotion.decide_promotions(state, PromotionSettings()))
+        node.run_controller(lambda state: decide_promotions(state, PromotionSettings()))
     assert_matches_golden(node, "busy.txt")

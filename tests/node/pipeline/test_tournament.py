@@ -4,11 +4,13 @@ import statistics
 
 import pytest
 from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, match, sha, win_promotion
+from evaluation_support import schedule_evaluations
 from msgspec.structs import replace
 from ratings import SPARE_S, Run, Scenario, measure_accuracy, rate_after, rate_before
 
 from ringrift.node.api.manual_work import build_manual_work
-from ringrift.node.pipeline import evaluation, tournament
+from ringrift.node.pipeline import tournament
+from ringrift.node.pipeline.evaluation_budget import measure_core_time
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
@@ -77,12 +79,12 @@ def test_rating_matches_use_only_part_of_the_budget_and_never_the_candidates_par
     ledger = ledger_with_champions(selfplay_s=600)
     while schedule(ledger):
         play(ledger)
-    spent = evaluation.measure_core_time(ledger.state, CONFIG)
+    spent = measure_core_time(ledger.state, CONFIG)
     assert 0 < spent.rating_s <= 0.05 * spent.total_s
     ledger.publish(20)
     tight = replace(SETTINGS, evaluation_share=0.01)
     assert spent.rating_s > 0.01 * spent.total_s
-    assert evaluation.schedule_evaluations(ledger.state, tight) != []
+    assert schedule_evaluations(ledger.state, tight) != []
 
 
 def test_slow_games_shorten_the_match() -> None:
@@ -109,7 +111,7 @@ def test_running_rating_match_yields_to_a_waiting_candidate_and_backs_off() -> N
     schedule(ledger)
     (running,) = ledger.claim().items
     candidate = ledger.publish(20)
-    (test,) = evaluation.schedule_evaluations(ledger.state, SETTINGS)
+    (test,) = schedule_evaluations(ledger.state, SETTINGS)
     queued = ledger.do(test)
     assert isinstance(queued, Queued) and schedule(ledger) == []
     ledger.clock_offset_ms += tournament.MAX_WAIT_MS

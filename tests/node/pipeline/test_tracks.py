@@ -11,10 +11,10 @@ from cluster_support import (
     shard,
     training_outcome,
 )
+from evaluation_support import schedule_evaluations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.evaluation import schedule_evaluations
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.pipeline.idle_gpus import explain_idle_gpu
 from ringrift.node.pipeline.parents import check_regression

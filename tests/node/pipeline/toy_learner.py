@@ -35,9 +35,10 @@ from functools import partial
 from itertools import pairwise
 from typing import Final, Literal, NamedTuple
 
+from evaluation_support import decide_promotions, schedule_evaluations
 from msgspec.structs import replace
 
-from ringrift.node.pipeline import evaluation, training
+from ringrift.node.pipeline import training
 from ringrift.node.pipeline.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.expiry import evict_finished_work
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
@@ -204,8 +205,8 @@ class ToyLearner:
             for decide in (
                 lambda: self.populator.decide(state, self.settings, SLOTS, self.shares()),
                 lambda: training.schedule_training(state, self.settings),
-                lambda: evaluation.schedule_evaluations(state, self.settings),
-                lambda: evaluation.decide_promotions(state, PromotionSettings()),
+                lambda: schedule_evaluations(state, self.settings),
+                lambda: decide_promotions(state, PromotionSettings()),
                 lambda: choose_selfplay_models(state),
                 lambda: evict_finished_work(state, 20_000, int(1000 * self.now)),
             )

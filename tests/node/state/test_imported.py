@@ -2,9 +2,9 @@
 
 import pytest
 from cluster_support import CLUSTER_ID, CONFIG, Ledger, match, sha, shard, win_promotion
+from evaluation_support import schedule_evaluations
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.evaluation import schedule_evaluations
 from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings

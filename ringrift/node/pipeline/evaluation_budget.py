@@ -1,0 +1,114 @@
+"""Limit evaluation to its share of each configuration's compute time."""
+
+from collections.abc import Set as AbstractSet
+from typing import NamedTuple
+
+from msgspec import UNSET
+
+from ringrift.node.pipeline.deadlines import compute_evaluation_deadline_s
+from ringrift.node.pipeline.devices import has_gpu_node
+from ringrift.node.pipeline.tracks import is_gpu_model
+from ringrift.node.pipeline.training import count_required_slots
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.models import Model
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EvaluationWork, Item, Kind
+from ringrift.train.stats import promotion as rules
+from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.wire.work_kinds import WORK_KINDS
+
+DEADLINE_FRACTION = 0.5
+"""Fraction of the evaluation deadline after which a match starts regardless of the budget."""
+
+
+def may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
+    """Return whether the evaluation budget allows a candidate's next match.
+
+    The budget does not delay a first champion that was transferred or imported, because its
+    configuration has spent hardly any time on self-play. It also does not separate the two baseline
+    matches of a candidate.
+    """
+    if state.charter.current.format >= LEARNING_CONTROLS:
+        is_seed = model.imported is not UNSET and state.configs.rows[model.config].champion is None
+        if is_seed or HEURISTIC in model.matches:
+            return True
+    affordable = _is_within_budget(state, model, settings.evaluation_share)
+    return affordable or _is_near_deadline(state, model.config)
+
+
+def _is_within_budget(state: ClusterState, model: Model, share: float) -> bool:
+    """Return whether evaluation has used less than its share of a configuration's core time.
+
+    For a GPU model, it is enough that this holds on the GPU nodes, so slow matches on CPU nodes do
+    not delay it. Automatic rating matches do not count, so that they never make a candidate wait.
+    """
+    spent = measure_core_time(state, model.config)
+    if rules.evaluation_is_due(spent.evaluation_s, spent.total_s, share):
+        return True
+    if not is_gpu_model(state, model) or not has_gpu_node(state, "evaluation", frozenset()):
+        return False
+    gpu_nodes = {row.id for row in state.members.nodes() if row.has_gpu}
+    spent = measure_core_time(state, model.config, gpu_nodes)
+    return rules.evaluation_is_due(spent.evaluation_s, spent.total_s, share)
+
+
+class CoreTime(NamedTuple):
+    """Core-seconds spent on automatic rating matches, on other matches, and on all work."""
+
+    rating_s: float
+    evaluation_s: float
+    total_s: float
+
+
+def measure_core_time(
+    state: ClusterState, config: str, nodes: AbstractSet[str] | None = None
+) -> CoreTime:
+    """Sum the core time of a configuration's completed items that are still in the state.
+
+    If `nodes` is given, only the items that ran on those nodes count.
+    """
+    rating_s = evaluation_s = total_s = 0.0
+    for kind in WORK_KINDS:
+        for item in state.work.matching(config, kind):
+            if item.claim is None or item.ended_at_ms is None:
+                continue
+            if nodes is None or item.claim.node in nodes:
+                seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
+                core_s = seconds * _cores_per_item(state, item.claim.node, kind)
+                total_s += core_s
+                if is_automatic_rating_match(item):
+                    rating_s += core_s
+                elif kind == "evaluation":
+                    evaluation_s += core_s
+    return CoreTime(rating_s, evaluation_s, total_s)
+
+
+def is_automatic_rating_match(item: Item) -> bool:
+    """Return whether an item is a match that only uses spare evaluation time."""
+    return isinstance(item.payload, EvaluationWork) and item.payload.rating == "automatic"
+
+
+def _is_near_deadline(state: ClusterState, config: str) -> bool:
+    """Return whether a match must start despite the budget to meet the evaluation deadline.
+
+    The wait runs from the last completed match, or else the first model, to the newest shard.
+    """
+    ended = [
+        item.ended_at_ms or 0
+        for item in state.work.matching(config, "evaluation")
+        if item.state == "completed" and not is_automatic_rating_match(item)
+    ]
+    last_ms = max(ended, default=state.models.for_config(config)[0].at_ms)
+    newest = next(state.shards.newest_first(config), None)
+    waited_ms = 0 if newest is None else newest.at_ms - last_ms
+    return waited_ms >= 1000 * DEADLINE_FRACTION * compute_evaluation_deadline_s(state, config)
+
+
+def _cores_per_item(state: ClusterState, node: str, kind: Kind) -> float:
+    """Return the number of cores that a node uses per item, or 1 for an unknown node."""
+    member = state.members.rows.get(node)
+    if member is None or member.life is None:
+        return 1
+    abilities = member.life.abilities
+    return count_required_slots(kind, abilities.slots) * abilities.cores / abilities.slots
