@@ -5,6 +5,7 @@ Nodes use the same code. See docs/reference/python-api.md for an example.
 
 from ringrift.node.hashgraph.agreement import Agreement
 from ringrift.node.hashgraph.driver import ConsensusSession
+from ringrift.registry.verification import Participant, Verification, verify_promotion
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.panel.plan import StagePlan, plan_stage
 from ringrift.train.stats.panel.promotion import (
@@ -12,6 +13,7 @@ from ringrift.train.stats.panel.promotion import (
     verify_certificate,
     vote_on_promotion,
 )
+from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import verify_fork_proof
 from ringrift.wire.panel_reports import decode_reports, encode_report
 from ringrift.wire.panels import (
@@ -32,14 +34,17 @@ __all__ = [
     "Certificate",
     "CertificateError",
     "ConsensusSession",
+    "Endorsement",
     "Evidence",
     "PanelMember",
+    "Participant",
     "SigningKey",
     "Stage",
     "StagePlan",
     "Task",
     "TaskResult",
     "Terms",
+    "Verification",
     "Vote",
     "collect_evidence",
     "decode_reports",
@@ -48,5 +53,6 @@ __all__ = [
     "propose_promotion",
     "verify_certificate",
     "verify_fork_proof",
+    "verify_promotion",
     "vote_on_promotion",
 ]

@@ -31,7 +31,7 @@ CERTIFICATE = Certificate(
 )
 
 
-def export(directory: Path, certificate=CERTIFICATE, weights=WEIGHTS) -> Path:
+def export(directory: Path, certificate=CERTIFICATE, weights=WEIGHTS, endorsement=None) -> Path:
     metadata = ExportMetadata(
         sha256=hashlib.sha256(weights).hexdigest(),
         config="hex8_2p",
@@ -43,6 +43,7 @@ def export(directory: Path, certificate=CERTIFICATE, weights=WEIGHTS) -> Path:
         anchor="heuristic-2",
         anchor_elo=1200,
         certificate=certificate,
+        endorsement=endorsement,
     )
     path = directory / "model.safetensors"
     path.write_bytes(add_export_metadata(weights, metadata))

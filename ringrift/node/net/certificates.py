@@ -25,6 +25,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 ALPN_PEER = "ringrift/1"
 ALPN_HTTP = "http/1.1"
 SCHEME = "ringrift:"
+_SIGNER_PREFIX = "voter "
 SERVER_NAME = "node.ringrift.internal"
 """The DNS name in every node's certificate, for standard TLS clients such as Prometheus.
 
@@ -90,7 +91,7 @@ def create_root(now: dt.datetime) -> Authority:
 
 def create_signer(root: Authority, node: str, now: dt.datetime) -> Authority:
     """Create the intermediate authority that a voter uses to sign member certificates."""
-    key, name = generate_key(), _build_name(f"voter {node}")
+    key, name = generate_key(), _build_name(_SIGNER_PREFIX + node)
     expires_at = min(
         now + dt.timedelta(days=INTERMEDIATE_DAYS), root.certificate.not_valid_after_utc
     )
@@ -141,6 +142,22 @@ def read_subject(certificate: x509.Certificate) -> Subject:
     if len(uris) != 1 or not uris[0].startswith(SCHEME) or not isinstance(key, PublicKey):
         raise CertificateError("The certificate has no node ID.")
     return Subject(uris[0].removeprefix(SCHEME), fingerprint(key))
+
+
+def read_signer_id(certificate: x509.Certificate) -> str:
+    """Return the voter that owns an intermediate. Raises `CertificateError` for other kinds."""
+    names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    name = str(names[0].value) if names else ""
+    if not _is_authority(certificate) or not name.startswith(_SIGNER_PREFIX):
+        raise CertificateError("The certificate is not a voter's signing certificate.")
+    return name.removeprefix(_SIGNER_PREFIX)
+
+
+def _is_authority(certificate: x509.Certificate) -> bool:
+    try:
+        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+        return False
 
 
 def is_node_certificate(certificate: x509.Certificate) -> bool:
@@ -249,6 +266,14 @@ def read_certificates(pem: bytes) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:
         raise CertificateError("Cannot parse the certificate.") from error
+
+
+def read_root(pem: bytes) -> x509.Certificate:
+    """Parse a PEM root certificate. Raises `CertificateError` for any other certificate."""
+    root = read_certificates(pem)[0]
+    if root.subject != root.issuer or not _is_authority(root):
+        raise CertificateError("The certificate is not a root certificate.")
+    return root
 
 
 def create_tls_context(

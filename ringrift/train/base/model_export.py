@@ -26,6 +26,7 @@ from ringrift.train.base.header import (
     remove_export_entry,
 )
 from ringrift.wire.decoding import convert
+from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import RatingView
 
@@ -60,6 +61,7 @@ class ExportMetadata(msgspec.Struct, frozen=True, kw_only=True):
         anchor: The baseline that fixes the rating scale.
         anchor_elo: The anchor's rating.
         certificate: The signed evidence for its promotion, or None if it is uncertified.
+        endorsement: A voter's signature of that evidence under the cluster root, if there is one.
     """
 
     sha256: str
@@ -72,6 +74,7 @@ class ExportMetadata(msgspec.Struct, frozen=True, kw_only=True):
     anchor: str
     anchor_elo: float
     certificate: Certificate | None = None
+    endorsement: Endorsement | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,10 +3,13 @@
 import random
 from collections.abc import Iterable, Sequence
 
+from msgspec.structs import replace
+
 from ringrift.train.stats.panel.evidence import collect_evidence
+from ringrift.train.stats.panel.minimum_terms import list_weak_terms, raise_to_minimum
 from ringrift.train.stats.panel.plan import plan_stage
-from ringrift.train.stats.panel.verdict import assess_evidence
-from ringrift.wire.panels import Certificate, Evidence, Stage, Terms, Vote
+from ringrift.train.stats.panel.verdict import assess_evidence, find_next_opponent
+from ringrift.wire.panels import MIN_PANEL_SIZE, Certificate, Evidence, Stage, Terms, Vote
 from ringrift.wire.signing import SigningKey
 from ringrift.wire.votes import CertificateError, sign_vote, verify_votes
 
@@ -39,14 +42,18 @@ def vote_on_promotion(proposal: Evidence, stages: Sequence[Stage], key: SigningK
 def verify_certificate(certificate: Certificate) -> None:
     """Check a certificate's signatures, and that its evidence passes the promotion test.
 
-    This does not show that the keys belong to a particular cluster. Compare them with the
-    `panel_key` of that cluster's members.
+    The evidence must pass under the certificate's own terms and under the minimum terms. This does
+    not show that the keys belong to a particular cluster; `verify_promotion` does.
 
     Raises:
         CertificateError: The certificate is invalid.
     """
     verify_votes(certificate)
     evidence, terms = certificate.evidence, certificate.evidence.terms
+    if len(terms.members) < MIN_PANEL_SIZE:
+        raise CertificateError(
+            f"The panel has {len(terms.members)} members; expected at least {MIN_PANEL_SIZE}."
+        )
     histograms = [totals.histogram for totals in evidence.matches] + [terms.champion_baseline]
     reporters = [(totals.member, totals.opponent) for totals in evidence.matches]
     if (
@@ -57,6 +64,20 @@ def verify_certificate(certificate: Certificate) -> None:
         raise CertificateError("The evidence does not fit the panel and its game configuration.")
     if not evidence.disputed and not evidence.replayed:
         raise CertificateError("The evidence was not audited.")
+    if (failure := _find_failure(evidence)) is not None:
+        raise CertificateError(f"The evidence fails the promotion test: {failure}")
+    if (failure := _find_failure(replace(evidence, terms=raise_to_minimum(terms)))) is not None:
+        raise CertificateError(
+            f"Its terms are weaker than the minimum: {', '.join(list_weak_terms(terms))}. Under "
+            f"the minimum terms, the evidence fails the promotion test: {failure}"
+        )
+
+
+def _find_failure(evidence: Evidence) -> str | None:
+    """Return why the evidence does not justify a promotion, or None if it does."""
+    # The verdict alone does not always require the heuristic match, but every panel plays it.
+    if (opponent := find_next_opponent(evidence)) is not None:
+        name = "the champion" if opponent == evidence.terms.champion else opponent
+        return f"too few games against {name}."
     verdict = assess_evidence(evidence)
-    if verdict.decision != "promoted":
-        raise CertificateError(f"The evidence fails the promotion test: {verdict.summarize()}")
+    return None if verdict.decision == "promoted" else verdict.summarize()
