@@ -23,9 +23,11 @@ from transcript import Scenario, Transcript, render
 from ringrift.consensus import Evidence, PanelMember, SigningKey, Task, TaskResult, Terms
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
+from ringrift.node.state.evidence_files import encode_evidence_file, hash_evidence_file
 from ringrift.node.state.members import Reach, Role
 from ringrift.node.state.models import Check, Verdict
 from ringrift.node.state.work import EvaluationWork, Needs, Payload, TransferOutcome, TransferWork
+from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import Event
 from ringrift.wire.job import ShardQuality
 from ringrift.wire.votes import sign_vote
@@ -583,6 +585,37 @@ def repeated_format_and_revoked_id(log: Transcript) -> None:
     log.do(c.RevokeMember(member="m", by="n"))
     log.do(c.CreateToken(token=sha(1), role="node", lifetime_s=9, member="m", by="n"))
     log.do(c.AdmitMember(token=sha(1), member="m", name="m", key=sha(2), by="n"))
+
+
+@since(15)
+def endorsements_and_evidence_files(log: Transcript) -> None:
+    keys = {node: SigningKey(node.encode()) for node in ("n", "m", "o")}
+    for node, key in keys.items():
+        log.join(node, panel_key=key.public_key)
+    members = tuple(PanelMember(node=node, key=key.public_key) for node, key in keys.items())
+    terms = Terms(config=CONFIG, candidate=A, champion=None, seed="5" * 32, members=members)
+    evidence = Evidence(terms=terms, matches=())
+    votes = tuple(sign_vote(evidence, key, approve=True) for key in keys.values())
+    endorsement = Endorsement(voter="n", root=sha(1), signed_at=1, signer=b"S", signature=b"s")
+
+    def register(*models: str) -> str:
+        file = hash_evidence_file(encode_evidence_file(log.state.models, models))
+        log.do(c.RegisterEvidenceFile(file=file, node="n", models=models))
+        return file
+
+    publish(log, A)
+    register(A)
+    log.do(c.EndorsePromotion(model=A, endorsement=endorsement))
+    log.do(c.OpenPanel(terms=terms))
+    log.do(c.ProposePromotion(evidence=evidence))
+    promotion = promote(A, against=None)
+    log.do(replace(promotion, verdict=promotion.verdict.with_evidence(evidence, votes)))
+    outdated = register(A)
+    log.do(c.EndorsePromotion(model=A, endorsement=endorsement))
+    log.do(c.CompactModels(file=outdated))
+    file = register(A)
+    log.do(c.ReportFiles(node="m", has=(file,)))
+    log.twice(c.CompactModels(file=file))
 
 
 def record() -> None:

@@ -2,8 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 
-from msgspec import UNSET
-
 from ringrift.node.state.models import Model
 from ringrift.node.state.panels import Panel
 from ringrift.train.stats.panel.evidence import collect_evidence
@@ -22,7 +20,7 @@ def build_panel_view(
         idle: PanelPhase = "waiting" if panel.proposal is None else "vote"
         phase = idle if panel.current is None else panel.current.kind
         return _describe(evidence, panel.votes, phase, names)
-    if model.verdict is None or model.verdict.evidence is UNSET:
+    if model.verdict is None or not model.verdict.evidence:
         return None
     return _describe(model.verdict.evidence, model.verdict.votes or (), "finished", names)
 

@@ -240,6 +240,7 @@ def retire_models(tables: Tables, command: c.RetireModels, position: LogPosition
     in_use, _ = find_models_in_use(tables)
     old = set(command.models).difference(model.sha256 for model in in_use)
     removed = sum(tables.models.remove(sha256) for sha256 in sorted(old))
+    tables.models.remove_unused_evidence_files()
     return Effect(Done.of("models_retired", count=removed))
 
 
@@ -266,6 +267,9 @@ def _record_replica(tables: Tables, sha256: str, node: str, *, has: bool) -> Non
         tables.models.rows[sha256] = replace(
             model, copies=holders, state_copies=model.state_holders
         )
+    elif (file := tables.models.evidence_files.get(sha256)) is not None:
+        holders = _update_holders(tables, file.copies, node, has)
+        tables.models.evidence_files[sha256] = replace(file, copies=holders)
     elif (trained := tables.models.find_by_optimizer_state(sha256)) is not None:
         holders = _update_holders(tables, trained.state_holders, node, has)
         tables.models.rows[trained.sha256] = replace(

@@ -282,7 +282,7 @@ def validate_certificate(tables: Tables, candidate: str, verdict: Verdict) -> Re
     panel, evidence = tables.panels.find_open(candidate), verdict.evidence
     if panel is None and evidence is UNSET:
         return None
-    if panel is None or evidence is UNSET or evidence != panel.proposal:
+    if panel is None or not evidence or evidence != panel.proposal:
         return Refused.of("certificate_invalid", model=candidate[:12])
     try:
         verify_votes(Certificate(evidence=evidence, votes=verdict.votes or ()))

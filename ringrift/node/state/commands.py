@@ -28,6 +28,7 @@ from ringrift.node.state.models import Verdict
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import MAX_DEPENDENCIES, Count, Kind, Needs, Outcome, Payload
 from ringrift.wire.decoding import msgpack_decoder
+from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import MAX_EVENT_BYTES
 from ringrift.wire.job import ConfigName, Sha256
 from ringrift.wire.panels import (
@@ -482,6 +483,34 @@ class RetireModels(CommandBase, frozen=True, tag="retire_models"):
     models: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=512)]
 
 
+class EndorsePromotion(CommandBase, frozen=True, tag="endorse_promotion"):
+    """Add a voter's endorsement to a certified promotion, replacing any earlier one."""
+
+    model: Sha256
+    endorsement: Endorsement
+
+
+class RegisterEvidenceFile(CommandBase, frozen=True, tag="register_evidence_file"):
+    """Record that `node` has stored the verdicts of `models` in a file, which is then replicated.
+
+    It replaces any file whose models have not been compacted. Refused unless `file` is the hash of
+    the current verdicts.
+    """
+
+    file: Sha256
+    node: NodeId
+    models: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=512)]
+
+
+class CompactModels(CommandBase, frozen=True, tag="compact_models"):
+    """Remove from the model rows what an evidence file holds, and their obsolete replica lists.
+
+    If one of the verdicts has changed since the file was registered, the file is dropped instead.
+    """
+
+    file: Sha256
+
+
 class ReportFiles(CommandBase, frozen=True, tag="report_files"):
     """Report the files that a node has gained or lost. Unknown files are ignored."""
 
@@ -652,6 +681,9 @@ Command = (
     | ForgetShards
     | RetireShards
     | RetireModels
+    | EndorsePromotion
+    | RegisterEvidenceFile
+    | CompactModels
     | ReportFiles
     | SetGenerator
     | Promote

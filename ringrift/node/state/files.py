@@ -1,7 +1,7 @@
 """List the files that the cluster still needs and the nodes that hold them.
 
-These are the indexed shards, the models used for self-play, matches or rollback, and the
-optimizer states that training may resume from. All other files can be deleted.
+These are the indexed shards, the models used for self-play, matches or rollback, the optimizer
+states that training may resume from, and the evidence files. All other files can be deleted.
 """
 
 from collections import Counter
@@ -14,7 +14,7 @@ from ringrift.node.state.models import ConfigRow, Model, is_trusted
 from ringrift.node.state.tables import Tables
 from ringrift.node.state.work import EvaluationWork, TrainingWork, TransferWork
 
-FileKind = Literal["shard", "network", "optimiser"]
+FileKind = Literal["shard", "network", "optimiser", "evidence"]
 FORMER_CHAMPIONS, SPARE_PARENTS = 2, 2
 """Models kept per configuration: former champions for rollback, and recent training parents."""
 RATING_OPPONENTS = 8
@@ -37,6 +37,8 @@ def iter_needed_files(tables: Tables) -> Iterator[NeededFile]:
     for model in resumable:
         if model.provenance.state is not None:
             yield NeededFile(model.provenance.state, "optimiser", model.state_holders)
+    for file in list(tables.models.evidence_files.values()):
+        yield NeededFile(file.sha256, "evidence", file.copies)
     for shard in list(tables.shards.rows.values()):
         yield NeededFile(shard.facts.sha256, "shard", shard.holders)
 

@@ -119,6 +119,12 @@ FROZEN_MATCHES = 15
 LARGE_QUEUES = 15
 """Allows 20,000 live items."""
 
+ENDORSEMENTS = 15
+"""Voters endorse promotion certificates under the cluster root."""
+
+EVIDENCE_FILES = 15
+"""The checks and evidence of old verdicts move from the state to replicated files."""
+
 NEWEST = 15
 """The newest format that this version supports."""
 
@@ -201,6 +207,12 @@ SINCE: dict[str, int] = {
     "abandonments": PANEL_REFILLS,
     "failures": PANEL_REFILLS,
     "tallies": PANEL_REFILLS,
+    "EndorsePromotion": ENDORSEMENTS,
+    "Verdict.endorsement": ENDORSEMENTS,
+    "CompactModels": EVIDENCE_FILES,
+    "RegisterEvidenceFile": EVIDENCE_FILES,
+    "Verdict.archived": EVIDENCE_FILES,
+    "evidence_files": EVIDENCE_FILES,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

@@ -24,6 +24,7 @@ from ringrift.node.state.work import (
     EvaluationOutcome,
     TrainingOutcome,
 )
+from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.events import (
     AnyEvent,
     ConfigModeChanged,
@@ -53,6 +54,22 @@ class Check(msgspec.Struct, frozen=True, gc=False, array_like=True):
     passed: bool | None
 
 
+class ArchivedDetails(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """What remains of a verdict's checks and evidence once they have moved to an evidence file.
+
+    Attributes:
+        file: The hash of the evidence file.
+        attempt: `Terms.attempt` of its panel, or 0 if it had none.
+        members: The size of its panel.
+        approvals: The approvals in its certificate, or 0 if it has none.
+    """
+
+    file: Sha256
+    attempt: Count
+    members: Count
+    approvals: Count
+
+
 class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The decision on a candidate.
 
@@ -61,6 +78,9 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
         nodes: The number of nodes whose games it rests on, or 0 if that is unknown (format 14).
         evidence: The results of its panel, if it had one (format 14).
         votes: The panel's votes on a promotion. With `evidence`, they form its certificate.
+        endorsement: A voter's signature of the certificate's evidence (format 15).
+        archived: Set once `checks`, `evidence`, `votes` and `endorsement` have moved to an evidence
+            file, which leaves them empty (format 15).
     """
 
     decision: Decision
@@ -69,18 +89,55 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
     reason: Annotated[str, msgspec.Meta(max_length=500)] | Message
     rolled_back: bool | UnsetType = UNSET
     nodes: Count | UnsetType = UNSET
-    evidence: Evidence | UnsetType = UNSET
+    evidence: Evidence | UnsetType | None = UNSET
     votes: Votes | UnsetType = UNSET
+    endorsement: Endorsement | UnsetType | None = UNSET
+    archived: ArchivedDetails | UnsetType = UNSET
 
     def with_evidence(self, evidence: Evidence, votes: Votes = ()) -> "Verdict":
         """Return a copy that rests on a panel's results."""
         nodes = {totals.member for totals in evidence.matches} - {*evidence.excluded}
         return replace(self, rolled_back=False, nodes=len(nodes), evidence=evidence, votes=votes)
 
+    def without_details(self, file: str) -> "Verdict":
+        """Return a copy that refers to an evidence file for its checks and evidence."""
+        terms = self.evidence.terms if self.evidence else None
+        votes = () if self.certificate is None else self.certificate.votes
+        archived = ArchivedDetails(
+            file,
+            attempt=0 if terms is None else terms.attempt,
+            members=0 if terms is None else len(terms.members),
+            approvals=len({vote.member for vote in votes if vote.approve}),
+        )
+        return replace(
+            self,
+            checks=(),
+            rolled_back=self.rolled_back is True,
+            nodes=self.nodes or 0,
+            evidence=None,
+            votes=(),
+            endorsement=None,
+            archived=archived,
+        )
+
+    def count_panel_attempts(self, champion: str | None) -> int | None:
+        """Return how many tests its panel had started against `champion`, if it had such a panel."""
+        if self.evidence:
+            terms = self.evidence.terms
+            return terms.attempt if terms.champion == champion else None
+        if self.archived and self.archived.members and self.against == champion:
+            return self.archived.attempt
+        return None
+
+    @property
+    def has_details(self) -> bool:
+        """Whether it holds checks or evidence."""
+        return bool(self.checks or self.evidence)
+
     @property
     def certificate(self) -> Certificate | None:
-        """The certificate of a promotion that a panel approved."""
-        if self.decision != "promoted" or self.evidence is UNSET or not self.votes:
+        """The certificate of a promotion that a panel approved, unless it has been archived."""
+        if self.decision != "promoted" or not self.evidence or not self.votes:
             return None
         return Certificate(evidence=self.evidence, votes=self.votes)
 
@@ -176,6 +233,20 @@ class Model(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         return (self.maker,) if self.state_copies is UNSET else self.state_copies
 
 
+class EvidenceFile(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """A replicated file that holds the complete verdicts of old models (format 15).
+
+    Attributes:
+        copies: The nodes that have reported holding it.
+        pending: Its models, until their rows have been compacted.
+    """
+
+    sha256: Sha256
+    bytes: Count
+    copies: tuple[str, ...]
+    pending: tuple[Sha256, ...]
+
+
 def list_eligible_models(models: list[Model], row: "ConfigRow") -> list[Model]:
     """Return the models that are eligible as self-play model and training parent.
 
@@ -198,6 +269,7 @@ class Models:
 
     def __init__(self) -> None:
         self.rows: Table[str, Model] = Table("models")
+        self.evidence_files: Table[str, EvidenceFile] = Table("evidence_files")
         self._by_config: dict[str, list[tuple[int, str]]] = {}
         self._by_verdict: dict[tuple[str, Decision | None], list[tuple[int, str]]] = {}
         self._by_optimizer_state: dict[str, str] = {}
@@ -238,6 +310,18 @@ class Models:
     def find_by_optimizer_state(self, sha256: str) -> Model | None:
         """Return the model whose optimizer state has this hash."""
         return self.rows.get(self._by_optimizer_state.get(sha256, ""))
+
+    def find_pending_evidence_file(self) -> EvidenceFile | None:
+        """Return the evidence file whose models have yet to be compacted. There is at most one."""
+        return next((file for file in self.evidence_files.values() if file.pending), None)
+
+    def remove_unused_evidence_files(self) -> None:
+        """Forget the evidence files to which no verdict refers."""
+        verdicts = (model.verdict for model in self.rows.values())
+        used = {verdict.archived.file for verdict in verdicts if verdict and verdict.archived}
+        for file in list(self.evidence_files.values()):
+            if not file.pending and file.sha256 not in used:
+                del self.evidence_files[file.sha256]
 
     def index_row(self, model: Model) -> None:
         """Add a newly inserted row to the secondary indexes."""

@@ -21,7 +21,7 @@ from ringrift.node.state import tables as checks
 from ringrift.node.state.charter import AuditLine, ClusterParameters, Session, SharedSetting
 from ringrift.node.state.failures import FailureStreak
 from ringrift.node.state.members import Member
-from ringrift.node.state.models import ConfigRow, Model
+from ringrift.node.state.models import ConfigRow, EvidenceFile, Model
 from ringrift.node.state.panels import Abandonments, Panel
 from ringrift.node.state.shards import Retired, Shard, Totals
 from ringrift.node.state.table import Table, encode_row, fingerprint_row
@@ -53,6 +53,7 @@ _ROW_TYPES: dict[str, Any] = {
     "abandonments": tuple[str, Abandonments],
     "tallies": tuple[str, UncertifiedTest],
     "failures": tuple[str, dict[Kind, FailureStreak]],
+    "evidence_files": tuple[str, EvidenceFile],
 }
 """Row types in snapshot order. A table precedes the tables that refer to it."""
 
@@ -127,6 +128,7 @@ def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
         tables.panels.abandonments,
         tables.tallies.rows,
         tables.failures.rows,
+        tables.models.evidence_files,
     )
     return {table.name: table for table in ordered}
 

@@ -30,6 +30,7 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from ringrift.node.state import (
+    apply_evidence,
     apply_files,
     apply_members,
     apply_models,
@@ -102,6 +103,9 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.ForgetShards: apply_files.forget_shards,
     c.RetireShards: apply_files.retire_shards,
     c.RetireModels: apply_files.retire_models,
+    c.EndorsePromotion: apply_evidence.endorse_promotion,
+    c.RegisterEvidenceFile: apply_evidence.register_evidence_file,
+    c.CompactModels: apply_evidence.compact_models,
     c.ReportFiles: apply_files.report_files,
     c.SetGenerator: apply_models.set_generator,
     c.Promote: apply_models.promote,
@@ -332,6 +336,10 @@ class ClusterState:
     def needed_files(self) -> Iterator[NeededFile]:
         """Iterate over the files that the cluster still needs, with their holders."""
         return files.iter_needed_files(self._tables)
+
+    def list_models_in_use(self) -> list[Model]:
+        """Return the models whose weights the cluster still needs."""
+        return files.find_models_in_use(self._tables)[0]
 
     def available_models(self, unreachable: AbstractSet[str]) -> AbstractSet[str]:
         """Return the hashes of retained models that have a reachable replica."""
