@@ -104,9 +104,10 @@ def _read_root(path: Path) -> bytes:
     from ringrift.node.runtime.directory import NodePaths
     from ringrift.wire.join import PREFIX, read_token
 
-    if str(path).startswith(PREFIX) and not os.path.exists(path):
+    exists = os.access(path, os.F_OK)  # Tolerates invalid names.
+    if not exists and str(path).lower().startswith(PREFIX):
         fail("--root takes a file. Save the join token in one, because it contains a secret", 2)
-    if os.path.isdir(path):
+    if exists and path.is_dir():
         path = NodePaths(path).tls / "root.pem"
     try:
         pem = read_bounded(path, MAX_ROOT_BYTES)

@@ -105,7 +105,9 @@ def forge_endorsements() -> dict:
         ),
         "expired when signed": endorse(at=CREATED + dt.timedelta(days=2)),
         "other terms": endorse(replace(EVIDENCE, terms=replace(TERMS, seed="1" * 32))),
-        "other members": endorse(replace(EVIDENCE, terms=replace(TERMS, members=TERMS.members[1:]))),
+        "other members": endorse(
+            replace(EVIDENCE, terms=replace(TERMS, members=TERMS.members[1:]))
+        ),
         "other results": endorse(replace(EVIDENCE, replayed=EVIDENCE.replayed + 1)),
         "edited time": replace(genuine, signed_at=genuine.signed_at + 1),
         "edited voter": replace(genuine, voter="w"),
@@ -180,7 +182,9 @@ def build_first_promotion(matches: dict, distinct: float = 1.0, **terms) -> Cert
         )
         for opponent, histogram in matches.items()
     )
-    return certify(Evidence(terms=replace(TERMS, champion=None, **terms), matches=totals, replayed=1))
+    return certify(
+        Evidence(terms=replace(TERMS, champion=None, **terms), matches=totals, replayed=1)
+    )
 
 
 def test_signers_cannot_choose_their_own_test(tmp_path: Path) -> None:
@@ -201,7 +205,9 @@ def test_signers_cannot_choose_their_own_test(tmp_path: Path) -> None:
     [
         (build_first_promotion({"random-1": (0, 0, 20)}), "heuristic-2"),
         (
-            build_first_promotion({"heuristic-2": (0, 9, 11), "random-1": (0, 0, 20)}, 0.5, distinct_share=0.1),
+            build_first_promotion(
+                {"heuristic-2": (0, 9, 11), "random-1": (0, 0, 20)}, 0.5, distinct_share=0.1
+            ),
             "distinct_share",
         ),
         (

@@ -1,6 +1,5 @@
 """Decide which promotions need an endorsement, and which verdicts move to an evidence file."""
 
-
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from itertools import islice

@@ -121,7 +121,7 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, array_like=True):
         )
 
     def count_panel_attempts(self, champion: str | None) -> int | None:
-        """Return how many tests its panel had started against `champion`, if it had such a panel."""
+        """Return the tests that it used against `champion`, or None without such a panel."""
         if self.evidence:
             terms = self.evidence.terms
             return terms.attempt if terms.champion == champion else None
