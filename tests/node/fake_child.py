@@ -27,6 +27,9 @@ def on_term(*_: object) -> None:
 def emit(**line: object) -> None:
     if sys.argv[1] == f"overflow {line['line']}":
         line.get("result", line)["decisions"] = 2**63 - 1
+    if sys.argv[1] == f"impossible {line['line']}":
+        report = line.get("result", line)
+        report["distinct_games" if "distinct_games" in report else "decisions"] = 2**53
     sys.stdout.write(json.dumps(line) + "\n")
     sys.stdout.flush()
 
@@ -111,10 +114,11 @@ def run_training(spec: dict, pace_s: float) -> None:
         return
     path, sha256, size = write_output(Path(spec["out_dir"]), build_weights(spec), ".safetensors")
     state = write_output(Path(spec["out_dir"]), os.urandom(64), ".state")
+    reuse = min(1.0, spec["max_reuse"])
     result = {
         "of": "training", "path": path, "sha256": sha256, "bytes": size,
         "dataset_sha256": hashlib.sha256(b"dataset").hexdigest(), "rows": max(1, spec["new_rows"]),
-        "rows_drawn": spec["new_rows"], "steps": 10 * spec["threads"], "reuse": 1.0,
+        "rows_drawn": int(reuse * spec["new_rows"]), "steps": 10 * spec["threads"], "reuse": reuse,
         "policy_loss": 2.0, "value_loss": 0.6, "holdout_policy_loss": None,
         "holdout_value_loss": None, "parameters_changed": spec["learning_rate"] > 0, "seconds": 0.1,
         "state_path": state[0], "state_sha256": state[1], "state_bytes": state[2],

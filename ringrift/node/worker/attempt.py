@@ -38,6 +38,7 @@ from ringrift.node.state.formats import (
     LOST_FILES,
     REPLICA_TRACKING,
 )
+from ringrift.node.state.reports import Violation, check_outcome, check_shard
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import Item, Payload, SelfplayWork
 from ringrift.node.worker.admission import Slots
@@ -412,7 +413,7 @@ class Attempt:
             raise JobError(f"shard was written to {path.parent}, outside the output directory")
         facts = await self._blocking(partial(add_shard_metrics, facts, path, self._state_format))
         command = RegisterShard(item=self.item.id, claim=self.claim, shard=facts)
-        _check_bounds(command)
+        _require_valid(command, check_shard(facts, self.item.payload))
         await self._store_file(path, line.sha256, line.bytes)
         result = None
         with self._context.clock.move_on_after(REGISTER_TIMEOUT_S):
@@ -460,7 +461,7 @@ class Attempt:
         )
         outcome = await self._blocking(partial(self.handler.validate_result, job, result, context))
         command = CompleteWork(item=self.item.id, claim=self.claim, outcome=outcome)
-        _check_bounds(command)
+        _require_valid(command, check_outcome(self.item, outcome))
         for path, sha256, size in self.handler.list_outputs(result):
             await self._store_file(self.claim_dir.out / Path(path).name, sha256, size)
             await self._workspace.publish(sha256)
@@ -485,8 +486,10 @@ class Attempt:
         return checkpoint.sha256
 
 
-def _check_bounds(command: RegisterShard | CompleteWork) -> None:
-    """Raise `JobError` if the job reported a value that the Raft log does not accept."""
+def _require_valid(command: RegisterShard | CompleteWork, violation: Violation | None) -> None:
+    """Raise `JobError` for an impossible value, or one that the Raft log does not accept."""
+    if violation is not None:
+        raise JobError(str(violation.reason))
     try:
         encode_command(command)
     except CommandError as error:

@@ -32,6 +32,7 @@ from ringrift.node.runtime.loops import Loop
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
 from ringrift.node.state.formats import LEARNING_CONTROLS, SHARD_QUALITY, encode
+from ringrift.node.state.reports import check_shard
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Item
@@ -305,9 +306,12 @@ def read_shard_facts(path: Path) -> ShardFacts:
     )
     # Round-trip the metadata to enforce the same bounds as the Raft log.
     try:
-        return msgpack_decoder(ShardFacts).decode(encode(facts))
+        msgpack_decoder(ShardFacts).decode(encode(facts))
     except msgspec.ValidationError as error:
         raise RecordError(f"shard {path} has invalid metadata: {error}") from error
+    if (violation := check_shard(facts)) is not None:
+        raise RecordError(f"shard {path} has invalid metadata: {violation}")
+    return facts
 
 
 def add_shard_metrics(facts: ShardFacts, path: Path, state_format: int) -> ShardFacts:
@@ -404,7 +408,13 @@ class JobRecovery:
             log.warning("recovered shard is too old to register", shard=path.stem)
             await self._blocking(path.unlink)
             return 0
-        facts = await self._blocking(partial(add_shard_metrics, facts, path, self._state_format()))
+        measured = await self._blocking(
+            partial(add_shard_metrics, facts, path, self._state_format())
+        )
+        if (violation := check_shard(measured)) is None:
+            facts = measured
+        else:
+            log.warning("ignoring the invalid metrics of a recovered shard", reason=str(violation))
         await self._blocking(lambda: self._workspace.blobs.add(path, facts.sha256, facts.bytes))
         await self._workspace.publish(facts.sha256)
         command = RegisterShard(item=claim_dir.item, claim=claim_dir.claim, shard=facts)

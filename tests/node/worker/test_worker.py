@@ -173,6 +173,21 @@ async def test_out_of_range_result_fails_attempt(tmp_path: Path, kind: str) -> N
         assert "invalid result" in (node.item(item).error or "")
 
 
+@pytest.mark.parametrize("kind", ["shard", "finished"])
+async def test_impossible_report_fails_the_attempt_and_keeps_its_games(
+    tmp_path: Path, kind: str
+) -> None:
+    async with open_node(tmp_path) as node:
+        item = await node.queue(max_attempts=1)
+        async with node.run_worker(node.worker(f"impossible {kind}", 0.0)):
+            await node.wait_until(lambda: node.item(item).state == "failed")
+            await node.wait_until(lambda: not list((tmp_path / "work").iterdir()))
+        assert f"decisions is {2**53}, expected 0 to " in node.item(item).error
+        totals = node.state.shards.totals_for("hex8_2p")
+        assert totals.games == 8 if kind == "finished" else totals.games >= 4
+        assert totals.decisions < 1_000
+
+
 async def test_killed_job_is_retried(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         item = await node.queue(games=4_000)
