@@ -10,9 +10,15 @@ from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.state.formats import FormatError
-from ringrift.wire.views import MetricValue
+from ringrift.wire.views import Advice, FixStep, MetricValue
 
 REPORT_INTERVAL_S = 1.0
+SNAPSHOT_ADVICE = Advice(
+    kind="snapshot_unreadable",
+    what="its snapshots cannot be read back",
+    so="the Raft log grows until a snapshot succeeds",
+    fix=(FixStep(text="Check the node's disk and memory", command=("doctor",)),),
+)
 
 
 class ReplicaRunner:
@@ -56,6 +62,8 @@ class ReplicaRunner:
             reporter.report(
                 metrics, "the disk is full, so the Raft log cannot be written", healthy=False
             )
+        elif replica.snapshot_error is not None:
+            reporter.report(metrics, replica.snapshot_error, healthy=False, advice=SNAPSHOT_ADVICE)
         else:
             reporter.report(metrics, "voting")
 

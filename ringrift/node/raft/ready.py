@@ -368,9 +368,13 @@ class FetchedChunk:
 
 @dataclass(frozen=True, slots=True)
 class StoreFailed:
-    """The result of `StoreChunk` on a full disk. The partial snapshot has been deleted."""
+    """The result of a failed `StoreChunk`. The partial snapshot has been deleted.
+
+    `unreadable` says why the snapshot could not be read back, or is None if the disk was full.
+    """
 
     store: StoreChunk
+    unreadable: str | None = None
 
 
 DiskResult = WriteLog | StoreChunk | CompactLog | FetchedChunk | StoreFailed

@@ -32,6 +32,7 @@ from ringrift.node.raft.log import (
     read_record,
 )
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
+from ringrift.node.raft.replica import DiscardedRows
 from ringrift.node.runtime.disk import TEMP_SUFFIX, Disk, DiskFullError, write_atomically
 from ringrift.node.state.commands import ChangeVoters, encode_command
 from ringrift.node.state.snapshot import MAX_CHUNK_BYTES, Loader, SnapshotError
@@ -120,23 +121,42 @@ def snapshot_name(index: int) -> str:
 class SnapshotWriter:
     """A writer for one snapshot file. Call `add` for each chunk in order, then `commit`.
 
-    After a DiskFullError, the only valid call is `discard`.
+    After a DiskFullError or SnapshotError, the only valid call is `discard`.
     """
 
-    def __init__(self, disk: Disk, index: int) -> None:
-        """Start a snapshot, discarding any partial file for the same index."""
+    def __init__(self, disk: Disk, index: int, loader: Loader | None = None) -> None:
+        """Start a snapshot, discarding any partial file for the same index.
+
+        Each chunk is read back into `loader`, if given, as soon as it is written. Reading the whole
+        file at the end would delay the log's writes by seconds.
+        """
         self.index = index
         self.chunks = 0
         self._disk = disk
         self._name = snapshot_name(index) + TEMP_SUFFIX
+        self._loader = loader
+        self._size = 0
         self.discard()
 
     def add(self, chunk: bytes) -> None:
-        self._disk.append(self._name, len(chunk).to_bytes(4, "big") + chunk)
+        prefix = len(chunk).to_bytes(4, "big")
+        self._disk.append(self._name, prefix + chunk)
+        if self._loader is not None:
+            written = self._disk.read(self._name, self._size)
+            if not written.startswith(prefix):
+                raise SnapshotError(f"Chunk {self.chunks} of the snapshot has a damaged length.")
+            self._loader.feed(written[len(prefix) :])
+        self._size += len(prefix) + len(chunk)
         self.chunks += 1
 
     def commit(self) -> None:
         """Sync the snapshot, rename it into place and delete all but the two newest."""
+        if self._loader is not None:
+            rows = DiscardedRows(ClusterState.from_snapshot(self._loader))
+            self._loader = None
+            # Freeing all rows in one step would hold the GIL, and so block the event loop.
+            while rows:
+                rows.free_batch()
         self._disk.fsync(self._name)
         self._disk.rename(self._name, self._name.removesuffix(TEMP_SUFFIX))
         self._disk.fsync_dir()
@@ -258,7 +278,9 @@ class Storage:
         """
         self._save_vote(replace(self._vote, sealed=self._log.synced_index))
 
-    def store_chunk(self, index: int, number: int, chunk: bytes, *, final: bool) -> bool:
+    def store_chunk(
+        self, index: int, number: int, chunk: bytes, *, final: bool, read_back: bool = False
+    ) -> bool:
         """Store chunk `number` of the local or received snapshot that ends at `index`.
 
         Chunk 0 starts a new snapshot and discards any unfinished one. The final chunk makes it
@@ -267,10 +289,15 @@ class Storage:
 
         Returns:
             False if the disk filled up on this or an earlier chunk. The partial file is deleted.
+
+        Raises:
+            SnapshotError: `read_back` was set for chunk 0, and the file does not load. It is
+                deleted, and the earlier snapshots are kept.
         """
         if number == 0:
             self._discard_partial_snapshot()
-            self._writer = SnapshotWriter(self._disk, index)
+            loader = Loader(self._vote.incarnation) if read_back else None
+            self._writer = SnapshotWriter(self._disk, index, loader)
         writer = self._writer
         if writer is None or (writer.index, writer.chunks) != (index, number):
             return False
@@ -281,6 +308,9 @@ class Storage:
         except DiskFullError:
             self._discard_partial_snapshot()
             return False
+        except SnapshotError:
+            self._discard_partial_snapshot()
+            raise
         if final:
             self._writer = None
             self._readers.pop(index, None)

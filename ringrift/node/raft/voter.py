@@ -50,7 +50,7 @@ from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.disk import Disk, DiskFullError
 from ringrift.node.state import formats
 from ringrift.node.state.commands import ChangeVoters, Command, encode_command
-from ringrift.node.state.snapshot import Loader
+from ringrift.node.state.snapshot import Loader, SnapshotError
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import NO_SESSION, Append, RaftMessage, Voters, has_contiguous_entries
 
@@ -100,7 +100,14 @@ class DiskWriter:
             case WriteLog(ready=ready):
                 self._storage.write(ready)
             case StoreChunk(index=index, number=number, data=data, final=final):
-                if not self._storage.store_chunk(index, number, data, final=final):
+                try:
+                    # A received snapshot has already been loaded from the same bytes.
+                    stored = self._storage.store_chunk(
+                        index, number, data, final=final, read_back=not task.received
+                    )
+                except SnapshotError as error:
+                    return StoreFailed(task, str(error))
+                if not stored:
                     return StoreFailed(task)
             case FetchChunk(index=index, number=number):
                 return FetchedChunk(task, self._storage.read_chunk(index, number))
@@ -241,6 +248,11 @@ class Voter(Replica):
     def voters(self) -> Voters:
         """The voters in the latest configuration, committed or not."""
         return self._core.raft.log.voters
+
+    @property
+    def snapshot_error(self) -> str | None:
+        """Why the latest snapshot could not be read back, or None if it could."""
+        return self._core.snapshot_error
 
     async def commit(self, session: int, seq: int, command: Command) -> CommitResult:
         formats.require(command, self.state.charter.current.format)

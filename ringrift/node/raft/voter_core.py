@@ -46,7 +46,7 @@ class SnapshotPolicy:
         entries: Take a snapshot after this many applied entries.
         bytes: Take a snapshot after this many bytes of commands.
         trailing_entries: Entries kept in memory before the snapshot, for lagging followers.
-        retry_s: Seconds to wait after a snapshot fails because the disk is full.
+        retry_s: Seconds to wait after a snapshot could not be written or read back.
     """
 
     entries: int = 5_000
@@ -138,6 +138,7 @@ class VoterCore:
         self._loader = Loader(cluster_id)
         self._loaded: tuple[str, SnapshotChunk, ClusterState] | None = None
         self._discarded = DiscardedRows()
+        self.snapshot_error: str | None = None
 
     @property
     def next_tick(self) -> float:
@@ -184,8 +185,8 @@ class VoterCore:
                     self._step.send.extend(ready.send_durable)
                 case StoreChunk():
                     self._on_chunk_stored(result)
-                case StoreFailed(store=store):
-                    self._on_store_failed(store, now)
+                case StoreFailed():
+                    self._on_store_failed(result, now)
                 case CompactLog(through=through):
                     self.raft.compact(through)
                 case FetchedChunk(fetch=fetch, data=data):
@@ -279,17 +280,26 @@ class VoterCore:
             return  # superseded by a snapshot from the leader
         elif task.final:
             self._local_chunks = None
+            self.snapshot_error = None
             self._snapshot = SnapshotInfo(task.index, task.number + 1)
             self._step.disk_tasks.append(CompactLog(task.index - self._policy.trailing_entries))
         elif task.number == self._local_chunk_count - 1:
             self._store_next_chunk()
 
-    def _on_store_failed(self, task: StoreChunk, now: float) -> None:
-        if task.received:
+    def _on_store_failed(self, failed: StoreFailed, now: float) -> None:
+        if failed.store.received:
             self._incoming.abort()
-        else:
-            self._local_chunks = None
-            self._no_snapshot_before = now + self._policy.retry_s
+            return
+        self._local_chunks = None
+        self._no_snapshot_before = now + self._policy.retry_s
+        if failed.unreadable is not None:
+            self.snapshot_error = (
+                f"the snapshot at entry {failed.store.index} cannot be read back, so the Raft log "
+                f"is kept: {failed.unreadable}"
+            )
+            self._step.warnings.append(self.snapshot_error)
+            # A snapshot that was due to its size must stay due, or the error would linger.
+            self._bytes_since_snapshot = self._policy.bytes
 
     # Sending snapshots.
 

@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable
 from typing import TypeVar
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -15,12 +16,15 @@ from replacing import ConstantPatcher
 from single_voter import open_single_voter
 from trio.testing import MockClock
 
+from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.proposer import Proposer, SessionLostError
 from ringrift.node.raft.replica import CommitResult, FeedBehindError, ReplicaStoppedError
 from ringrift.node.raft.voter import Limits, Voter
 from ringrift.node.raft.voter_core import SnapshotPolicy
+from ringrift.node.replica_runner import ReplicaRunner
 from ringrift.node.runtime.disk import Disk
+from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.sim.disk import DiskHandle, MemoryDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.charter import WINDOW
@@ -418,3 +422,57 @@ async def test_command_that_needs_a_newer_state_format_is_rejected(
         await session.propose(c.RaiseFormat(format=2, by="n"))
         assert isinstance((await session.propose(ADD)).result, Queued)
         nursery.cancel_scope.cancel()
+
+
+class SnapshotCorruptingDisk(CountingDisk):
+    """A disk that silently flips a bit of each snapshot chunk while `corrupts` is set."""
+
+    corrupts = False
+
+    def append(self, name: str, data: bytes) -> None:
+        if self.corrupts and ".snap" in name:
+            data = data[:-1] + bytes([data[-1] ^ 1])
+        super().append(name, data)
+
+
+@pytest.mark.parametrize("fault", ["disk", "row"])
+async def test_unreadable_snapshot_keeps_the_log_and_is_reported(
+    autojump_clock: MockClock, fault: str
+) -> None:
+    disk = SnapshotCorruptingDisk()
+    replica = await open_voter(disk, snapshot_every=20, kept=5, segment_bytes=1_500)
+    runner = ReplicaRunner(replica, VirtualClock(), ExitRequest())
+    reporter = Mock(LoopReporter)
+
+    def list_files(suffix: str) -> list[str]:
+        return [name for name in disk.names() if name.endswith(suffix)]
+
+    async def write_entries() -> None:
+        for _ in range(60):
+            await session.propose(c.RestartNode(node="n", by="n"))
+        await trio.sleep(SnapshotPolicy().retry_s + 2)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(runner.loops[0].body, reporter)
+        session = await open_session(replica)
+        await write_entries()
+        snapshots = list_files(".snap")
+        first_segment = list_files(".log")[0]
+        configs = replica.state.configs.rows
+        row = configs[CONFIG]
+        if fault == "disk":
+            disk.corrupts = True
+        else:
+            configs[CONFIG] = replace(row, mode="undecodable")
+        await write_entries()
+        assert (list_files(".snap"), list_files(".log")[0]) == (snapshots, first_segment)
+        assert reporter.report.call_args.kwargs["healthy"] is False
+        assert reporter.report.call_args.kwargs["advice"].kind == "snapshot_unreadable"
+
+        disk.corrupts = False
+        configs[CONFIG] = row
+        await write_entries()
+        assert reporter.report.call_args.kwargs == {}
+        assert list_files(".log")[0] > first_segment
+        nursery.cancel_scope.cancel()
+    assert (await open_voter(disk)).state.digest() == replica.state.digest()
