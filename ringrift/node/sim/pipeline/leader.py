@@ -9,7 +9,7 @@ from ringrift.node.controllers import (
     build_controllers,
     create_lease_table,
 )
-from ringrift.node.pipeline.allocation import ShareAllocator, Shares
+from ringrift.node.pipeline.allocation import NO_SHARES, ShareAllocator, Shares
 from ringrift.node.raft.autopilot import LeadershipTransfer, plan_voter_change
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.state.results import Refused
@@ -18,6 +18,9 @@ from ringrift.wire.work_kinds import Kind
 
 MAX_RUNS_PER_STEP: Final = 50
 """A reactive controller runs until it is idle. The longest chain raises the format step by step."""
+MIN_POLL_INTERVAL_S: Final = 60.0
+"""Controllers that poll every second would take most of the simulation's time."""
+SHARES_INTERVAL_S: Final = 300.0
 MAX_REFUSED_S: Final = 600.0
 """Nothing races with a controller here, so refusals for this long will not end."""
 
@@ -36,13 +39,22 @@ class Leader:
         rng = random.Random(cluster.rng.getrandbits(64))
         self._controllers = build_controllers(cluster.settings, self._leases, rng)
         self._allocator = ShareAllocator()
-        self._due_at: dict[str, float] = {}
+        self._shares = NO_SHARES
+        self._shares_key: object = None
+        self._last_runs: dict[str, tuple[float, int]] = {}
         self._refused_since: dict[str, float] = {}
 
     def compute_shares(self) -> Shares:
+        """Return the self-play shares, refreshed periodically or when a configuration changes."""
         cluster = self._cluster
-        profile = cluster.settings.pipeline
-        return self._allocator.compute(cluster.state, profile, self.models, cluster.log.now_ms)
+        state = cluster.state
+        active = [name for name in state.configs.rows if state.configs.is_active(name)]
+        key = cluster.now // SHARES_INTERVAL_S, active
+        if key != self._shares_key:
+            self._shares_key = key
+            profile = cluster.settings.pipeline
+            self._shares = self._allocator.compute(state, profile, self.models, cluster.log.now_ms)
+        return self._shares
 
     def run_controllers(self, *, only_due: bool = True) -> None:
         """Renew the running nodes' leases, then run the controllers."""
@@ -52,9 +64,19 @@ class Leader:
                 self._leases.renew(cluster.log.term, cluster.state, node.name, claims, cluster.now)
         context = self._build_context()
         for controller in self._controllers:
-            if not only_due or cluster.now >= self._due_at.get(controller.name, 0.0):
-                self._due_at[controller.name] = cluster.now + controller.interval_s
+            if not only_due or self._is_due(controller):
                 self._run(controller, context)
+                self._last_runs[controller.name] = cluster.now, cluster.state.index
+
+    def _is_due(self, controller: Controller) -> bool:
+        cluster = self._cluster
+        if controller.name not in self._last_runs:
+            return True
+        ran_at, index = self._last_runs[controller.name]
+        if cluster.now - ran_at >= max(controller.interval_s, MIN_POLL_INTERVAL_S):
+            return True
+        is_urgent = controller.reactive and controller.interval_s < MIN_POLL_INTERVAL_S
+        return is_urgent and index != cluster.state.index
 
     def run_autopilot(self) -> str | None:
         """Change the voters if needed. Return the voter that should take over, if any."""

@@ -155,6 +155,8 @@ def _describe(command: c.Command, applied: Applied) -> str:
             detail = f"refused: {reason}"
         case c.Promote(model=model, verdict=verdict) | c.Reject(model=model, verdict=verdict), _:
             detail = f"{model[:8]} {verdict.decision}: {verdict.reason}"
+        case c.JoinMember(life=life), _:
+            detail = f"boot {life.boot}, format {life.supports}, {' '.join(life.abilities.kinds)}"
         case c.OpenPanel(terms=terms), _:
             detail = f"{terms.candidate[:8]} {' '.join(it.node for it in terms.members)}"
         case c.StartStage(candidate=model, number=number, kind=kind), _:

@@ -47,12 +47,12 @@ class Operator:
             self._release_nodes,
             self._create_token,
             self._import_games,
-            self._transfer_leadership,
         ]
         self._interval_s = 900.0
         if cluster.plan.scenario == "operator":
             self._interval_s = 180.0
             self._actions += [
+                self._transfer_leadership,
                 self._drain,
                 self._pause,
                 self._restart,

@@ -54,6 +54,7 @@ class Plan:
         first_format: The newest state format that the nodes support until `upgrade_at_s`.
         game_s: The duration of an evaluation game on the fastest worker.
         stay_s: The mean time until an honest worker is replaced, or None if workers stay.
+        term_s: The mean time until the leader crashes, or None if it never does.
         has_mixed_backends: Whether a replayed game can end differently on another worker.
         step_s: The interval at which the controllers and nodes act.
     """
@@ -66,6 +67,7 @@ class Plan:
     upgrade_at_s: float
     game_s: float
     stay_s: float | None
+    term_s: float | None
     has_mixed_backends: bool
     duration_s: float
     step_s: float
@@ -105,7 +107,9 @@ def generate_plan(seed: int, nodes: int | None, hours: int) -> Plan:
         upgrade_at_s=0.0 if first_format == NEWEST else rng.uniform(900, 1800),
         game_s=game_s,
         stay_s=stay_s,
+        # An election restarts the timer that ends a hung job.
+        term_s=None if scenario == "slow" else 3600.0,
         has_mixed_backends=rng.random() < 0.5,
         duration_s=3600.0 * hours,
-        step_s=30.0 if is_large else 15.0,
+        step_s=30.0 if is_large else 20.0,
     )

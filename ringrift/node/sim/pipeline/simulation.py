@@ -21,8 +21,7 @@ from ringrift.node.sim.simulation import SeedResult, build_seed_result
 from ringrift.node.sim.trace import Detail, Trace
 from ringrift.node.state.formats import NEWEST
 
-STEPS_PER_INSPECTION: Final = 40
-MEAN_TERM_S: Final = 3600.0
+STEPS_PER_INSPECTION: Final = 30
 LEADER_DOWNTIME_S: Final = 60.0
 OVERFILL_CHANCE: Final = 0.5
 """The share of `operator` seeds that end with more models than the registry keeps."""
@@ -123,8 +122,10 @@ class PipelineSimulation:
             worker.claim_work(len(workers), urgent)
 
     def _schedule_leader_crash(self) -> None:
-        term_s = LEADER_DOWNTIME_S + self.cluster.rng.expovariate(1 / MEAN_TERM_S)
-        self.cluster.events.call_later(term_s, self._crash_leader)
+        cluster = self.cluster
+        if cluster.plan.term_s is not None:
+            term_s = LEADER_DOWNTIME_S + cluster.rng.expovariate(1 / cluster.plan.term_s)
+            cluster.events.call_later(term_s, self._crash_leader)
 
     def _crash_leader(self) -> None:
         cluster = self.cluster
