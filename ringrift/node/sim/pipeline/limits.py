@@ -41,7 +41,7 @@ def _vary(value: Any, kind: inspect.Type, path: str) -> Iterator[tuple[str, Any]
             for length in (kind.min_length or 0, longest):
                 yield f"{path} has {length} items", items[:1] * length
         case _:
-            for limit in _list_scalar_limits(value, kind):
+            for limit in _list_scalar_limits(cast("object", value), kind):
                 yield f"{path}={str(limit)[:20]}", limit
 
 

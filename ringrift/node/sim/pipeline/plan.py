@@ -94,8 +94,9 @@ def generate_plan(seed: int, nodes: int | None, hours: int) -> Plan:
         # A test then lasts about as long as a worker stays.
         game_s = 1.5
         stay_s = 300.0
+    term_s = 3600.0
     if is_large:
-        stay_s = 4 * 3600.0
+        stay_s = term_s = 4 * 3600.0
     first_format = rng.choice((LOOKAHEAD_MODELS, PANELS, NEWEST, NEWEST))
     gpu_workers = rng.choice((0, 0, 0, 0, 1, workers))
     return Plan(
@@ -108,7 +109,7 @@ def generate_plan(seed: int, nodes: int | None, hours: int) -> Plan:
         game_s=game_s,
         stay_s=stay_s,
         # An election restarts the timer that ends a hung job.
-        term_s=None if scenario == "slow" else 3600.0,
+        term_s=None if scenario == "slow" else term_s,
         has_mixed_backends=rng.random() < 0.5,
         duration_s=3600.0 * hours,
         step_s=30.0 if is_large else 20.0,
