@@ -9,12 +9,13 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from ringrift.node.data.placement import ReplicaPlacement
 from ringrift.node.pipeline import departures, expiry, panels, seeding, shared, tournament
 from ringrift.node.pipeline.allocation import Shares
 from ringrift.node.pipeline.candidates import CandidateLifecycle, Candidates
 from ringrift.node.pipeline.evaluators import Evaluators
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
-from ringrift.node.pipeline.retirement import retire
+from ringrift.node.pipeline.retirement import compact_models, retire
 from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.shared import effective_section
@@ -124,7 +125,11 @@ def build_controllers(
         )
 
     def retire_data(ctx: ControlContext) -> Sequence[Command]:
-        return retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms)
+        placement = ReplicaPlacement.from_state(ctx.state, ctx.unreachable())
+        return [
+            *compact_models(ctx.state, placement.count_missing),
+            *retire(ctx.state, ctx.pipeline, next(turns), ctx.now_ms),
+        ]
 
     def observe_candidates(ctx: ControlContext) -> Candidates:
         blocked = ctx.blocked_nodes("evaluation")

@@ -102,20 +102,21 @@ class ExportService:
         server = BlobServer(self.blobs, self.blocking, self.clock)
 
         async def download(request: Request) -> ASGIApp:
-            """Download a registered model or shard, which is fetched first if necessary."""
+            """Download a model, shard or evidence file, which is fetched first if necessary."""
             await self.prepare_file(parse_blob_hash(request))
             return server
 
         return Route("/files/{sha256}", download, methods=["GET"])
 
     async def prepare_file(self, sha256: str) -> None:
-        """Store an intact copy of a model or shard on this node.
+        """Store an intact copy of a model, shard or evidence file on this node.
 
         Raises:
             RequestError: The file is unknown (404) or unavailable (503), or the disk is full (507).
         """
         state = self._require_state()
-        if sha256 not in state.models.rows and sha256 not in state.shards.rows:
+        tables = (state.models.rows, state.shards.rows, state.models.evidence_files)
+        if not any(sha256 in table for table in tables):
             message = f"File {sha256[:12]} is not one of this cluster's current models or shards"
             raise RequestError(404, message, UNKNOWN_FILE)
         is_local = await self.blocking(partial(self.blobs.has, sha256))

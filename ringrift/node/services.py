@@ -67,7 +67,7 @@ UNKNOWN_NODE_TIMEOUT_S = 600.0
 class StandaloneServices:
     """The interface of `ClusterServices` for a node without peers."""
 
-    create_token = key = witness = None
+    create_token = issuer = key = witness = None
     divergence = ""
     reach = Reach
     fetch, publish = staticmethod(fetch_without_peers), staticmethod(publish_locally)
@@ -175,6 +175,9 @@ class ClusterServices:
             blocking=bulk,
             proxy=peers.address.proxy,
             circuits=base.circuits,
+        )
+        self.issuer = CertificateIssuer(
+            identity.node_id, lambda: peers.credentials, self._utc_now, peers.clocks
         )
         self.fetch, self.upload = self._fetcher.fetch, self._pusher.try_push
 
@@ -352,12 +355,10 @@ class ClusterServices:
         self, propose: Propose, member_routes: Sequence[Route], receipts: UploadReceipts
     ) -> ASGIApp:
         """Build the HTTP application of the peer port."""
-        base, peers, clock = self._base, self._peers, self._base.clock
-        signing = CertificateIssuer(
-            base.identity.node_id, lambda: peers.credentials, self._utc_now, peers.clocks
-        )
+        base = self._base
+        clock = base.clock
         joining = JoinHandler(
-            issuer=signing,
+            issuer=self.issuer,
             cluster_id=base.identity.incarnation,
             state=self._state,
             propose=propose,
@@ -365,7 +366,7 @@ class ClusterServices:
         )
         all_routes = [
             build_join_route(joining, clock.now),
-            build_renew_route(signing, self._state),
+            build_renew_route(self.issuer, self._state),
             build_blob_route(BlobServer(base.blobs, base.bulk, clock)),
             build_contact_route(self.last_contact_ages),
             *member_routes,

@@ -15,7 +15,12 @@ from ringrift.wire.text import printable
 
 REPORT_FILE = "stranded.json"
 MAX_PRINTED_FILES = 20
-FILE_KIND_LABELS = {"shard": "shard", "network": "model", "optimiser": "optimizer state"}
+FILE_KIND_LABELS = {
+    "shard": "shard",
+    "network": "model",
+    "optimiser": "optimizer state",
+    "evidence": "evidence file",
+}
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("blobs")
 

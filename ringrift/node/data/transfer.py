@@ -41,13 +41,16 @@ class BlobLocation:
 
 
 def locate_blob(state: ClusterState, sha256: str) -> BlobLocation:
-    """Look up a shard, model or optimizer state. An unknown hash has no holders."""
+    """Look up any kind of file. An unknown hash has no holders."""
     shard = state.shards.rows.get(sha256)
     if shard is not None:
         return BlobLocation(shard.holders, shard.facts.bytes)
     model = state.models.rows.get(sha256)
     if model is not None:
         return BlobLocation(model.holders, model.provenance.bytes)
+    evidence = state.models.evidence_files.get(sha256)
+    if evidence is not None:
+        return BlobLocation(evidence.copies, evidence.bytes)
     trained = state.models.find_by_optimizer_state(sha256)
     return BlobLocation() if trained is None else BlobLocation(trained.state_holders)
 

@@ -271,6 +271,9 @@ def _reset_holders(state: ClusterState, node: str, present: set[str]) -> None:
     shards, models = state.shards.rows, state.models.rows
     for sha256 in present & shards.keys():
         shards[sha256] = replace(shards[sha256], copies=(node,))
+    evidence = state.models.evidence_files
+    for sha256 in present & evidence.keys():
+        evidence[sha256] = replace(evidence[sha256], copies=(node,))
     for sha256, model in list(models.items()):
         models[sha256] = replace(
             model,

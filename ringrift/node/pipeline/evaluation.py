@@ -4,8 +4,6 @@
 the reasons for every verdict remain available.
 """
 
-from msgspec import UNSET
-
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, truncate_reason
@@ -35,9 +33,9 @@ def build_champion_test(state: ClusterState, model: Model, restarts: int = 0) ->
 
 
 def _count_tests(model: Model, champion: str | None) -> int:
-    evidence = UNSET if model.verdict is None else model.verdict.evidence
-    if evidence is not UNSET and evidence.terms.champion == champion:
-        return evidence.terms.attempt
+    attempts = None if model.verdict is None else model.verdict.count_panel_attempts(champion)
+    if attempts is not None:
+        return attempts
     return int(champion in model.matches)
 
 

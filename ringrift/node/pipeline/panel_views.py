@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from ringrift.node.state.models import Model
+from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.panels import Panel
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.promotion import HEURISTIC
@@ -20,9 +20,14 @@ def build_panel_view(
         idle: PanelPhase = "waiting" if panel.proposal is None else "vote"
         phase = idle if panel.current is None else panel.current.kind
         return _describe(evidence, panel.votes, phase, names)
-    if model.verdict is None or not model.verdict.evidence:
+    return build_verdict_panel_view(model.verdict, names)
+
+
+def build_verdict_panel_view(verdict: Verdict | None, names: Mapping[str, str]) -> PanelView | None:
+    """Describe the panel behind a verdict, unless it had none or its evidence is archived."""
+    if verdict is None or not verdict.evidence:
         return None
-    return _describe(model.verdict.evidence, model.verdict.votes or (), "finished", names)
+    return _describe(verdict.evidence, verdict.votes or (), "finished", names)
 
 
 def _describe(

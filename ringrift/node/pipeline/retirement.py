@@ -6,9 +6,11 @@ the training window for `pipeline.undo_grace_s`. The start of that period is sto
 it survives restarts and elections.
 
 Archive shards are never retired. They stay until an operator drops them.
+
+Long before a model is removed, its row is compacted: see `evidence.py`.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from msgspec import UNSET
 
@@ -17,6 +19,7 @@ from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import (
     MAX_SHARDS_PER_COMMAND,
     Command,
+    CompactModels,
     ForgetShards,
     RetireModels,
     RetireShards,
@@ -57,6 +60,16 @@ def retire(
         *(ForgetShards(shards=batch, only_dropped=True) for batch in batch_hashes(expired)),
         *_retire_shards(state, config, settings, cutoff_ms),
     ]
+
+
+def compact_models(
+    state: ClusterState, count_missing_replicas: Callable[[Sequence[str]], int]
+) -> list[Command]:
+    """Return a command that compacts the models in an evidence file, once it is replicated."""
+    file = state.models.find_pending_evidence_file()
+    if file is None or not file.copies or count_missing_replicas(file.copies):
+        return []
+    return [CompactModels(file=file.sha256)]
 
 
 def batch_hashes(hashes: Sequence[str]) -> Iterator[tuple[str, ...]]:
