@@ -367,7 +367,7 @@ def authorize_proposal(
 
 
 def _affects_verdict(state: ClusterState, command: c.AddWork | c.CancelWork | c.RetryWork) -> bool:
-    """Return whether a command concerns a panel task or a candidate's promotion match."""
+    """Return whether a command concerns a panel task, or any match of a candidate."""
     if isinstance(command, c.AddWork):
         work = command.payload
     elif (item := state.work.rows.get(command.item)) is not None:
@@ -377,8 +377,8 @@ def _affects_verdict(state: ClusterState, command: c.AddWork | c.CancelWork | c.
     if not isinstance(work, EvaluationWork):
         return False
     model = state.models.rows.get(work.candidate)
-    is_decided = model is not None and model.verdict is not None
-    return bool(work.task) or not (work.rating or is_decided)
+    # Even rating matches count towards the limit on a candidate's recorded opponents.
+    return bool(work.task) or model is None or model.verdict is None
 
 
 def _may_act_for(state: ClusterState, peer: str, by: str | None) -> bool:

@@ -99,8 +99,16 @@ class Evaluators:
         return preferred if is_enough else select(replace(needs, gpu=False))
 
     def list_available(self, model: Model, seed: str = "") -> list[Member]:
-        """Return the nodes that can play a candidate's matches now, best first."""
-        return self._rank(filter(self.is_available, self.list_capable(model)), model, seed)
+        """Return the nodes that can play a candidate's matches now, best first.
+
+        A node that failed an audit of this candidate takes no further part in its test.
+        """
+        rows = [
+            row
+            for row in self.list_capable(model)
+            if self.is_available(row) and not (row.conduct and row.conduct.model == model.sha256)
+        ]
+        return self._rank(rows, model, seed)
 
     def list_seatable(self, model: Model, seed: str = "") -> list[Member]:
         """Return the nodes that may join a candidate's panel, best first.

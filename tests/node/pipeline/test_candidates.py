@@ -214,6 +214,14 @@ def test_one_liar_cannot_promote_in_an_uncertified_test(size: int, liar: str) ->
     assert cluster.run(model).decision == "rejected"
 
 
+def test_member_that_hid_wins_is_left_out_of_the_fallback() -> None:
+    cluster, model = start(3, 0.8)
+    cluster.liars.add("n2")
+    verdict = cluster.run(model)
+    assert "AUDIT_FAILED" in cluster.list_event_names()
+    assert (verdict.decision, verdict.nodes) == ("promoted", 2)
+
+
 def test_liar_that_is_briefly_alone_cannot_promote() -> None:
     cluster, model = start(2, 0.45)
     cluster.liars.add("n")

@@ -30,7 +30,9 @@ def test_worker_cannot_add_cancel_or_retry_what_decides_a_promotion(mode: str) -
     cluster = PanelCluster(consensus=mode)
     champion = cluster.crown()
     model = cluster.publish(0.5)
-    assert not is_allowed(cluster, add(EvaluationWork(model, champion, 20, 32, None, 0)))
+    for rating in (None, "manual"):
+        match_work = EvaluationWork(model, champion, 20, 32, None, 0, rating)
+        assert not is_allowed(cluster, add(match_work))
     cluster.lead()
     items = list(cluster.state.work.pending())
     assert items

@@ -520,8 +520,8 @@ class PromotionSettings(Section, frozen=True):
     consensus: Annotated[
         Literal["auto", "required", "off"],
         Meta(
-            description="whether a panel of nodes must certify a promotion: `auto` if at least "
-            "three nodes can evaluate the candidate, `required` always, `off` never"
+            description="whether a panel of nodes must certify a promotion: `auto` if three "
+            "healthy nodes can finish the test, `required` always, `off` never"
         ),
     ] = "auto"
     panel_size: Annotated[

@@ -1,0 +1,84 @@
+"""Health names the node that keeps promotions from being certified, and the fix."""
+
+from dataclasses import replace
+
+from cluster_support import CONFIG
+from health_support import observed
+
+from ringrift.node.health.problems import find_problems
+from ringrift.node.health.score import score_cluster_health
+from ringrift.node.state import commands as c
+from ringrift.wire.peer import SoftState
+from tests.node.pipeline.panel_support import PanelCluster
+
+
+def create_cluster(size: int = 3, **promotion) -> PanelCluster:
+    cluster = PanelCluster(size, **promotion)
+    cluster.state.voters = ("n",)
+    cluster.crown()
+    return cluster
+
+
+def observe(cluster: PanelCluster, **soft: SoftState):
+    alive = tuple(cluster.keys.keys() - cluster.unreachable)
+    states = dict.fromkeys(alive, SoftState(sick_loops=())) | soft
+    view = observed(tuple(cluster.unreachable), states, alive=alive)
+    return replace(view, settings=cluster.settings)
+
+
+def find(cluster: PanelCluster, **soft: SoftState):
+    return {it.kind: it for it in find_problems(cluster.state, observe(cluster, **soft), {})}
+
+
+def test_crashing_evaluator_is_named_with_its_error_and_a_fix() -> None:
+    cluster = create_cluster()
+    cluster.broken.add("n2")
+    cluster.run(cluster.publish(0.75))
+    problems = find(cluster, n2=SoftState(sick_loops=("worker",)))
+    assert list(problems) == ["jobs_failing"]
+    problem = problems["jobs_failing"]
+    assert problem.about == "n2" and "n2" in problem.what and "crashed" in problem.because
+    assert ("circuits", "reset", "n2") in [step.command for step in problem.fix]
+    assert score_cluster_health(cluster.state, observe(cluster), [problem]).level != "healthy"
+    cluster.do(c.ResetCircuits(node="n2", by="n"))
+    assert not find(cluster)
+
+
+def test_draining_a_failing_node_ends_its_problem() -> None:
+    cluster = create_cluster()
+    cluster.broken.add("n2")
+    cluster.run(cluster.publish(0.75))
+    cluster.do(c.SetNodeMode(node="n2", mode="draining", by="n"))
+    assert "jobs_failing" not in find(cluster)
+
+
+def test_work_that_fails_everywhere_is_not_blamed_on_a_node() -> None:
+    cluster = create_cluster(1)
+    cluster.broken.add("n")
+    assert cluster.run(cluster.publish(0.75)).decision == "undecided"
+    assert list(find(cluster)) == ["work_failed"]
+
+
+def test_repeated_fallbacks_name_the_member_until_a_panel_finishes() -> None:
+    cluster = create_cluster()
+    for fallbacks in (1, 2):
+        model = cluster.publish(0.75)
+        cluster.lead()
+        cluster.unreachable.add("n2")
+        cluster.run(model)
+        cluster.unreachable.clear()
+        assert cluster.state.panels.abandonments[CONFIG].count == fallbacks
+        assert ("panels_failing" in find(cluster)) == (fallbacks == 2)
+    problem = find(cluster)["panels_failing"]
+    assert problem.severity == "warning" and "n2" in problem.because
+    assert problem.fix[0].node == "n2"
+    assert cluster.run(cluster.publish(0.75)).certificate is not None
+    assert not find(cluster)
+
+
+def test_required_consensus_names_the_missing_evaluator() -> None:
+    cluster = create_cluster(consensus="required")
+    cluster.publish(0.75)
+    assert not find(cluster)
+    problem = find(cluster, n2=SoftState(hindered=(("evaluation", "disk"),)))["too_few_evaluators"]
+    assert "n2" in problem.because and problem.fix[0].node == "n2"
