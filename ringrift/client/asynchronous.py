@@ -42,6 +42,7 @@ from ringrift.wire.views import (
     DayView,
     EventsView,
     EventView,
+    ModelQuery,
     ModelsView,
     SentinelView,
     SettingsView,
@@ -50,6 +51,7 @@ from ringrift.wire.views import (
 )
 
 T = TypeVar("T")
+_MAX_CACHED_MODEL_QUERIES = 4
 
 
 class AsyncClient:
@@ -67,7 +69,7 @@ class AsyncClient:
 
     def __init__(self, address: Address) -> None:
         self.address = validate_address(address)
-        self._models: tuple[str, ModelsView] | None = None
+        self._models: dict[ModelQuery, tuple[str, ModelsView]] = {}
         transport = create_async_transport(address)
         self._http = httpx.AsyncClient(transport=transport, **build_client_options(address))
 
@@ -95,14 +97,32 @@ class AsyncClient:
         status = await self._call("GET", "/status", StatusView, params=query)
         return resolve_remote_fixes(status, self.address)
 
-    async def models(self) -> ModelsView:
-        """Return all models, reusing the previous response if they have not changed."""
-        headers = {} if self._models is None else {"if-none-match": self._models[0]}
-        async with self._request("GET", "/models", headers=headers) as response:
-            if response.status_code != NOT_MODIFIED or self._models is None:
+    async def models(self, query: ModelQuery | None = None) -> ModelsView:
+        """Return models, reusing the previous response if they have not changed.
+
+        Args:
+            query: The filters and the page size. By default, every model is returned. Older nodes
+                ignore everything but `config`.
+        """
+        query = query or ModelQuery()
+        params = omit_none(
+            config=query.config,
+            model=query.model,
+            before=query.before,
+            limit=query.limit,
+            current=1 if query.current else None,
+            details=None if query.details else 0,
+        )
+        cached = self._models.pop(query, None)
+        headers = {} if cached is None else {"if-none-match": cached[0]}
+        async with self._request("GET", "/models", params=params, headers=headers) as response:
+            if response.status_code != NOT_MODIFIED or cached is None:
                 view = decode_response(await self._read_body(response), ModelsView)
-                self._models = (response.headers.get("etag", ""), view)
-            return self._models[1]
+                cached = (response.headers.get("etag", ""), view)
+        self._models[query] = cached
+        if len(self._models) > _MAX_CACHED_MODEL_QUERIES:
+            del self._models[next(iter(self._models))]
+        return cached[1]
 
     async def recent_events(
         self,
@@ -143,9 +163,18 @@ class AsyncClient:
         """Return the same metrics as `day` for the last hour, in shorter intervals."""
         return await self._call("GET", "/hour", DayView)
 
-    async def work(self) -> tuple[WorkView, ...]:
-        """Return all work items: claimed, then pending, then finished."""
-        return (await self._call("GET", "/work", WorkListView)).items
+    async def work(
+        self, *, state: str | None = None, limit: int | None = None, offset: int = 0
+    ) -> tuple[WorkView, ...]:
+        """Return work items: claimed, then pending, then finished. Older nodes return all items.
+
+        Args:
+            state: Only items in this state, such as `failed`.
+            limit: The maximum number of items of each state. By default, there is no limit.
+            offset: The number of items of each state to skip.
+        """
+        params = omit_none(state=state, limit=limit, offset=offset or None)
+        return (await self._call("GET", "/work", WorkListView, params=params)).items
 
     async def work_item(self, item: int) -> WorkDetailView:
         """Return a work item with its attempts and the nodes that could run it.

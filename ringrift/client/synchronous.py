@@ -42,6 +42,7 @@ from ringrift.wire.views import (
     DayView,
     EventsView,
     EventView,
+    ModelQuery,
     ModelsView,
     SentinelView,
     SettingsView,
@@ -50,6 +51,7 @@ from ringrift.wire.views import (
 )
 
 T = TypeVar("T")
+_MAX_CACHED_MODEL_QUERIES = 4
 
 
 class Client:
@@ -69,7 +71,7 @@ class Client:
 
     def __init__(self, address: Address) -> None:
         self.address = validate_address(address)
-        self._models: tuple[str, ModelsView] | None = None
+        self._models: dict[ModelQuery, tuple[str, ModelsView]] = {}
         transport = create_transport(address)
         self._http = httpx.Client(transport=transport, **build_client_options(address))
 
@@ -97,14 +99,32 @@ class Client:
         status = self._call("GET", "/status", StatusView, params=query)
         return resolve_remote_fixes(status, self.address)
 
-    def models(self) -> ModelsView:
-        """Return all models with their ratings and promotion verdicts."""
-        headers = {} if self._models is None else {"if-none-match": self._models[0]}
-        with self._request("GET", "/models", headers=headers) as response:
-            body = self._read_body(response)  # Reading an empty body keeps the connection open.
-            if response.status_code != NOT_MODIFIED or self._models is None:
-                self._models = (response.headers.get("etag", ""), decode_response(body, ModelsView))
-            return self._models[1]
+    def models(self, query: ModelQuery | None = None) -> ModelsView:
+        """Return models, reusing the previous response if they have not changed.
+
+        Args:
+            query: The filters and the page size. By default, every model is returned. Older nodes
+                ignore everything but `config`.
+        """
+        query = query or ModelQuery()
+        params = omit_none(
+            config=query.config,
+            model=query.model,
+            before=query.before,
+            limit=query.limit,
+            current=1 if query.current else None,
+            details=None if query.details else 0,
+        )
+        cached = self._models.pop(query, None)
+        headers = {} if cached is None else {"if-none-match": cached[0]}
+        with self._request("GET", "/models", params=params, headers=headers) as response:
+            if response.status_code != NOT_MODIFIED or cached is None:
+                view = decode_response(self._read_body(response), ModelsView)
+                cached = (response.headers.get("etag", ""), view)
+        self._models[query] = cached
+        if len(self._models) > _MAX_CACHED_MODEL_QUERIES:
+            del self._models[next(iter(self._models))]
+        return cached[1]
 
     def recent_events(
         self,
@@ -160,9 +180,18 @@ class Client:
         """Return the same metrics as `day` for the last hour, in shorter intervals."""
         return self._call("GET", "/hour", DayView)
 
-    def work(self) -> tuple[WorkView, ...]:
-        """Return all work items: claimed, then pending, then finished."""
-        return self._call("GET", "/work", WorkListView).items
+    def work(
+        self, *, state: str | None = None, limit: int | None = None, offset: int = 0
+    ) -> tuple[WorkView, ...]:
+        """Return work items: claimed, then pending, then finished. Older nodes return all items.
+
+        Args:
+            state: Only items in this state, such as `failed`.
+            limit: The maximum number of items of each state. By default, there is no limit.
+            offset: The number of items of each state to skip.
+        """
+        params = omit_none(state=state, limit=limit, offset=offset or None)
+        return self._call("GET", "/work", WorkListView, params=params).items
 
     def work_item(self, item: int) -> WorkDetailView:
         """Return a work item with its attempts and the nodes that could run it.

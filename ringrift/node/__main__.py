@@ -30,6 +30,11 @@ from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.text import printable_lines
 
 TRANSIENT_ERRORS = (errno.EAGAIN, errno.ENOMEM, errno.ENFILE, errno.ESTALE, errno.ETIMEDOUT)
+GIL_SWITCH_INTERVAL_S = 0.0005
+"""How long a busy thread may keep the GIL from the event loop, after each of its system calls.
+
+At the default of 5 ms, ten system calls during a rating fit would delay the event loop by 50 ms.
+"""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("node")
 
@@ -40,6 +45,7 @@ def main(arguments: Sequence[str]) -> int:
     # collection scans them and blocks the event loop for 40 ms.
     gc.collect()
     gc.freeze()
+    sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
     use_single_arena()
     try:
         options = parse_node_options(arguments)

@@ -5,6 +5,8 @@ from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 
+import trio
+
 from ringrift.node.raft.autopilot import LeadershipTransfer, VoterChange, plan_voter_change
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
@@ -31,6 +33,10 @@ class ControllerDriver:
     `decide` is called when `wakeup` is set, and at least every `interval_s`. Its commands are
     committed one at a time before it is called again. If the same command keeps being refused, the
     loop backs off and reports itself as unhealthy.
+
+    A state change wakes all controllers together, and trio runs every ready task before it polls
+    sockets and timers again. Drivers therefore share the lock `turn`, so that only one controller
+    runs in each iteration of the event loop.
     """
 
     name: str
@@ -41,6 +47,7 @@ class ControllerDriver:
     clock: Clock
     circuits: CircuitBreakers
     interval_s: float
+    turn: trio.Lock = field(default_factory=trio.Lock)
     _counts: Counter[str] = field(default_factory=Counter[str])
     _last: str = ""
     _refused: list[Command] = field(default_factory=list[Command])
@@ -54,7 +61,9 @@ class ControllerDriver:
         """Run the controller until cancelled."""
         while True:
             if self.is_leader():
-                refused = [it for it in self.decide() if not await self._submit(it)]
+                async with self.turn:
+                    commands = self.decide() if self.is_leader() else ()
+                refused = [it for it in commands if not await self._submit(it)]
                 if any(map(self._refused.count, refused)):
                     self.circuits.record_failure(
                         self.circuit, self._last, self.clock.now(), REFUSAL_BACKOFF

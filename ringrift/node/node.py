@@ -53,6 +53,7 @@ from ringrift.node.lifecycle.role_change import RoleChange, prepare_next_boot
 from ringrift.node.lifecycle.shutdown import RequestTracker, step_down
 from ringrift.node.local import LocalNode
 from ringrift.node.log_service import LogService
+from ringrift.node.model_list import save_model_list
 from ringrift.node.monitoring import Monitoring
 from ringrift.node.net.certificates import root_fingerprint
 from ringrift.node.net.leader_api import LeaderApi
@@ -75,7 +76,6 @@ from ringrift.node.runtime.loops import (
     Supervisor,
     Wakeup,
 )
-from ringrift.node.runtime.model_list import save_model_list
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.services import ClusterServices, StandaloneServices
 from ringrift.node.state.commands import JoinMember
@@ -176,6 +176,7 @@ class Node:
             clock=clock,
             blocking=base.blocking,
             interval_s=settings.node.view_interval_s,
+            is_leader=self.local.is_leader,
             save=None if identity.votes else partial(save_model_list, base.paths),
         )
         self.reports = NodeReports(self)
@@ -205,6 +206,7 @@ class Node:
             fetch_size=self.local.obtain_file,
             unreachable=self.cluster.dead_nodes,
         )
+        self._controller_turn = trio.Lock()
         self.supervisor = Supervisor(
             self._build_loops(),
             clock=self.awake_clock,
@@ -401,6 +403,7 @@ class Node:
             clock=self.clock,
             circuits=self.base.circuits,
             interval_s=controller.interval_s,
+            turn=self._controller_turn,
         )
         return Loop(controller.name, driver.run, controller.interval_s)
 

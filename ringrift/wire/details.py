@@ -14,7 +14,7 @@ class WorkListView(View, frozen=True):
 
     Attributes:
         at: When the view was built, in Unix seconds.
-        items: All work items in the cluster state: claimed, then pending, then finished.
+        items: The selected work items: claimed, then pending, then finished.
     """
 
     at: float

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from registry_support import CHAMPION, LATEST, blob_path, serving_node, stopped_node
 
 from ringrift.client import node_socket_path
+from ringrift.node.model_list import save_model_list
 from ringrift.node.runtime.directory import (
     NodePaths,
     lock_data_directory,
     read_identity,
     write_identity,
 )
-from ringrift.node.runtime.model_list import save_model_list
 from ringrift.registry import ModelReferenceError, ModelRegistry, ModelUnavailableError
 from ringrift.registry.cache import ModelCache
 from ringrift.registry.sources import read_stopped_node

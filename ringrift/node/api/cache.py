@@ -32,7 +32,8 @@ MAX_AGE_S = 30.0
 class ViewCache:
     """The latest status and model views, which are None until they are first built.
 
-    Changes between two status views are published as events.
+    Ratings are current only on the leader and after `watch_ratings`. Changes between two status
+    views are published as events.
 
     Attributes:
         watch_peers: Speeds up the polling of other nodes, and returns whether it had to catch up.
@@ -73,14 +74,24 @@ class ViewCache:
     async def watch(self) -> None:
         """Note that a client is reading the views. After an idle period, bring them up to date."""
         if self.watch_peers is not None and await self.watch_peers() and self.status is not None:
-            self._rebuild_requested.set()
-            with self.clock.move_on_after(REBUILD_TIMEOUT_S):
-                await self._next_build.wait()
+            await self._request_rebuild()
+
+    async def watch_ratings(self) -> None:
+        """Note that a client is reading ratings. After an idle period, bring them up to date."""
+        if self.status is None:
+            return
+        revision = self.ratings.revision
+        await self.ratings.watch()
+        if self.ratings.revision != revision:
+            await self._request_rebuild()
+
+    async def _request_rebuild(self) -> None:
+        self._rebuild_requested.set()
+        with self.clock.move_on_after(REBUILD_TIMEOUT_S):
+            await self._next_build.wait()
 
     async def run(self, pulse: LoopReporter) -> None:
         pulse.ready()
-        while self.models is None:
-            await self.clock.sleep(POLL_INTERVAL_S)
         reachability, game_stats = Reachability(self.interval_s), GameStatsCache()
         while True:
             started = self.clock.now()

@@ -2,29 +2,33 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 
-import msgspec
-import trio
 from msgspec.structs import asdict, replace
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
 from ringrift.node.api.cache import ViewCache
+from ringrift.node.api.listing import MAX_PAGE_ITEMS, build_list_response, parse_limit
 from ringrift.node.api.references import resolve_member
 from ringrift.node.api.work_views import build_work_detail, build_work_view, list_work_items
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.running import RunningWork
 from ringrift.node.health.waiting import QueueExplainer
-from ringrift.node.net.access import RequestError, describe_access, json_response, parse_unsigned
+from ringrift.node.net.access import (
+    RequestError,
+    describe_access,
+    json_response,
+    parse_int_parameter,
+    parse_unsigned,
+)
 from ringrift.node.net.certificates import Subject
 from ringrift.node.net.queries import NodeQueries
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import WORK_STATES
 from ringrift.wire.details import AttemptView, NodeDetailView
 from ringrift.wire.reports import DETAILS_TOPIC, NodeDetails, ReportError, decode_report
 from ringrift.wire.views import StatusView
 
-ITEMS_PER_CHECKPOINT = 500
-"""The number of work items to encode before yielding to the event loop."""
 DETAILS_TIMEOUT_S = 3.0
 """Time to wait for another node, after which the response has only this node's view of it."""
 
@@ -62,8 +66,6 @@ def build_access_route(state: Callable[[], ClusterState], *, privileged: bool) -
 class _DetailEndpoints:
     def __init__(self, views: ViewCache, queries: NodeQueries, list_attempts: AttemptQuery) -> None:
         self._views, self._queries, self._list_attempts = views, queries, list_attempts
-        self._work_lock = trio.Lock()
-        self._encoded_work: tuple[Observation | None, int, bytes] = (None, 0, b"")
 
     async def _observe(self) -> tuple[StatusView, Observation]:
         await self._views.watch()
@@ -73,17 +75,30 @@ class _DetailEndpoints:
         return status, observed
 
     async def work(self, request: Request) -> Response:
-        """Return every work item in the cluster state as a `WorkListView`.
+        """Return the work items in the cluster state as a `WorkListView`.
 
-        Responds with 503 while the node is starting.
+        `state` selects the items in one state, such as `failed`. `limit` keeps the first items of
+        each state, after skipping `offset` of them. Responds with 503 while the node is starting.
         """
-        async with self._work_lock:  # Concurrent clients share one response.
-            _, observed = await self._observe()
-            state = self._views.replica.state
-            cached_for, index, _ = self._encoded_work
-            if cached_for is not observed or index != state.index:
-                self._encoded_work = observed, state.index, await _encode_work(state, observed)
-            return Response(self._encoded_work[2], media_type="application/json")
+        parameters = request.query_params
+        wanted = parameters.get("state")
+        states = [name for name in WORK_STATES if wanted in (None, name)]
+        if not states:
+            expected = ", ".join(WORK_STATES)
+            raise RequestError(
+                400, f"Unknown state {str(wanted)[:40]!r}; expected one of {expected}"
+            )
+        limit = parse_limit(parameters)
+        offset = parse_int_parameter(
+            parameters.getlist("offset"), "offset", default=0, low=0, high=MAX_PAGE_ITEMS
+        )
+        _, observed = await self._observe()
+        state = self._views.replica.state
+        waiting = QueueExplainer(state, observed, RunningWork.from_state(state)).explain_pending()
+        # Rows are immutable, so entries that are applied during the response cannot affect it.
+        items = list_work_items(state, states, offset, limit)
+        views = (build_work_view(item, observed, waiting) for item in items)
+        return await build_list_response({"at": observed.now_ms / 1000}, "items", views)
 
     async def work_item(self, request: Request) -> Response:
         """Return a work item, its attempts and the nodes that could run it as a `WorkDetailView`.
@@ -134,17 +149,3 @@ class _DetailEndpoints:
             # Advice contains commands to run, which must not come from another node.
             return replace(details, loops=tuple(replace(it, advice=None) for it in details.loops))
         raise RequestError(504, f"Node {node} did not respond within {DETAILS_TIMEOUT_S:g} s")
-
-
-async def _encode_work(state: ClusterState, observed: Observation) -> bytes:
-    """Encode a `WorkListView` in parts, because 10,000 items would block the event loop."""
-    waiting = QueueExplainer(state, observed, RunningWork.from_state(state)).explain_pending()
-    items = list_work_items(state)  # Rows are immutable, so later entries cannot affect the list.
-    parts: list[bytes] = []
-    for start in range(0, len(items), ITEMS_PER_CHECKPOINT):
-        await trio.lowlevel.checkpoint()
-        batch = items[start : start + ITEMS_PER_CHECKPOINT]
-        array = msgspec.json.encode([build_work_view(item, observed, waiting) for item in batch])
-        parts.append(array[1:-1])
-    encoded_items = msgspec.Raw(b"[%s]" % b",".join(parts))
-    return msgspec.json.encode({"at": observed.now_ms / 1000, "items": encoded_items})

@@ -17,9 +17,10 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp
 
-from ringrift.engine.config import CONFIGS
 from ringrift.node.api.cache import ViewCache
+from ringrift.node.api.listing import parse_flag
 from ringrift.node.api.metrics import serve_metrics
+from ringrift.node.api.model_listing import build_models_response, parse_model_query
 from ringrift.node.net.access import (
     FILES_PREFIX,
     LOGS_PATH,
@@ -43,7 +44,6 @@ from ringrift.wire.views import (
     EventsView,
     EventView,
     HealthView,
-    ModelsView,
     SettingsView,
     StatusView,
 )
@@ -197,11 +197,15 @@ class _MonitoringEndpoints:
         """Return the status of this node and its cluster as a `StatusView`.
 
         `watch=1` makes the node poll its peers faster for 30 seconds, including for self-play
-        progress. Responds with 503 while the node is starting.
+        progress. A node other than the leader fits ratings only for its clients, and `ratings=0`
+        spares it that work: ratings may then be outdated or null. Responds with 503 while the node
+        is starting.
         """
-        given = request.query_params.getlist("watch")
-        if parse_int_parameter(given, "watch", default=0, low=0, high=1):
+        needs_ratings = parse_flag(request.query_params, "ratings", default=True)
+        if parse_flag(request.query_params, "watch", default=False):
             await self._views.watch()
+        if needs_ratings:
+            await self._views.watch_ratings()
         return json_response(_require_view(self._get_status()))
 
     async def health(self, request: Request) -> Response:
@@ -217,28 +221,22 @@ class _MonitoringEndpoints:
     async def models(self, request: Request) -> Response:
         """Return models, ratings and promotion verdicts as a `ModelsView`.
 
-        `config` selects one game configuration. Responds with 304 if `If-None-Match` matches the
-        current `ETag`.
+        Without parameters it returns every model, which can take several megabytes. `config`
+        selects one game configuration, and `model` a hash prefix. `limit` keeps the newest models
+        of each game configuration, and `before` those before a generation: to get the next page,
+        pass the oldest generation received. `current=1` adds the champions and self-play models.
+        `details=0` omits panels, certificates and verdict checks. Responds with 304 if
+        `If-None-Match` matches the current `ETag`.
         """
+        query = parse_model_query(request.query_params)
+        await self._views.watch_ratings()
         models = _require_view(self._views.models)
-        # Support conditional requests, because thousands of models take several megabytes.
         tag = self._views.models_tag
         if request.headers.get("if-none-match") == tag:
             return Response(status_code=304, headers={"etag": tag})
-        response = self._filter_models(models, request)
+        response = await build_models_response(models, query)
         response.headers["etag"] = tag
         return response
-
-    def _filter_models(self, models: ModelsView, request: Request) -> Response:
-        config_name = request.query_params.get("config")
-        if config_name is None:
-            return json_response(models)
-        if config_name not in {config.name for config in CONFIGS}:
-            known = ", ".join(config.name for config in CONFIGS)
-            raise RequestError(400, f"Unknown config {config_name[:40]!r}; expected one of {known}")
-        selected = tuple(model for model in models.models if model.config == config_name)
-        baselines = {name: r for name, r in models.baselines.items() if name == config_name}
-        return json_response(msgspec.structs.replace(models, models=selected, baselines=baselines))
 
     async def recent(self, request: Request) -> Response:
         """Return recorded events as an `EventsView`, oldest first.
@@ -274,6 +272,7 @@ class _MonitoringEndpoints:
 
     async def metrics(self, request: Request) -> Response:
         """Return metrics in the Prometheus text format. Unknown values are omitted."""
+        await self._views.watch_ratings()
         return await serve_metrics(request, self._get_status(), self._views.models)
 
 

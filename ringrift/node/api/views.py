@@ -35,7 +35,7 @@ from ringrift.node.state import formats
 from ringrift.node.state.members import NODE_ROLES, Member
 from ringrift.node.state.models import ConfigRow
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import Item, Kind, WorkState
+from ringrift.node.state.work import WORK_STATES, Item, Kind
 from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import (
@@ -59,7 +59,6 @@ from ringrift.wire.views import (
 )
 
 T = TypeVar("T")
-STATES: tuple[WorkState, ...] = ("pending", "claimed", "completed", "failed", "cancelled")
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,7 +212,7 @@ def _describe_promotion_stage(state: ClusterState) -> Stage:
 
 def build_status_view(
     state: ClusterState,
-    models: ModelsView,
+    models: ModelsView | None,
     process: ProcessInfo,
     observed: Observation,
     problems: tuple[ProblemView, ...],
@@ -221,7 +220,7 @@ def build_status_view(
     """Build the response for `GET /status`."""
     ready = readiness(state, observed)
     healthy, reason = _assess_local_health(state, observed, ready)
-    ratings = {model.sha256: model.rating for model in models.models}
+    ratings = {} if models is None else {model.sha256: model.rating for model in models.models}
     running = RunningWork.from_state(state)
     stages = compute_stage_ages(state, observed, running)
     waiting = QueueExplainer(state, observed, running).explain_pending()
@@ -275,7 +274,7 @@ def build_status_view(
             )
             for row in state.configs.rows.values()
         ),
-        work_counts={name: state.work.count(name) for name in STATES},
+        work_counts={name: state.work.count(name) for name in WORK_STATES},
         work=tuple(
             build_work_view(item, observed, waiting) for item in select_work_items(state, running)
         ),

@@ -12,6 +12,7 @@ from ringrift.node.health.running import RunningWork
 from ringrift.node.health.waiting import QueueExplainer
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
+    WORK_STATES,
     EvaluationWork,
     Item,
     PanelTask,
@@ -19,6 +20,7 @@ from ringrift.node.state.work import (
     SelfplayWork,
     TrainingWork,
     TransferWork,
+    WorkState,
 )
 from ringrift.wire.details import AttemptView, WorkDetailView
 from ringrift.wire.views import WaitReasonView, WorkView
@@ -65,9 +67,29 @@ def select_work_items(state: ClusterState, running: RunningWork) -> list[Item]:
     return list(islice(chain(selected, finished), MAX_WORK_SHOWN))
 
 
-def list_work_items(state: ClusterState) -> list[Item]:
-    """Return all items: claimed, then pending in claim order, then finished, newest first."""
-    return [*state.work.claimed(), *state.work.pending(), *state.work.finished()]
+def list_work_items(
+    state: ClusterState,
+    states: Sequence[WorkState] = WORK_STATES,
+    offset: int = 0,
+    limit: int | None = None,
+) -> list[Item]:
+    """Return the items in `states`: claimed, pending in claim order, then finished, newest first.
+
+    `offset` and `limit` apply to each state, so that thousands of running items hide no others.
+    """
+    page = slice(offset, None if limit is None else offset + limit)
+    live: list[Item] = []
+    if "claimed" in states:
+        live += islice(state.work.claimed(), page.start, page.stop)
+    if "pending" in states:
+        live += islice(state.work.pending(), page.start, page.stop)
+    finished = [
+        item
+        for name in states
+        if name not in ("claimed", "pending")
+        for item in sorted(state.work.select(name), key=_get_end_order, reverse=True)[page]
+    ]
+    return live + sorted(finished, key=_get_end_order, reverse=True)
 
 
 def _get_end_order(item: Item) -> tuple[int, int]:

@@ -295,7 +295,7 @@ class Sentinel:
         port = self._options.settings.http.port + self._options.port_offset
         liveness, status = None, None
         try:
-            body = await get(port, "/status", PROBE_TIMEOUT_S)
+            body = await get(port, "/status?ratings=0", PROBE_TIMEOUT_S)
             response = json_decoder(_Liveness).decode(body)
             if self._process is not None and response.pid == self._process.pid:
                 liveness = response

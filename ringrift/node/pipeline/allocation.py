@@ -33,6 +33,8 @@ from ringrift.wire.views import ArchitectureView, FeedbackView, ModelsView, Rati
 HOUR_MS: Final = 3_600_000
 REFRESH_INTERVAL_MS: Final = 10_000
 """How long shares are cached. Their inputs change slowly and take milliseconds to collect."""
+STALE_RATINGS_S: Final = 90.0
+"""Ratings that are in use are replaced sooner. Shares from older ones are not worth keeping."""
 MAX_SHARDS_PER_UPDATE: Final = 100
 """Shards read per configuration in one update, limited to avoid blocking the event loop."""
 
@@ -73,6 +75,7 @@ class ShareAllocator:
     def __init__(self) -> None:
         self._played, self._effects = RecentGames(), EffectTracker()
         self._computed_ms, self._shares = -REFRESH_INTERVAL_MS, NO_SHARES
+        self._rated_at = -math.inf
 
     def compute(
         self,
@@ -94,10 +97,13 @@ class ShareAllocator:
             if state.configs.is_active(config) and config not in waiting
         ]
         self._played.update(state, active, now_ms, self._shares.seconds_per_game)
-        if abs(now_ms - self._computed_ms) >= REFRESH_INTERVAL_MS or set(self._shares.views) != set(
-            active
+        if (
+            abs(now_ms - self._computed_ms) >= REFRESH_INTERVAL_MS
+            or set(self._shares.views) != set(active)
+            or (rated is not None and rated.at - self._rated_at > STALE_RATINGS_S)
         ):
             self._computed_ms = now_ms
+            self._rated_at = -math.inf if rated is None else rated.at
             self._shares = self._refresh(state, settings, active, rated, now_ms)
         return self._shares
 
@@ -221,8 +227,8 @@ def _count_failed_games(
     return {
         config: sum(
             item.payload.games
-            for item in state.work.matching(config, "selfplay")
-            if item.state == "failed" and isinstance(item.payload, SelfplayWork)
+            for item in state.work.select("failed", "selfplay", config)
+            if isinstance(item.payload, SelfplayWork)
             if item.ended_at_ms is not None and item.ended_at_ms > since_ms
         )
         for config in configs
@@ -238,7 +244,7 @@ def _estimate_seconds_per_game(state: ClusterState, configs: Iterable[str]) -> d
     for config in configs:
         milliseconds = games = 0
         newest = None
-        for item in state.work.matching(config, "selfplay"):
+        for item in state.work.select("completed", "selfplay", config):
             if item.outcome is not None and item.claim is not None and item.ended_at_ms is not None:
                 work = item.payload
                 assert isinstance(work, SelfplayWork), work

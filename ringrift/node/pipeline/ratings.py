@@ -1,8 +1,8 @@
 """Compute Elo ratings from the recorded matches.
 
 Ratings are never stored. Each configuration has its own scale, anchored at the heuristic baseline.
-Fitting takes up to a second per thousand models, so it runs in a thread on an immutable copy of the
-registry, and is cached while the matches are unchanged.
+Fitting thousands of models is too slow for the event loop, so it runs in a thread on an immutable
+copy of the registry, and is cached while the matches are unchanged.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,6 +11,7 @@ from functools import lru_cache, partial
 
 import msgspec
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from ringrift.engine.config import CONFIGS
 from ringrift.node.pipeline.panel_views import build_panel_view
@@ -41,6 +42,9 @@ MATCH_CACHE_SIZE = 20_000
 
 _to_view = partial(msgspec.convert, from_attributes=True)
 """Convert an object to a view with the same field names."""
+
+Ratings = Mapping[str, Mapping[str, RatingView]]
+"""Ratings by configuration, then by model hash or baseline name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,32 +85,80 @@ def snapshot_registry(
 
 def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = True) -> ModelsView:
     """Return all models, oldest first within each configuration, and the baseline ratings."""
-    views: list[ModelView] = []
-    baselines: dict[str, dict[str, RatingView]] = {}
-    generations = {m.sha256: m.generation for models in registry.models.values() for m in models}
-    for config, models in registry.models.items():
-        ratings = _compute_ratings(collect_matches(models)) if rated else {}
-        known = {model.sha256 for model in models}
-        if config in registry.teachers:
-            marked = partial(msgspec.structs.replace, warm_start=registry.teachers[config])
-            warm = {model.sha256 for model in models if model.imported is UNSET}
-            ratings = {name: marked(r) if name in warm else r for name, r in ratings.items()}
-        # Retired models still appear as opponents, but are not baselines.
-        baselines[config] = {
-            name: r for name, r in ratings.items() if name not in known and len(name) < 64
-        }
-        seeds = _find_seeds(models, generations)
-        views += [
-            _build_model_view(registry, model, ratings, seeds[model.sha256], now_ms)
-            for model in models
-        ]
-    return ModelsView(
-        at=now_ms / 1000,
-        anchor=ANCHOR,
-        anchor_elo=ANCHOR_ELO,
-        models=tuple(views),
-        baselines=baselines,
-    )
+    view = ModelCatalog().describe(registry, now_ms)
+    ratings = fit_config_ratings(collect_registry_matches(registry)) if rated else {}
+    return apply_ratings(view, ratings, registry.teachers)
+
+
+class ModelCatalog:
+    """Builds views without ratings, reusing the descriptions of the rows that have not changed."""
+
+    def __init__(self) -> None:
+        self._described: dict[str, tuple[Model, ModelView]] = {}
+        self._names: dict[str, str] = {}
+
+    def describe(self, registry: RegistrySnapshot, now_ms: int) -> ModelsView:
+        """Return all models, oldest first within each configuration."""
+        previous = self._described
+        if not self._names.items() <= registry.names.items():
+            previous = {}  # Panels show the names of their members, and one was renamed or removed.
+        self._described = {}
+        self._names = registry.names
+        views: list[ModelView] = []
+        generations = {m.sha256: m.generation for rows in registry.models.values() for m in rows}
+        for models in registry.models.values():
+            seeds = _find_seeds(models, generations)
+            for model in models:
+                seed = seeds[model.sha256]
+                row, view = previous.pop(model.sha256, (None, None))
+                # An open panel changes while its candidate's row does not.
+                if view is None or row is not model or view.seed != seed or model.verdict is None:
+                    view = _build_model_view(registry, model, seed)
+                self._described[model.sha256] = model, view
+                views.append(_add_current_status(view, registry, model, now_ms))
+        return ModelsView(
+            at=now_ms / 1000,
+            anchor=ANCHOR,
+            anchor_elo=ANCHOR_ELO,
+            models=tuple(views),
+            baselines={config: {} for config in registry.models},
+            counts={config: len(models) for config, models in registry.models.items()},
+        )
+
+
+def collect_registry_matches(registry: RegistrySnapshot) -> dict[str, tuple[Match, ...]]:
+    """Return the valid matches of each configuration."""
+    return {config: collect_matches(models) for config, models in registry.models.items()}
+
+
+def fit_config_ratings(matches: Mapping[str, tuple[Match, ...]]) -> Ratings:
+    """Fit the ratings of each configuration to its matches."""
+    return {config: _compute_ratings(played) for config, played in matches.items()}
+
+
+def apply_ratings(view: ModelsView, ratings: Ratings, teachers: Mapping[str, str]) -> ModelsView:
+    """Return a view with the ratings of its models and baselines.
+
+    Args:
+        view: The models.
+        ratings: The fitted ratings, which may predate some of the models.
+        teachers: The warm-start baseline of each configuration that used one.
+    """
+
+    def rate(model: ModelView) -> ModelView:
+        rating = ratings.get(model.config, {}).get(model.sha256)
+        if rating is None:
+            return model
+        if model.config in teachers and model.origin is None:
+            rating = replace(rating, warm_start=teachers[model.config])
+        return replace(model, rating=rating)
+
+    # Retired models still appear as opponents, but are not baselines.
+    baselines = {
+        config: {name: it for name, it in ratings.get(config, {}).items() if len(name) < 64}
+        for config in view.baselines
+    }
+    return replace(view, models=tuple(map(rate, view.models)), baselines=baselines)
 
 
 def _find_seeds(
@@ -161,14 +213,20 @@ def _compute_ratings(matches: tuple[Match, ...]) -> dict[str, RatingView]:
     return {name: _to_view(rating, RatingView) for name, rating in fitted.items()}
 
 
-def _build_model_view(
-    registry: RegistrySnapshot,
-    model: Model,
-    ratings: dict[str, RatingView],
-    seed: SeedView | None,
-    now_ms: int,
+def _add_current_status(
+    view: ModelView, registry: RegistrySnapshot, model: Model, now_ms: int
 ) -> ModelView:
+    """Fill in the fields that can change while a model's row does not."""
     promoted = registry.promoted.get(model.sha256, ())
+    return replace(
+        view,
+        status=registry.status[model.sha256],
+        age_s=max(0.0, (now_ms - model.at_ms) / 1000),
+        promoted_s=tuple([max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted]),
+    )
+
+
+def _build_model_view(registry: RegistrySnapshot, model: Model, seed: SeedView | None) -> ModelView:
     matches: list[MatchView] = []
     rating_matches: list[MatchView] = []
     for key, outcome in sorted(model.matches.items()):
@@ -181,13 +239,12 @@ def _build_model_view(
         parent=model.parent,
         status=registry.status[model.sha256],
         games_seen=model.games_seen,
-        age_s=max(0.0, (now_ms - model.at_ms) / 1000),
-        rating=ratings.get(model.sha256, UNRATED),
+        age_s=None,
+        rating=UNRATED,
         matches=tuple(matches),
         verdict=None if model.verdict is None else _build_verdict_view(model.verdict),
         training=None if model.training is None else _build_training_view(model.training),
         origin=_describe_origin(model, seed),
-        promoted_s=tuple(max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted),
         rating_matches=tuple(rating_matches),
         transferred_from=model.transferred_from,
         seed=seed,

@@ -7,7 +7,7 @@ Repeating a successful completion is harmless.
 
 from collections.abc import Sequence
 from operator import add
-from typing import Annotated, Literal
+from typing import Annotated, Literal, get_args
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -35,6 +35,7 @@ from ringrift.wire.panels import GameNumbers, Task, TaskResult, Terms
 from ringrift.wire.work_kinds import Kind as Kind
 
 WorkState = Literal["pending", "claimed", "completed", "failed", "cancelled"]
+WORK_STATES: tuple[WorkState, ...] = get_args(WorkState)
 Opponent = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 ArchitectureName = Annotated[str, msgspec.Meta(max_length=64)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]

@@ -31,6 +31,7 @@ from ringrift.wire.views.learning import (
 from ringrift.wire.views.models import (
     CheckView,
     MatchView,
+    ModelQuery,
     ModelStatus,
     ModelsView,
     ModelView,
@@ -97,6 +98,7 @@ __all__ = [
     "MatchView",
     "MemberView",
     "MetricValue",
+    "ModelQuery",
     "ModelStatus",
     "ModelView",
     "ModelsView",

@@ -197,6 +197,8 @@ class ModelsView(View, frozen=True):
         anchor_elo: The anchor's rating.
         models: The models, oldest first.
         baselines: Baseline ratings, by game configuration and baseline name.
+        counts: The number of models of each game configuration, including those that the request
+            did not select. Older nodes omit it.
     """
 
     at: float
@@ -204,3 +206,24 @@ class ModelsView(View, frozen=True):
     anchor_elo: float
     models: tuple[ModelView, ...]
     baselines: dict[str, dict[str, RatingView]]
+    counts: dict[str, int] = {}
+
+
+class ModelQuery(View, frozen=True):
+    """The parameters of `GET /models`. Older nodes ignore all but `config`.
+
+    Attributes:
+        config: Only this game configuration.
+        model: Only models whose hash starts with this prefix.
+        before: Only earlier generations. For the next page, pass the oldest generation received.
+        limit: Only the newest matching models of each game configuration, up to this number.
+        current: Also return each champion and self-play model, even if it does not match.
+        details: Whether to include each model's `panel`, `certificate` and verdict `checks`.
+    """
+
+    config: str | None = None
+    model: str | None = None
+    before: int | None = None
+    limit: int | None = None
+    current: bool = False
+    details: bool = True

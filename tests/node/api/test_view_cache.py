@@ -60,7 +60,7 @@ async def test_views_follow_the_applied_state(
         observe,
         clock,
         0.5,
-        RatingTracker(replica, dict, clock, run_and_count, 0.5),
+        RatingTracker(replica, dict, clock, run_and_count, 0.5, is_leader=lambda: True),
         events.append,
     )
     assert views.status is None
@@ -84,10 +84,11 @@ async def test_views_follow_the_applied_state(
         assert second.applied_index == 4
         assert second.state_digest == f"4:{replica.state.digest()}" != first.state_digest
         await trio.sleep(6)
-        # The model view is built in a thread, first without ratings, and reused while unchanged.
-        assert len(built) == 3
+        # The model view is built in a thread, and reused while it is unchanged.
+        revision = views.ratings.revision
+        assert built and built[-1] < clock.now() - 6
         await trio.sleep(MAX_REFRESH_INTERVAL_S)
-        assert len(built) == 4
+        assert views.ratings.revision == revision + 1
         nursery.cancel_scope.cancel()
 
 

@@ -55,3 +55,6 @@ class FakeViewCache:
 
     async def watch(self) -> None:
         pass
+
+    async def watch_ratings(self) -> None:
+        pass

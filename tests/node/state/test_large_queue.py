@@ -7,7 +7,6 @@ from itertools import product
 import pytest
 from cluster_support import CLUSTER_ID, CONFIG, Ledger, apply_random_commands, make_boot
 
-from ringrift.node.api.views import STATES
 from ringrift.node.pipeline.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
 from ringrift.node.runtime.settings import PipelineSettings
@@ -16,7 +15,7 @@ from ringrift.node.state.formats import LARGE_QUEUES
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState
-from ringrift.node.state.work import MAX_LIVE_ITEMS_V3, live_item_limit
+from ringrift.node.state.work import MAX_LIVE_ITEMS_V3, WORK_STATES, live_item_limit
 from ringrift.wire.work_kinds import WORK_KINDS
 
 NODES = 50
@@ -64,7 +63,7 @@ def test_indexed_queries_match_the_rows(seed: int) -> None:
     apply_random_commands(ledger, random.Random(seed), 1_500)
     for work in (ledger.state.work, reload(ledger.state).work):
         rows = sorted(work.rows.values(), key=lambda item: item.id)
-        for state, kind in product(STATES, (None, *WORK_KINDS)):
+        for state, kind in product(WORK_STATES, (None, *WORK_KINDS)):
             expected = [it for it in rows if it.state == state and kind in (None, it.kind)]
             assert list(work.select(state, kind)) == expected
             assert work.count(state, kind) == len(expected)
