@@ -126,5 +126,6 @@ async def test_work_is_paged_per_state() -> None:
         assert await list_positions(limit=2) == [0, 1, 3, 4, 7, 6]
         assert await list_positions(limit=2, offset=2) == [2, 5]
         assert await list_positions(state="pending") == [3, 4, 5]
+        assert all((it.waiting is None) != (it.state == "pending") for it in await client.work())
         with pytest.raises(RefusedError, match="Unknown state 'running'"):
             await client.work(state="running")

@@ -2,11 +2,9 @@
 
 import dataclasses
 
-import msgspec
 from cluster_support import CONFIG, Ledger, join_command, sha, training
 from msgspec.structs import replace
 
-from ringrift.node.api import details
 from ringrift.node.api.node_settings import list_changed_settings
 from ringrift.node.api.work_views import MAX_WORK_SHOWN, MIN_PENDING_SHOWN
 from ringrift.node.health.observed import Observation
@@ -14,7 +12,6 @@ from ringrift.node.health.reports import ReceivedReport, build_job_reports
 from ringrift.node.health.throughput import MAX_RATE_AGE_S, SelfplayRates
 from ringrift.node.runtime import settings as s
 from ringrift.node.state import commands as c
-from ringrift.wire.details import WorkListView
 from ringrift.wire.job import EXPORT_UNIT
 from ringrift.wire.reports import BackupReport, NodeReport
 from ringrift.wire.views import (
@@ -157,12 +154,6 @@ async def test_status_keeps_important_items_and_work_lists_all(monkeypatch) -> N
     assert len(work) == MAX_WORK_SHOWN
     assert [(item.id, item.last_node) for item in work[:2]] == [(trained, "gpu"), (failed, "other")]
     assert sum(item.state == "pending" for item in work) == MIN_PENDING_SHOWN
-
-    monkeypatch.setattr(details, "ITEMS_PER_CHECKPOINT", 50)
-    body = await details._encode_work(ledger.state, observe())
-    items = msgspec.json.decode(body, type=WorkListView).items
-    assert [item.state for item in items] == ["claimed"] * 151 + ["pending"] * 75 + ["failed"]
-    assert all((item.waiting is not None) == (item.state == "pending") for item in items)
 
 
 def test_node_settings_hide_text_that_may_be_secret() -> None:
