@@ -36,6 +36,7 @@ from ringrift.cli.target import (
     open_client,
     print_json,
     resolve_directory,
+    warn,
 )
 from ringrift.wire.join import read_rejoin, write_rejoin
 
@@ -137,6 +138,9 @@ def recover(
         )
         cluster_id = secrets.token_hex(16)
         token = recover_cluster(source, target, addresses, cluster_id, int(time.time() * 1000))
+        for repair in source.repairs:
+            warn(repair)
+        result.update(repairs=source.repairs)
         rejoin_token = None if token is None else write_rejoin(token)
         print_next_steps(cluster_id, profile, paths.data, rejoin_token)
         result.update(data=str(paths.data), cluster=cluster_id, rejoin=rejoin_token)

@@ -230,6 +230,9 @@ class _Restore:
         key = SnapshotId(snapshot.incarnation, state.index)
         self._fetch_files(state, key)
         journal, moved = commit(plan, int(time.time() * 1000))
+        for repair in plan.source.repairs:
+            warn(repair)
+        self.summary.update(repairs=plan.source.repairs)
         if moved is not None:
             print(printable(f"Moved the previous node's files to {moved}."))
         self._print_completion(journal)

@@ -1,15 +1,21 @@
 """Run the Raft replica, and wake the loops that wait for state changes."""
 
+from contextlib import suppress
+
+import structlog
 import trio
 
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.restarts import EXIT_REFUSED
+from ringrift.node.raft.autopilot import find_surplus_session
 from ringrift.node.raft.observer import Observer
-from ringrift.node.raft.replica import FeedBehindError
+from ringrift.node.raft.replica import FeedBehindError, ReplicaError
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
-from ringrift.node.state.formats import FormatError
+from ringrift.node.state.commands import ExpireSession
+from ringrift.node.state.formats import CHECKED_REPORTS, FormatError
+from ringrift.wire.events import StateRepaired
 from ringrift.wire.views import Advice, FixStep, MetricValue
 
 REPORT_INTERVAL_S = 1.0
@@ -19,6 +25,8 @@ SNAPSHOT_ADVICE = Advice(
     so="the Raft log grows until a snapshot succeeds",
     fix=(FixStep(text="Check the node's disk and memory", command=("doctor",)),),
 )
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("replica")
 
 
 class ReplicaRunner:
@@ -45,11 +53,24 @@ class ReplicaRunner:
         try:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._replica.run)
+                if isinstance(self._replica, Voter):
+                    nursery.start_soon(self._close_surplus_sessions, self._replica)
                 while True:
                     self._report(reporter)
                     await self._clock.sleep(REPORT_INTERVAL_S)
         except* FormatError as errors:
             self._exit.request(EXIT_REFUSED, str(errors.exceptions[0]))
+
+    async def _close_surplus_sessions(self, voter: Voter) -> None:
+        """Make room for the leader's session, without which no other loop can propose."""
+        while voter.state.charter.current.format < CHECKED_REPORTS:
+            if voter.leader_id == voter.node_id and (session := find_surplus_session(voter.state)):
+                # The request is made in the session that it closes.
+                seq = max((cached.seq for cached in session.kept), default=session.floor) + 1
+                command = ExpireSession(session=session.id, last_index=session.last_index)
+                with suppress(ReplicaError):
+                    await voter.commit(session.id, seq, command)
+            await self._clock.sleep(REPORT_INTERVAL_S)
 
     def _report(self, reporter: LoopReporter) -> None:
         replica = self._replica
@@ -73,6 +94,9 @@ class ReplicaRunner:
             try:
                 async for applied in self._replica.feed(self._replica.applied_index):
                     self._notify(reporter, applied.index)
+                    for event in applied.events:
+                        if isinstance(event, StateRepaired):
+                            log.warning(event.summary())
             except FeedBehindError:  # The state was replaced by a snapshot.
                 self._notify(reporter, self._replica.applied_index)
 

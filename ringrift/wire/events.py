@@ -127,6 +127,15 @@ class FormatRaised(Event, frozen=True, tag="FORMAT_RAISED"):
     format: int
 
 
+class StateRepaired(Event, frozen=True, tag="STATE_REPAIRED"):
+    """An upgrade removed impossible values from `count` rows of the cluster state."""
+
+    says: ClassVar = "repaired the state: {action} ({count}), such as {example}"
+    action: str
+    count: int
+    example: str
+
+
 class SettingsChanged(Event, frozen=True, tag="SETTINGS_CHANGED"):
     """Cluster settings changed. `names` summarizes the changes."""
 
@@ -590,6 +599,7 @@ AnyEvent = (
     | TimingChanged
     | TransferRequested
     | FormatRaised
+    | StateRepaired
     | SettingsChanged
     | VotersChanged
     | ConfigModeChanged

@@ -49,6 +49,8 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     scripted.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
     job = training((sha(1),), parent=scripted.publish(5))
     scripted.add(msgspec.structs.replace(job, rollback="3 networks in a row"))
+    impossible = msgspec.structs.replace(shard(9), full_rows=2**53)
+    scripted.do(c.RegisterShard(item=0, claim=0, shard=impossible))
     scripted.do(c.RaiseFormat(format=NEWEST, by="n"))
     scripted.do(c.ForgetShards(shards=(sha(1),)))
     scripted.do(c.ShareSettings(values=(("pipeline.batch_size", "32"),), by="n"))

@@ -17,6 +17,7 @@ from cluster_support import (
     training,
     training_outcome,
 )
+from invalid_reports import INVALID_REPORTS, INVALID_REQUESTS, MATCH, MODEL, completing, trained
 from msgspec.structs import replace
 from transcript import Scenario, Transcript, render
 
@@ -616,6 +617,56 @@ def endorsements_and_evidence_files(log: Transcript) -> None:
     file = register(A)
     log.do(c.ReportFiles(node="m", has=(file,)))
     log.twice(c.CompactModels(file=file))
+
+
+@since(15)
+def invalid_values(log: Transcript) -> None:
+    log.publish(int(MODEL, 16))
+    for _, build in INVALID_REPORTS:
+        log.do(build(log))
+    for _, command in INVALID_REQUESTS:
+        log.do(command)
+    with log.limit("MAX_TOTAL", 1):
+        log.register(3)
+    with log.limit("MAX_SESSIONS_PER_OWNER", 1):
+        log.twice(c.OpenSession(owner="m", boot=1))
+
+
+@since(15)
+def invalid_panel_results(log: Transcript) -> None:
+    keys = {node: SigningKey(node.encode()) for node in ("n", "m", "o")}
+    for node, key in keys.items():
+        log.join(node, panel_key=key.public_key)
+    members = tuple(PanelMember(node=node, key=key.public_key) for node, key in keys.items())
+    terms = Terms(config=CONFIG, candidate=A, champion=None, seed="5" * 32, members=members)
+    tasks = (Task(0, "heuristic-2", openings=1),)
+    publish(log, A)
+    log.do(c.OpenPanel(terms=terms))
+    log.do(c.StartStage(candidate=A, number=0, kind="match", tasks=tasks))
+    item = log.add(EvaluationWork.for_task(terms, log.state.index, 0, tasks), target="n")
+    for result in (TaskResult("1", 1, 1), TaskResult("10", 2, 1), TaskResult("10", 1, 3)):
+        log.do(c.CompleteWork(item=item, claim=log.claim().claim, outcome=result))
+
+
+@since(15)
+def repairs(log: Transcript) -> None:
+    # Only format 14 accepts the values that the upgrade repairs.
+    charter = log.state.charter
+    charter.rows["cluster"] = replace(charter.current, format=14)
+    log.publish(int(MODEL, 16))
+    for build in (
+        trained(policy_loss=-1.0, holdout_value_loss=-1.0),
+        completing(SELFPLAY, SELFPLAY_DONE, seconds=-1.0),
+        completing(MATCH, match(5, 5, 10), distinct_games=41),
+    ):
+        log.do(build(log))
+    for number, file in enumerate((A, B)):
+        facts = replace(shard(number), sha256=file, run_id=file[:32], full_rows=2**53)
+        log.do(c.RegisterShard(item=0, claim=0, shard=facts))
+    log.do(c.RetireShards(config=CONFIG, shards=(A,)))
+    log.twice(c.OpenSession(owner="m", boot=1))
+    with log.limit("MAX_SESSIONS_PER_OWNER", 1):
+        log.do(c.RaiseFormat(format=log.format, by="n"))
 
 
 def record() -> None:

@@ -21,6 +21,7 @@ STATE_PACKAGE = Path(formats.__file__).parent
 # Modules, classes, functions and constants whose strings never reach a row.
 UNSTORED_SCOPES = {
     "snapshot.py",
+    "oversized_rows.py",
     "messages.py",
     "legacy_messages.py",  # Pinned by the transcripts, because every code is reached.
     "SINCE",
@@ -31,6 +32,8 @@ UNSTORED_SCOPES = {
     "champion_before",
     "node_mode",
     "model_status",
+    "_ACTIONS",
+    "_SHA256_DIGITS",
 }
 UNSTORED_STRINGS = {
     # Encoding options.
@@ -39,11 +42,16 @@ UNSTORED_STRINGS = {
     # A default that is stored only inside a work item, and a rejection code.
     "uniform",
     "gpu_memory",
+    # A type, and the name of a struct whose fields are checked.
+    "tuple[object, ...]",
+    "command",
     # Used only in events.
     "{} restarted",
     "another voter",
     "{} was revoked",
     "it is the champion",
+    "shards retired at entry {}",
+    "{} is {}, expected {}",
     "stopped after {} of {} openings",
 }
 
@@ -101,12 +109,18 @@ def test_every_code_has_a_template_that_uses_only_its_arguments(monkeypatch):
         return create(code, **arguments)
 
     monkeypatch.setattr(messages.Message, "of", record)
-    for scenario in FIRST_FORMAT:
-        run(scenario, formats.NEWEST)
+    for scenario, first_format in FIRST_FORMAT.items():
+        for state_format in list_coded_formats(first_format):
+            run(scenario, state_format)
     assert created.keys() == messages.TEMPLATES.keys() >= legacy_messages.TEMPLATES.keys()
     for code, template in messages.TEMPLATES.items():
         fields = {name for _, name, _, _ in string.Formatter().parse(template) if name}
         assert fields <= created[code], code
+
+
+def list_coded_formats(first_format: int) -> set[int]:
+    """Return the formats that together produce every code. Format 15 replaced some of them."""
+    return {max(first_format, formats.CHECKED_REPORTS - 1), formats.NEWEST}
 
 
 def trace_scenarios() -> tuple[str, set[tuple[str, int]]]:
@@ -135,7 +149,7 @@ def trace_scenarios() -> tuple[str, set[tuple[str, int]]]:
         return trace
 
     for scenario, first_format in FIRST_FORMAT.items():
-        for state_format in {first_format, formats.NEWEST}:
+        for state_format in {first_format, *list_coded_formats(first_format)}:
             run(scenario, state_format, Collector)
     return "\n".join(stored), executed
 

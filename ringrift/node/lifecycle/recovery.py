@@ -19,7 +19,7 @@ import datetime as dt
 import errno
 import shutil
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
@@ -42,8 +42,10 @@ from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk, write_atom
 from ringrift.node.state.apply_members import revoke_member
 from ringrift.node.state.charter import AuditLine
 from ringrift.node.state.commands import ChangeVoters, CommandError, RevokeMember, encode_command
+from ringrift.node.state.formats import CHECKED_REPORTS, RESULT_CODES
 from ringrift.node.state.members import NODE_ROLES, Member
-from ringrift.node.state.results import Refused
+from ringrift.node.state.repair import repair_state
+from ringrift.node.state.results import Refused, format_result_message
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.train.base.artifacts import fsync_path
@@ -225,11 +227,14 @@ class InitialVoter:
 
 def prepare_recovered_state(
     state: ClusterState, voter: InitialVoter, old: str, new: str, operation: str, now_ms: int
-) -> None:
+) -> list[str]:
     """Convert the state of cluster `old`, in place, into the initial state of cluster `new`.
 
     `operation` is recorded in the audit log. Raises `RecoveryError` if the node cannot become the
     voter, in which case the state must be discarded.
+
+    Returns:
+        A description of each kind of impossible value that was repaired.
     """
     if state.index == 0:
         raise RecoveryError("Cannot recover from an empty Raft log.")
@@ -242,7 +247,28 @@ def prepare_recovered_state(
         del state.tokens.rows[token]
     for key, charter in list(state.charter.rows.items()):
         state.charter.rows[key] = replace(charter, transfer=None)
+    repairs = _repair(state, voter.node, operation, now_ms)
     state.audit.record(state.index, AuditLine(now_ms, voter.node, operation, result, refused=False))
+    return repairs
+
+
+def _repair(state: ClusterState, node: str, operation: str, now_ms: int) -> list[str]:
+    """Repair the state now, because an outdated member or a format hold can delay the upgrade."""
+    # A repair writes fields and result codes that earlier formats lack.
+    if not RESULT_CODES <= state.charter.current.format < CHECKED_REPORTS:
+        return []
+    # The audit log has one record per index, and the recovery itself takes `state.index`.
+    position = LogPosition(state.index - 1, now_ms, None, state.voters, node)
+    repaired = repair_state(_get_tables(state), position)
+    if repaired is None:
+        return []
+    result = format_result_message(repaired.result)
+    state.audit.record(position.index, AuditLine(now_ms, node, operation, result, refused=False))
+    return [event.summary() for event in repaired.events]
+
+
+def _get_tables(state: ClusterState) -> Tables:
+    return Tables(*(getattr(state, name) for name in Tables._fields))
 
 
 def build_initial_entry(state: ClusterState, voter: InitialVoter, term: int, now_ms: int) -> Entry:
@@ -425,13 +451,15 @@ def authorize_signer(
 class RecoverySource:
     """The state and highest known term of cluster `old`, read from a Raft log or snapshot.
 
-    Recovery modifies `state` in place, so a source can be used only once.
+    Recovery modifies `state` in place, so a source can be used only once. It adds a description of
+    each repair to `repairs`.
     """
 
     operation: Literal["operator recover", "operator snapshot restore"]
     old: str
     state: ClusterState
     term: int
+    repairs: list[str] = field(default_factory=list[str])
 
 
 @dataclass(frozen=True, slots=True)
@@ -484,7 +512,8 @@ def recover_cluster(
     voter = InitialVoter(
         me.node_id, me.node_id.rpartition("-")[0] or me.node_id, key, target.has_root_key
     )
-    prepare_recovered_state(state, voter, source.old, new, source.operation, now_ms)
+    repairs = prepare_recovered_state(state, voter, source.old, new, source.operation, now_ms)
+    source.repairs.extend(repairs)
     if state.members.is_open:
         _revoke_predecessors(state, me.node_id, now_ms)
     # A directory restored from a copy may have a lower boot counter than the cluster recorded.
@@ -500,7 +529,7 @@ def recover_cluster(
 
 def _revoke_predecessors(state: ClusterState, node: str, now_ms: int) -> None:
     """Revoke the standalone nodes that `node` replaces. Without credentials, they cannot rejoin."""
-    tables = Tables(*(getattr(state, name) for name in Tables._fields))
+    tables = _get_tables(state)
     position = LogPosition(state.index, now_ms, None, state.voters, node)
     for row in list(state.members.nodes()):
         if row.id != node:

@@ -9,12 +9,14 @@ The state format is upgraded once every replica supports the next version. A dea
 block the upgrade; if it returns with outdated software, it reports that it must be upgraded.
 """
 
+from collections import Counter
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
 from msgspec import UNSET
 
 from ringrift.node.state import formats
+from ringrift.node.state.charter import MAX_SESSIONS, MAX_SESSIONS_PER_OWNER, Session
 from ringrift.node.state.commands import RaiseFormat
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import MAX_VOTERS, Voters
@@ -84,6 +86,20 @@ def plan_voter_change(
 
 def _is_majority(voters: Voters, reachable: AbstractSet[str]) -> bool:
     return 2 * sum(voter in reachable for voter in voters) > len(voters)
+
+
+def find_surplus_session(state: ClusterState) -> Session | None:
+    """Return a session to close if one node has filled the table, as formats 1 to 14 allow.
+
+    A leader without a session could otherwise neither expire sessions nor upgrade the format.
+    """
+    sessions = state.sessions.rows.values()
+    if len(sessions) < MAX_SESSIONS:
+        return None
+    ((owner, count),) = Counter(session.owner for session in sessions).most_common(1)
+    if count <= MAX_SESSIONS_PER_OWNER:
+        return None
+    return min((it for it in sessions if it.owner == owner), key=lambda it: it.last_index)
 
 
 NAME = "format"

@@ -11,6 +11,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.members import NODE_ROLES, Member, Role, build_departed_refusal
 from ringrift.node.state.messages import Text
 from ringrift.node.state.queue import Failure
+from ringrift.node.state.repair import repair_state
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.tokens import Token, TokenUse
@@ -217,7 +218,10 @@ def raise_format(tables: Tables, command: c.RaiseFormat, position: LogPosition) 
         return Effect(Refused.of("nodes_outdated", nodes=", ".join(blocking[:5])))
     if command.format > formats.NEWEST:
         raise formats.FormatError(command.format)
-    return tables.charter.raise_format(command.format)
+    needs_repair = tables.charter.current.format < formats.CHECKED_REPORTS <= command.format
+    raised = tables.charter.raise_format(command.format)
+    repaired = repair_state(tables, position) if needs_repair else None
+    return raised if repaired is None else Effect(repaired.result, raised.events + repaired.events)
 
 
 def set_node_mode(tables: Tables, command: c.SetNodeMode, position: LogPosition) -> Effect:

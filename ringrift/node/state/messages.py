@@ -186,6 +186,11 @@ TEMPLATES: Final[dict[str, str]] = {
     "shards_retired": "retired {count} {config} shards",
     "stage_missed": "its panel finished a stage without its results",
     "state_full": "The cluster state is full ({size} of {limit} bytes).",
+    "state_repaired": (
+        "repaired impossible values (matches discarded: {matches}, models with reset metrics: "
+        "{models}, shards removed: {shards}, work items removed: {items}, sessions closed: "
+        "{sessions})"
+    ),
     "task_not_retryable": "Work item {item} belongs to a panel, which continues without it.",
     "task_result_invalid": "The results do not match the tasks of the stage.",
     "timing_changed": "the timing profile is now {timing}",

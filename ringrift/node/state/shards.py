@@ -323,6 +323,13 @@ class Shards:
                 pass
         return removed
 
+    def set_retired_totals(self, index: int, totals: Totals) -> None:
+        """Correct the sums of a retired batch, and its configuration's totals."""
+        row = self.retired[index]
+        others = Totals(*map(sub, astuple(self._counted[row.config]), astuple(row.totals)))
+        self.retired[index] = replace(row, totals=totals)
+        self.totals[row.config] = self._counted[row.config] = others.merge(totals)
+
     def was_retired(self, run_id: str, game: int) -> bool:
         """Return whether a game is known to belong to a retired shard."""
         return game < self._first_unretired_game(_run_key(run_id))

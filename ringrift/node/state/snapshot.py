@@ -22,6 +22,7 @@ from ringrift.node.state.charter import AuditLine, ClusterParameters, Session, S
 from ringrift.node.state.failures import FailureStreak
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import ConfigRow, EvidenceFile, Model
+from ringrift.node.state.oversized_rows import decode_oversized_row
 from ringrift.node.state.panels import Abandonments, Panel
 from ringrift.node.state.shards import Retired, Shard, Totals
 from ringrift.node.state.table import Table, encode_row, fingerprint_row
@@ -256,10 +257,10 @@ class Loader:
         if _NAMES.index(name) < self._table_position:
             raise SnapshotError(f"Snapshot table {name} is out of order.")
         self._table_position = _NAMES.index(name)
-        table, decode = self._rows[name], _row_decoders[name].decode
+        table = self._rows[name]
         try:
             for raw in chunk.rows:
-                key, row = decode(raw)
+                key, row = self._decode_row(name, raw)
                 if key in table:
                     raise KeyError(key)
                 table[key] = row
@@ -272,6 +273,17 @@ class Loader:
             raise SnapshotError(f"Inconsistent row in snapshot table {name}.") from error
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise SnapshotError(f"Cannot decode snapshot table {name}: {error}.") from error
+
+    def _decode_row(self, table: str, raw: msgspec.Raw) -> tuple[Any, Any]:
+        try:
+            return _row_decoders[table].decode(raw)
+        except msgspec.ValidationError:
+            assert self._head is not None
+            if self._head.format < formats.CHECKED_REPORTS and (
+                oversized := decode_oversized_row(table, memoryview(raw))
+            ):
+                return oversized
+            raise
 
     def _index_row(self, key: int | str, row: object) -> None:
         match row:
