@@ -82,7 +82,8 @@ def show(
     import msgspec
 
     from ringrift.cli.model_report import format_model, format_model_file
-    from ringrift.registry import parse_reference
+    from ringrift.registry import ModelUnavailableError, parse_reference
+    from ringrift.registry.evidence import load_archived_details
     from ringrift.registry.lineage import build_export_metadata
     from ringrift.registry.references import select_model
     from ringrift.registry.registry import read_model_file
@@ -97,6 +98,10 @@ def show(
         else:
             view = registry.list_models()
             found = select_model(reference, view.models)
+            try:
+                found = load_archived_details(registry, found)
+            except ModelUnavailableError as error:
+                warn(f"The checks and the panel are not shown. {error}")
             metadata = build_export_metadata(found, view)
             result = {**msgspec.to_builtins(found), "lineage": metadata.lineage}
             lines = format_model(found, metadata, view)
@@ -128,12 +133,13 @@ def export(
     import msgspec
 
     from ringrift.bounded import format_size
+    from ringrift.registry.evidence import obtain_certificate
     from ringrift.registry.lineage import build_export_metadata
     from ringrift.train.base.header import HeaderError
     from ringrift.train.base.model_export import stream_export
 
     with open_registry(target) as registry:
-        found = registry.find(model, config)
+        found = obtain_certificate(registry, registry.find(model, config))
         metadata = build_export_metadata(found, registry.list_models())
         path = _choose_output_path(out, f"{parse_config_name(found.config)}-gen{found.generation}")
         with create_output_file(path, force=force) as file:
@@ -142,6 +148,11 @@ def export(
             except HeaderError as error:
                 fail(f"Model {found.sha256[:12]} is not a ringrift weights file ({error})", 1)
             size = file.tell()
+    if metadata.certificate is not None and metadata.endorsement is None:
+        warn(
+            "No voter has endorsed the certificate yet, so `models verify --root` rejects this "
+            "file. Export it again once all nodes are upgraded and a signing voter is running."
+        )
     if as_json:
         print_json({"path": str(path.absolute()), "bytes": size, **msgspec.to_builtins(metadata)})
     else:

@@ -30,6 +30,7 @@ from ringrift.node.data.history import Recorder
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.data.stranded import StrandedData
 from ringrift.node.data.timeseries import SAMPLE_INTERVAL_S, TimeSeries
+from ringrift.node.evidence_service import Endorser, EvidenceWriter
 from ringrift.node.export_service import ExportService
 from ringrift.node.game_service import GameService
 from ringrift.node.health.machine import HostMonitor
@@ -313,6 +314,7 @@ class Node:
             Loop("leases", leases, ttl_s / 3),
             Loop("copies", self.replication.run, replication.MAX_SCAN_INTERVAL_S),
             Loop("retention", self._build_retention().run, node.eviction_interval_s),
+            *self._build_evidence_loops(),
             *self.backups.loops,
             *map(
                 self._build_controller_loop,
@@ -379,6 +381,32 @@ class Node:
             clock=self.clock,
             blocking=base.blocking,
         )
+
+    def _build_evidence_loops(self) -> list[Loop]:
+        """Return the loops of a voter that endorse promotions and write evidence files."""
+        if not isinstance(self.replica, Voter) or self.base.options.embedded:
+            return []
+        writer = EvidenceWriter(
+            me=self.base.identity.node_id,
+            state=self._state,
+            is_leader=self.local.is_leader,
+            unreachable=self.cluster.dead_nodes,
+            propose=self.propose,
+            blobs=self.base.blobs,
+            clock=self.clock,
+            blocking=self.base.blocking,
+        )
+        loops = [Loop("evidence-files", writer.run)]
+        if self.cluster.issuer is not None:
+            endorser = Endorser(
+                issuer=self.cluster.issuer,
+                state=self._state,
+                propose=self.propose,
+                wakeup=self.runner.subscribe(),
+                clock=self.clock,
+            )
+            loops.append(Loop("endorsements", endorser.run))
+        return loops
 
     def _build_export_service(self) -> ExportService:
         return ExportService(

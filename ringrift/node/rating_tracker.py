@@ -172,8 +172,13 @@ class RatingTracker:
             log.warning("cannot save the list of models", reason=str(error))
 
 
+def _is_endorsed(state: ClusterState, sha256: str | None) -> bool:
+    model = state.models.rows.get(sha256 or "")
+    return bool(model and model.verdict and model.verdict.endorsement)
+
+
 def _summarize_statuses(state: ClusterState) -> object:
-    """Return a value that changes when a model is added or removed, or changes status."""
+    """Return a value that changes when a model is added, removed or endorsed, or changes status."""
     return len(state.models.rows), [
         (
             row.generation,
@@ -181,6 +186,7 @@ def _summarize_statuses(state: ClusterState) -> object:
             row.generator,
             row.cpu_generator,
             len(state.models.with_verdict(row.name, None)),
+            _is_endorsed(state, row.champion),
         )
         for row in state.configs.rows.values()
     ]

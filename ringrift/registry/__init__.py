@@ -5,6 +5,7 @@
 - `sources`: running nodes and the data directory of a stopped node.
 - `cache`: the size-limited download cache.
 - `lineage`, `games`: the metadata of exported models, and the selection of games to export.
+- `evidence`: archived verdicts, and waiting for an endorsement.
 - `verification`: checking a promotion certificate against a cluster's root and members.
 """
 

@@ -156,7 +156,7 @@ def _check_endorser(voter: str, rows: Mapping[str, MemberView] | None) -> Partic
     if status == "revoked":
         raise CertificateError(
             f"It was endorsed by {voter}, which is revoked. Export the model again to get another "
-            "voter's endorsement."
+            "voter's endorsement, or check it against the member list only."
         )
     return Participant(node=voter, role="endorser", seat=None, approved=False, status=status)
 

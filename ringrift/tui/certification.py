@@ -25,11 +25,13 @@ def describe_basis(model: ModelView) -> str:
         if verdict is None or not verdict.nodes
         else f"rests on {text.plural(verdict.nodes, 'node')}"
     )
-    if model.certificate is not None:
-        return f"certified by {describe_approvals(model.certificate)}; {nodes}"
+    if (certificate := model.get_certificate()) is not None:
+        return f"certified by {describe_approvals(certificate)}; {nodes}"
+    if (archived := model.archived) is not None and archived.approvals:
+        return f"certified by {_format_approvals(archived.approvals, archived.members)}; {nodes}"
     if model.status != "champion" and not was_champion(model):
         return nodes
-    if verdict is None or verdict.decision != "promoted" or not verdict.checks:
+    if verdict is None or verdict.decision != "promoted" or not (verdict.checks or archived):
         return "uncertified; promoted without an evaluation"
     return "; ".join(filter(None, ("uncertified", nodes)))
 
@@ -37,7 +39,11 @@ def describe_basis(model: ModelView) -> str:
 def describe_approvals(certificate: Certificate) -> str:
     """Return a count such as `3 of 4 panel members`."""
     approvals = len({vote.member for vote in certificate.votes if vote.approve})
-    return f"{approvals} of {len(certificate.evidence.terms.members)} panel members"
+    return _format_approvals(approvals, len(certificate.evidence.terms.members))
+
+
+def _format_approvals(approvals: int, members: int) -> str:
+    return f"{approvals} of {members} panel members"
 
 
 def describe_panel(panel: PanelView) -> str:

@@ -39,6 +39,10 @@ def test_panel_certifies_models_and_quarantines_a_liar(tmp_path: Path) -> None:
         assert "certified by" in ringrift("models", "show", "champion", *data)
         ringrift("operator", "release", "liar", *data)
         assert "NODE_RELEASED" in ringrift("events", "--json", *data)
+        root = tmp_path / "root.pem"
+        root.write_bytes((subject.sites["liar"].data / "tls" / "root.pem").read_bytes())
 
+    result = json.loads(ringrift("models", "verify", exported, "--root", root, "--json"))
+    assert result["guarantee"] == "root"
     result = json.loads(ringrift("models", "verify", exported, "--members", members, "--json"))
     assert result["keys_checked"] and len(result["certificate"]["votes"]) >= 3

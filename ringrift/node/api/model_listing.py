@@ -71,4 +71,11 @@ def select_models(view: ModelsView, query: ModelQuery) -> Iterator[ModelView]:
 
 def _drop_details(model: ModelView) -> ModelView:
     verdict = None if model.verdict is None else replace(model.verdict, checks=())
-    return replace(model, verdict=verdict, panel=None, certificate=None)
+    return replace(
+        model,
+        verdict=verdict,
+        panel=None,
+        certificate=None,
+        refilled_certificate=None,
+        endorsement=None,
+    )

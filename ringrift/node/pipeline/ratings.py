@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import CONFIGS
 from ringrift.node.pipeline.panel_views import build_panel_view
-from ringrift.node.state.models import Model, Status, Verdict
+from ringrift.node.pipeline.verdict_views import add_verdict
+from ringrift.node.state.models import Model, Status
 from ringrift.node.state.panels import Panel
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, TrainingOutcome
@@ -24,14 +25,12 @@ from ringrift.train.stats.rating import Match
 from ringrift.train.stats.scores import Score, check_diversity, confidence_interval
 from ringrift.train.stats.selection import estimate_ratings
 from ringrift.wire.views import (
-    CheckView,
     MatchView,
     ModelsView,
     ModelView,
     RatingView,
     SeedView,
     TrainingView,
-    VerdictView,
 )
 
 ANCHOR = HEURISTIC
@@ -86,7 +85,7 @@ def snapshot_registry(
 def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = True) -> ModelsView:
     """Return all models, oldest first within each configuration, and the baseline ratings."""
     view = ModelCatalog().describe(registry, now_ms)
-    ratings = fit_config_ratings(collect_registry_matches(registry)) if rated else {}
+    ratings: Ratings = fit_config_ratings(collect_registry_matches(registry)) if rated else {}
     return apply_ratings(view, ratings, registry.teachers)
 
 
@@ -232,7 +231,7 @@ def _build_model_view(registry: RegistrySnapshot, model: Model, seed: SeedView |
     for key, outcome in sorted(model.matches.items()):
         group = rating_matches if key.startswith(RATING_PREFIX) else matches
         group.append(_build_match_view(key.removeprefix(RATING_PREFIX), outcome))
-    return ModelView(
+    view = ModelView(
         sha256=model.sha256,
         config=model.config,
         generation=model.generation,
@@ -242,7 +241,7 @@ def _build_model_view(registry: RegistrySnapshot, model: Model, seed: SeedView |
         age_s=None,
         rating=UNRATED,
         matches=tuple(matches),
-        verdict=None if model.verdict is None else _build_verdict_view(model.verdict),
+        verdict=None,
         training=None if model.training is None else _build_training_view(model.training),
         origin=_describe_origin(model, seed),
         rating_matches=tuple(rating_matches),
@@ -250,15 +249,8 @@ def _build_model_view(registry: RegistrySnapshot, model: Model, seed: SeedView |
         seed=seed,
         architecture=model.provenance.architecture or None,
         panel=build_panel_view(model, registry.panels.get(model.sha256), registry.names),
-        certificate=None if model.verdict is None else model.verdict.certificate,
     )
-
-
-def _build_verdict_view(verdict: Verdict) -> VerdictView:
-    checks = _to_view(verdict.checks, tuple[CheckView, ...])
-    return VerdictView(
-        verdict.decision, verdict.against, checks, str(verdict.reason), verdict.nodes or None
-    )
+    return add_verdict(view, model.verdict)
 
 
 def _build_training_view(training: TrainingOutcome) -> TrainingView:

@@ -70,8 +70,11 @@ def describe_verdict(models: ModelIndex, model: ModelView, width: int, *, full: 
     headline, explanation = explain_verdict(models, model)
     lines = wrap(headline, width, theme.STRONG) + wrap(explanation, width, theme.MUTED)
     if basis := certification.describe_basis(model):
-        style = theme.MUTED if model.certificate is None else theme.GOOD
+        style = theme.GOOD if model.is_certified else theme.MUTED
         lines += wrap(f"Evidence: {basis}.", width, style)
+    if model.archived is not None:
+        command = f"ringrift models show {model.sha256[:12]}"
+        lines += wrap(f"Its checks are archived; see `{command}`.", width, theme.MUTED)
     if model.seed is not None:
         lines += wrap(f"Seeded from {model.seed.describe()}.", width, theme.MUTED)
     checks = sorted(

@@ -29,6 +29,7 @@ from ringrift.wire.views.learning import (
     ShareView,
 )
 from ringrift.wire.views.models import (
+    ArchivedVerdictView,
     CheckView,
     MatchView,
     ModelQuery,
@@ -74,6 +75,7 @@ __all__ = [
     "FROM_PROFILE",
     "Advice",
     "ArchitectureView",
+    "ArchivedVerdictView",
     "AuditLineView",
     "AuditView",
     "BackupAgeView",

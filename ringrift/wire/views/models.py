@@ -2,6 +2,7 @@
 
 from typing import Literal
 
+from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views.base import View
 from ringrift.wire.views.panels import PanelView
@@ -92,6 +93,20 @@ class VerdictView(View, frozen=True):
     nodes: int | None = None
 
 
+class ArchivedVerdictView(View, frozen=True):
+    """A summary of an old verdict, whose checks, panel and certificate are stored in a file.
+
+    Attributes:
+        file: The hash of the evidence file.
+        members: The size of its panel, or 0 if it had none.
+        approvals: The approvals in its certificate, or 0 if it is uncertified.
+    """
+
+    file: str
+    members: int
+    approvals: int
+
+
 class TrainingView(View, frozen=True):
     """Statistics from the training job that produced a model.
 
@@ -164,7 +179,13 @@ class ModelView(View, frozen=True):
         architecture: The network architecture, if known.
         panel: The nodes that evaluate it together, or did so, if there are any.
         certificate: The signed evidence for its promotion. None if it was not promoted, or was
-            promoted manually or without a panel.
+            promoted manually or without a panel, or if one of the next two fields is set.
+        refilled_certificate: The certificate, if a seat of its panel was refilled. Earlier releases
+            cannot decode such a certificate.
+        archived: For an old model, what is known of its verdict without reading its evidence file.
+        endorsement: A voter's signature of the certificate under the cluster root.
+        certified: Whether a panel certified its promotion, even if the certificate is archived or
+            omitted. None before the verdict, and from older nodes.
     """
 
     sha256: str
@@ -186,6 +207,19 @@ class ModelView(View, frozen=True):
     architecture: str | None = None
     panel: PanelView | None = None
     certificate: Certificate | None = None
+    refilled_certificate: Certificate | None = None
+    archived: ArchivedVerdictView | None = None
+    endorsement: Endorsement | None = None
+    certified: bool | None = None
+
+    @property
+    def is_certified(self) -> bool:
+        """Whether a panel certified its promotion. Unlike `certified`, it works for older nodes."""
+        return bool(self.certified) or self.certificate is not None
+
+    def get_certificate(self) -> Certificate | None:
+        """Return its certificate, or None if it has none or the certificate has been archived."""
+        return self.certificate or self.refilled_certificate
 
 
 class ModelsView(View, frozen=True):
@@ -218,7 +252,7 @@ class ModelQuery(View, frozen=True):
         before: Only earlier generations. For the next page, pass the oldest generation received.
         limit: Only the newest matching models of each game configuration, up to this number.
         current: Also return each champion and self-play model, even if it does not match.
-        details: Whether to include each model's `panel`, `certificate` and verdict `checks`.
+        details: Whether to include each model's panel, certificate, endorsement and checks.
     """
 
     config: str | None = None

@@ -1,0 +1,338 @@
+"""Voters endorse certified promotions, and old evidence moves to replicated files."""
+
+import datetime as dt
+import hashlib
+from pathlib import Path
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+import trio
+from cluster_support import CLUSTER_ID, CONFIG, sha
+from msgspec.structs import replace
+
+from ringrift.consensus import verify_promotion
+from ringrift.node.api.model_listing import select_models
+from ringrift.node.data.blobs import BlobStore
+from ringrift.node.data.placement import ReplicaPlacement
+from ringrift.node.data.transfer import locate_blob
+from ringrift.node.evidence_service import Endorser, EvidenceWriter
+from ringrift.node.net import certificates, credentials
+from ringrift.node.net.access import RequestError, authorize_proposal
+from ringrift.node.net.credentials import CertificateIssuer
+from ringrift.node.pipeline import evidence
+from ringrift.node.pipeline.evaluation import build_champion_test
+from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.retirement import compact_models
+from ringrift.node.runtime.loops import Wakeup
+from ringrift.node.state import commands as c
+from ringrift.node.state.members import Reach
+from ringrift.node.state.snapshot import Loader
+from ringrift.node.state.state import ClusterState
+from ringrift.registry import ModelUnavailableError
+from ringrift.registry.evidence import load_archived_details, obtain_certificate
+from ringrift.registry.lineage import build_export_metadata
+from ringrift.tui.certification import describe_basis
+from ringrift.wire.panels import Certificate
+from ringrift.wire.views import ModelQuery
+from tests.node.pipeline.panel_support import PanelCluster
+
+NOW = dt.datetime(2026, 6, 1, tzinfo=dt.UTC)
+ROOT = certificates.create_root(NOW)
+ROOT_PEM = certificates.encode_certificates(ROOT.certificate)
+
+
+async def skip_sleep(seconds: float) -> None:
+    await trio.lowlevel.checkpoint()
+
+
+async def run_inline(function):
+    return function()
+
+
+class Cluster(PanelCluster):
+    """Four nodes, of which "n" and "n1" are voters. "n" leads."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(consensus="required")
+        self.blobs = BlobStore(directory)
+        rows = self.state.members.rows
+        for node in self.keys:
+            rows[node] = replace(rows[node], role="voter" if node in ("n", "n1") else "node")
+        self.first = self.crown()
+
+    async def propose(self, command: c.Command):
+        return SimpleNamespace(result=self.do(command))
+
+    def promote(self) -> str:
+        model = self.publish(0.8)
+        assert self.evaluate(model).certificate is not None
+        return model
+
+    def endorse(self, node: str = "n1", *, root=ROOT, has_signer=True, now=NOW) -> int:
+        """Run a node's endorser until it is idle, and return how many promotions it endorsed."""
+        own = credentials.create_voter_credentials(root, node, NOW)
+        own = own if has_signer else credentials.Credentials(own.root, own.key, own.chain)
+        clocks = SimpleNamespace(may_sign=lambda: True)
+        endorser = Endorser(
+            issuer=CertificateIssuer(node, lambda: own, lambda: now, clocks),
+            state=lambda: self.state,
+            propose=self.propose,
+            wakeup=Wakeup(),
+            clock=SimpleNamespace(sleep=skip_sleep),
+        )
+        count = 0
+        while trio.run(endorser.endorse_next):
+            count += 1
+        return count
+
+    def write_file(self, node: str = "n") -> str | None:
+        writer = EvidenceWriter(
+            me=node,
+            state=lambda: self.state,
+            is_leader=lambda: True,
+            unreachable=lambda: self.unreachable,
+            propose=self.propose,
+            blobs=self.blobs,
+            clock=None,
+            blocking=run_inline,
+        )
+        trio.run(writer.write_next)
+        pending = self.state.models.find_pending_evidence_file()
+        return None if pending is None else pending.sha256
+
+    def plan_compaction(self) -> list[c.Command]:
+        placement = ReplicaPlacement.from_state(self.state, self.unreachable)
+        return compact_models(self.state, placement.count_missing)
+
+    def archive(self) -> None:
+        while (file := self.write_file()) is not None:
+            for node in ("n1", "n2"):
+                self.do(c.ReportFiles(node=node, has=(file,)))
+            (command,) = self.plan_compaction()
+            self.do(command)
+
+    def list_models(self):
+        return build_models_view(snapshot_registry(self.state, {}), 0, rated=False)
+
+    def find(self, model: str, config: str | None = None):
+        return next(view for view in self.list_models().models if view.sha256 == model)
+
+    stopped = False
+
+    def read_file(self, sha256: str):
+        if not self.blobs.has(sha256):
+            raise ModelUnavailableError("missing")
+        yield self.blobs.path(sha256).read_bytes()
+
+    def verify_export(self, model: str, **options) -> str:
+        found = obtain_certificate(self, self.find(model), **options)
+        export = build_export_metadata(found, self.list_models())
+        result = verify_promotion(export.certificate, endorsement=export.endorsement, root=ROOT_PEM)
+        return result.participants[-1].node
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Cluster:
+    return Cluster(tmp_path)
+
+
+@pytest.fixture
+def aged(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """A cluster whose first rejection and first promotion are due for an evidence file."""
+    monkeypatch.setattr(evidence, "RECENT_MODELS", 2)
+    monkeypatch.setattr(evidence, "MODELS_PER_FILE", 2)
+    cluster.rejected = cluster.publish(0.2)
+    cluster.lead()
+    panel = cluster.state.panels.rows[cluster.rejected]
+    cluster.do(c.AbandonPanel(candidate=cluster.rejected, panel=panel.id, reason="test"))
+    assert cluster.evaluate(cluster.rejected).evidence.terms.attempt == 2
+    cluster.promoted = cluster.promote()
+    cluster.endorse()
+    for _ in range(10):  # Former champions are in use for a while, as rating opponents.
+        cluster.crown()
+    return cluster
+
+
+def test_a_voter_endorses_when_the_leader_cannot_sign(cluster: Cluster) -> None:
+    models = [cluster.promote(), cluster.promote()]
+    assert cluster.endorse("n", has_signer=False) == 0
+    assert cluster.endorse("n2") == 0
+    with pytest.raises(RequestError):
+        cluster.endorse(now=NOW + dt.timedelta(days=800))
+    assert cluster.endorse() == 2
+    assert cluster.endorse("n") == 0
+    assert [cluster.verify_export(model) for model in models] == ["n1", "n1"]
+
+
+def test_only_certified_promotions_are_endorsed_and_only_by_voters(cluster: Cluster) -> None:
+    model = cluster.promote()
+    cluster.endorse()
+    endorsement = cluster.state.models.rows[model].verdict.endorsement
+    command = c.EndorsePromotion(model=cluster.first, endorsement=endorsement)
+    assert cluster.refuse(command) == "no_certificate"
+    assert authorize_proposal(cluster.state, "n1", 0, command) is None
+    register = c.RegisterEvidenceFile(file=sha(1), node="n2", models=(model,))
+    for forbidden in (command, register, c.CompactModels(file=sha(1))):
+        assert authorize_proposal(cluster.state, "n2", 0, forbidden) is not None
+
+
+def test_endorsement_of_a_revoked_voter_or_another_root_is_replaced(cluster: Cluster) -> None:
+    model = cluster.promote()
+    cluster.endorse(root=certificates.create_root(NOW))
+    assert cluster.endorse() == 1
+    cluster.do(c.RevokeMember(member="n1", by="n"))
+    assert cluster.endorse() == 0
+    assert cluster.endorse("n") == 1
+    assert cluster.verify_export(model) == "n"
+
+
+def test_export_waits_for_the_endorsement_but_not_forever(cluster: Cluster) -> None:
+    model = cluster.promote()
+    found = obtain_certificate(cluster, cluster.find(model), sleep=lambda _: None)
+    assert found.is_certified and found.endorsement is None
+    assert cluster.verify_export(model, sleep=lambda _: cluster.endorse()) == "n1"
+
+
+def test_released_clients_decode_the_view_of_a_refilled_panel(cluster: Cluster) -> None:
+    class ReleasedMember(msgspec.Struct, forbid_unknown_fields=True):
+        node: str
+        key: str
+
+    terms = msgspec.defstruct("Terms", [("members", list[ReleasedMember])])
+    body = msgspec.defstruct("Evidence", [("terms", terms)])
+    fields = [("evidence", body), ("votes", list)]
+    released = msgspec.defstruct("Certificate", fields, forbid_unknown_fields=True)
+    released_view = msgspec.defstruct("ModelView", [("certificate", released | None)])
+
+    model = cluster.promote()
+    cluster.endorse()
+    assert msgspec.json.decode(
+        msgspec.json.encode(cluster.find(model)), type=released_view
+    ).certificate
+    verdict = cluster.state.models.rows[model].verdict
+    first, *others = verdict.evidence.terms.members
+    refilled = replace(verdict.evidence.terms, members=(replace(first, first_stage=0), *others))
+    changed = replace(verdict.evidence, terms=refilled)
+    cluster.state.models.set_verdict(model, replace(verdict, evidence=changed))
+    view = cluster.find(model)
+    assert msgspec.json.decode(msgspec.json.encode(view), type=released_view).certificate is None
+    assert view.get_certificate() == Certificate(evidence=changed, votes=verdict.votes)
+
+
+def test_listing_without_details_shows_which_promotions_are_certified(cluster: Cluster) -> None:
+    cluster.promote()
+    cluster.endorse()
+    views = list(select_models(cluster.list_models(), ModelQuery(details=False)))
+    assert [view.is_certified for view in views] == [False, True]
+    assert (views[1].get_certificate(), views[1].endorsement) == (None, None)
+
+
+def test_rows_shrink_only_once_the_file_is_replicated(aged: Cluster) -> None:
+    file = aged.write_file()
+    assert locate_blob(aged.state, file).holders == ("n",)
+    assert file in {needed.sha256 for needed in aged.state.needed_files()}
+    assert aged.plan_compaction() == []
+    aged.do(c.ReportFiles(node="n1", has=(file,)))
+    assert aged.plan_compaction() == [c.CompactModels(file=file)]
+
+
+def test_archived_verdict_keeps_its_certificate_and_its_views(aged: Cluster) -> None:
+    models = (aged.rejected, aged.promoted)
+    before = [aged.find(model) for model in models]
+    aged.archive()
+    loader = Loader(CLUSTER_ID)
+    for chunk in aged.state.snapshot(CLUSTER_ID):
+        loader.feed(chunk)
+    aged.state = ClusterState.from_snapshot(loader)
+
+    after = [aged.find(model) for model in models]
+    assert [(view.verdict.checks, view.certificate) for view in after] == [((), None)] * 2
+    assert [view.is_certified for view in after] == [False, True]
+    assert [*map(describe_basis, after)] == [*map(describe_basis, before)]
+    assert [load_archived_details(aged, view) for view in after] == before
+    assert aged.verify_export(aged.promoted) == "n1"
+
+
+def test_export_fails_rather_than_dropping_a_certificate(aged: Cluster) -> None:
+    aged.archive()
+    aged.blobs.remove(aged.blobs.hashes())
+    with pytest.raises(ModelUnavailableError):
+        aged.verify_export(aged.promoted)
+    assert not obtain_certificate(aged, aged.find(aged.rejected)).is_certified
+
+
+def test_error_budget_against_a_restored_champion_is_unchanged(aged: Cluster) -> None:
+    def compute_error() -> float:
+        current = aged.state.configs.rows[CONFIG].champion
+        aged.do(c.SetChampion(config=CONFIG, model=aged.first, reason="again", by="n"))
+        error = build_champion_test(aged.state, aged.state.models.rows[candidate]).error
+        aged.do(c.SetChampion(config=CONFIG, model=current, reason="back", by="n"))
+        return error
+
+    candidate = aged.publish(0.5)
+    before = compute_error()
+    aged.archive()
+    assert aged.state.models.rows[aged.rejected].verdict.archived
+    assert compute_error() == before == pytest.approx(0.05 * 0.3 / (4 * 3))
+
+
+def test_certificate_stays_in_the_state_until_it_is_endorsed(aged: Cluster) -> None:
+    verdict = aged.state.models.rows[aged.promoted].verdict
+    aged.state.models.set_verdict(aged.promoted, replace(verdict, endorsement=None))
+    assert aged.write_file() is None
+    aged.endorse()
+    assert aged.write_file() is not None
+
+
+def test_file_is_written_again_if_a_verdict_changes_or_its_holder_is_lost(aged: Cluster) -> None:
+    outdated = aged.write_file()
+    aged.do(c.RevokeMember(member="n1", by="n"))
+    aged.endorse("n")
+    aged.do(c.CompactModels(file=outdated))
+    assert aged.state.models.rows[aged.promoted].verdict.certificate is not None
+    models = (aged.rejected, aged.promoted)
+    stale = c.RegisterEvidenceFile(file=outdated, node="n", models=models)
+    assert aged.refuse(stale) == "evidence_file_outdated"
+
+    file = aged.write_file()
+    aged.unreachable.add("n")
+    assert aged.write_file("n2") == file != outdated
+    assert {it.sha256: it.copies for it in aged.state.models.evidence_files.values()} == {
+        file: ("n2",)
+    }
+
+
+def test_only_holders_behind_nat_are_remembered(aged: Cluster) -> None:
+    aged.boot("n3", 2, reach=Reach(inbound=False))
+    for node in ("n2", "n3"):
+        aged.do(c.ReportFiles(node=node, has=(aged.promoted,)))
+    aged.archive()
+    assert aged.state.models.rows[aged.promoted].holders == ("n3",)
+
+
+def test_file_is_needed_until_its_last_model_is_retired(aged: Cluster) -> None:
+    aged.archive()
+    for model, files in ((aged.rejected, 1), (aged.promoted, 0)):
+        aged.do(c.RetireModels(models=(model,)))
+        assert sum(file.kind == "evidence" for file in aged.state.needed_files()) == files
+
+
+def test_3600_old_models_take_under_4_mib(cluster: Cluster) -> None:
+    rejected = cluster.publish(0.2)
+    cluster.evaluate(rejected)
+    promoted = cluster.promote()
+    cluster.endorse()
+    models = cluster.state.models
+    holders = tuple(f"gpu-worker-{n:02}-{n:06x}" for n in range(5))
+    for n in range(4, 3_601):
+        row = models.rows[rejected if n % 4 else promoted]
+        copy = hashlib.sha256(b"%d" % n).hexdigest()
+        models.publish(
+            replace(
+                row, sha256=copy, generation=n, parent=copy, copies=holders, state_copies=holders
+            )
+        )
+    assert models.rows.bytes > 8 << 20
+    cluster.archive()
+    assert models.rows.bytes + models.evidence_files.bytes < 4 << 20
