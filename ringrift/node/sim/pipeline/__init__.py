@@ -6,6 +6,7 @@ log         the log, with sessions and access rules but without Raft
 cluster     the nodes, and what gossip would report about them
 fleet       admits, replaces, restarts and upgrades nodes, and replicates files
 leader      runs the controllers and the voter autopilot
+archivist   endorses promotions and writes evidence files
 worker      claims and completes work
 jobs        job durations and results, from models of known strength
 panels      the panel members' agreement and votes

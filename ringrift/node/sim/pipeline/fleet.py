@@ -164,11 +164,14 @@ class Fleet:
     def _record_files(self, node: str, command: c.Command, applied: Applied) -> None:
         for event in applied.events:
             if isinstance(event, ShardRegistered):
-                self._new_files[event.shard] = node
+                self.add_file(event.shard, node)
             elif isinstance(event, ModelPublished | ModelImported | ModelTransferred):
                 state = self._cluster.state.models.rows[event.model].provenance.state
                 self._new_files.update(dict.fromkeys(filter(None, (event.model, state)), node))
                 self._replicate_at = 0.0
+
+    def add_file(self, sha256: str, holder: str) -> None:
+        self._new_files[sha256] = holder
 
     def replicate_files(self) -> None:
         """Copy the new files to the nodes that the placement policy selects."""

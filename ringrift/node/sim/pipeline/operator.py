@@ -10,12 +10,13 @@ from trio.testing import MockClock
 
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.evidence import MODELS_PER_FILE
 from ringrift.node.pipeline.retirement import MAX_KEPT_MODELS
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.sim.pipeline.cluster import Cluster, Node
 from ringrift.node.sim.pipeline.fleet import Fleet
-from ringrift.node.sim.pipeline.jobs import DEFECT_ELO, HEURISTIC_ELO, Jobs
+from ringrift.node.sim.pipeline.jobs import DEFECT_ELO, HEURISTIC_ELO, RANDOM_ELO, Jobs
 from ringrift.node.sim.pipeline.log import ForbiddenError
 from ringrift.node.sim.pipeline.plan import CONFIG
 from ringrift.node.sim.pipeline.worker import Worker
@@ -71,6 +72,8 @@ class Operator:
     def start(self) -> None:
         self._fleet.admit(NAME, "operator", self._cluster.draw_hex())
         self._cluster.events.call_later(self._interval_s, self._take_next_action)
+        if self._cluster.plan.scenario == "checkpoints":
+            self._cluster.events.call_later(self._interval_s, self._import_checkpoints)
 
     def _take_next_action(self) -> None:
         if not self._remaining:
@@ -213,6 +216,11 @@ class Operator:
 
     def _add_config(self) -> None:
         self.submit(a.ShareSettings((("pipeline.configs", json.dumps([CONFIG, SECOND_CONFIG])),)))
+
+    def _import_checkpoints(self) -> None:
+        """Import enough weak models for their verdicts to fill an evidence file."""
+        models = [self._jobs.create_model(RANDOM_ELO) for _ in range(MODELS_PER_FILE)]
+        self.submit(*(a.ImportNetwork(CONFIG, model, "checkpoints") for model in models))
 
     def overfill_registry(self) -> None:
         """Import a lineage that exceeds the model quota, and reject it with a rollback.

@@ -20,6 +20,7 @@ Scenario = Literal[
     "rewrite_verdict",
     "cancel_tasks",
     "operator",
+    "checkpoints",
 ]
 SCENARIOS: Final[tuple[Scenario, ...]] = get_args(Scenario)
 """Seeds take these in turn, so that any range of seeds covers them evenly."""
@@ -40,6 +41,7 @@ _WORKER_COUNTS: Final[dict[Scenario, tuple[int, ...]]] = {
     "forking": (3, 4, 5),
     "report_and_leave": (3, 3, 4),
     "operator": (1, 2, 4, 5),
+    "checkpoints": (2, 3),
 }
 """Fleet sizes by scenario. With three evaluators, a panel has no member to spare."""
 
@@ -49,7 +51,7 @@ class Plan:
     """What a seed simulates.
 
     Attributes:
-        scenario: The main fault. Except in `churn` and `operator`, it affects one worker.
+        scenario: The main fault. Most scenarios affect one worker.
         gpu_workers: How many of the workers have a GPU.
         first_format: The newest state format that the nodes support until `upgrade_at_s`.
         game_s: The duration of an evaluation game on the fastest worker.
@@ -94,6 +96,8 @@ def generate_plan(seed: int, nodes: int | None, hours: int) -> Plan:
         # A test then lasts about as long as a worker stays.
         game_s = 1.5
         stay_s = 300.0
+    if scenario == "checkpoints":
+        game_s = 0.1
     term_s = 3600.0
     if is_large:
         stay_s = term_s = 4 * 3600.0
@@ -101,7 +105,7 @@ def generate_plan(seed: int, nodes: int | None, hours: int) -> Plan:
     gpu_workers = rng.choice((0, 0, 0, 0, 1, workers))
     return Plan(
         scenario=scenario,
-        consensus=rng.choice(("auto", "auto", "required")),
+        consensus="required" if seed // len(SCENARIOS) % 3 == 2 else "auto",
         workers=workers,
         gpu_workers=0 if scenario == "lone_gpu" else gpu_workers,
         first_format=first_format,

@@ -92,6 +92,8 @@ class ProgressChecker:
     def _expects_promotions(self) -> bool:
         """Return whether the consensus mode promises promotions despite the plan's faults."""
         plan = self._cluster.plan
+        if plan.scenario == "checkpoints":
+            return False  # Every imported model is tested before any newer candidate.
         reliable = self._count_reliable_workers()
         can_certify = reliable >= MIN_PANEL_SIZE and plan.scenario != "churn"
         # Only a panel can outvote a member that hides wins.

@@ -5,6 +5,7 @@ from typing import Final
 
 from ringrift.node.runtime.settings import PromotionSettings, Settings
 from ringrift.node.sim.network import EventQueue
+from ringrift.node.sim.pipeline.archivist import Archivist
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.coverage import PipelineCounts
 from ringrift.node.sim.pipeline.fleet import Fleet
@@ -23,8 +24,8 @@ from ringrift.node.state.formats import NEWEST
 
 STEPS_PER_INSPECTION: Final = 30
 LEADER_DOWNTIME_S: Final = 60.0
-OVERFILL_CHANCE: Final = 0.5
-"""The share of `operator` seeds that end with more models than the registry keeps."""
+FINAL_ROUNDS: Final = 3
+"""Enough to write an evidence file, replicate it and compact its models."""
 
 
 def run_plan(seed: int, plan: Plan, detail: Detail = "none") -> SeedResult:
@@ -64,6 +65,7 @@ class PipelineSimulation:
         self._leader = Leader(cluster)
         self._panels = PanelMembers(cluster)
         self._operator = Operator(cluster, self._fleet, jobs)
+        self._archivist = Archivist(cluster, self._fleet)
         self._inspector = Inspector(cluster)
         self._safety = SafetyChecker(cluster, self._fleet, jobs)
         self._progress = ProgressChecker(cluster, self._fleet, jobs)
@@ -80,10 +82,13 @@ class PipelineSimulation:
             if step % STEPS_PER_INSPECTION == 0:
                 self._progress.check(self._inspector.build_views(self._leader))
                 self._safety.check_all_frozen()
-        if plan.scenario == "operator" and cluster.rng.random() < OVERFILL_CHANCE:
+                self._archivist.step()
+        if plan.scenario == "checkpoints":
             self._operator.overfill_registry()
-            for _ in cluster.state.configs.rows:
+            for _ in range(FINAL_ROUNDS):
                 self._leader.run_controllers(only_due=False)
+                self._archivist.step()
+                self._fleet.replicate_files()
         self._inspector.reload_state()
         state = cluster.state
         cluster.trace.add_event("run", f"{state.index} entries, digest {state.digest()[:16]}")

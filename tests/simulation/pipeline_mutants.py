@@ -1,0 +1,134 @@
+"""Planted bugs that the pipeline tier must catch. Each removes the defences against one fault."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from unittest import mock
+
+from ringrift.node.health import problems
+from ringrift.node.net import access
+from ringrift.node.pipeline.candidates import Candidates
+from ringrift.node.pipeline.evaluators import Evaluators
+from ringrift.node.pipeline.panels import PanelSource
+from ringrift.node.pipeline.tracks import is_gpu_model
+from ringrift.node.sim.checkers.rules import Rule
+from ringrift.node.sim.pipeline.plan import Consensus, Scenario
+from ringrift.node.state import apply_files, apply_work
+from ringrift.node.state.charter import Sessions
+from ringrift.wire.panels import MIN_PANEL_SIZE
+
+Patch = tuple[object, str, object]
+
+_init_panel_source = PanelSource.__init__
+_list_capable = Evaluators.list_capable
+
+
+@dataclass(frozen=True)
+class PipelineMutant:
+    """A bug, the seeds that provoke it, and the rules that may report it."""
+
+    scenario: Scenario
+    consensus: Consensus
+    rules: tuple[Rule, ...]
+    patches: tuple[Patch, ...]
+
+    @contextmanager
+    def active(self) -> Iterator[None]:
+        with ExitStack() as stack:
+            for patch in self.patches:
+                stack.enter_context(mock.patch.object(*patch))
+            yield
+
+
+def _init_without_refills(source: PanelSource, *arguments) -> None:
+    _init_panel_source(source, *arguments)
+    source._can_refill = False
+
+
+def _count_evaluators_now(candidates: Candidates, model) -> bool:
+    """Use a panel exactly while enough evaluators are present, whatever happened before."""
+    has_panel = candidates._state.panels.find_open(model.sha256) is not None
+    return has_panel or len(candidates._evaluators.list_seatable(model)) >= MIN_PANEL_SIZE
+
+
+def _list_only_gpu_nodes(evaluators: Evaluators, model) -> list:
+    rows = _list_capable(evaluators, model)
+    return [row for row in rows if row.has_gpu or not is_gpu_model(evaluators.state, model)]
+
+
+def _is_reachable(evaluators: Evaluators, row) -> bool:
+    return row.is_schedulable and row.id not in evaluators.unreachable
+
+
+NO_REFILL_OR_FALLBACK = (
+    (PanelSource, "__init__", _init_without_refills),
+    (Candidates, "_needs_panel", _count_evaluators_now),
+)
+BROKEN_NODES_SEATED = (
+    *NO_REFILL_OR_FALLBACK,
+    (Evaluators, "is_available", _is_reachable),
+    (Evaluators, "is_failing", lambda *_: False),
+)
+WORKERS_CONTROL_MATCHES = ((access, "_affects_verdict", lambda *_: False),)
+DAMAGED: tuple[Rule, ...] = ("no unexpected exceptions", "snapshots reload", "views decode")
+STALLED: tuple[Rule, ...] = ("stronger models are promoted",)
+
+PIPELINE_MUTANTS = {
+    "outcomes_unchecked": PipelineMutant(
+        "limit_values", "auto", DAMAGED, ((apply_work, "_check_outcome", lambda *_: None),)
+    ),
+    "shards_unchecked": PipelineMutant(
+        "limit_values",
+        "auto",
+        (*DAMAGED, "honest reports are accepted"),
+        ((apply_files, "check_shard", lambda *_: None),),
+    ),
+    "sessions_unlimited": PipelineMutant(
+        "limit_values",
+        "auto",
+        ("no command is refused forever",),
+        ((Sessions, "close_surplus", lambda *_: 0),),
+    ),
+    "crashing_node_seated": PipelineMutant("crashing", "auto", STALLED, BROKEN_NODES_SEATED),
+    "full_node_seated": PipelineMutant("full_disk", "auto", STALLED, BROKEN_NODES_SEATED),
+    "failing_node_not_reported": PipelineMutant(
+        "crashing",
+        "required",
+        ("health explains stalls",),
+        (
+            (problems, "find_failing_nodes", lambda *_: ()),
+            (problems, "find_panel_problems", lambda *_: ()),
+        ),
+    ),
+    "seats_not_refilled": PipelineMutant("churn", "auto", STALLED, NO_REFILL_OR_FALLBACK),
+    "trainer_evaluates_alone": PipelineMutant(
+        "lone_gpu",
+        "auto",
+        ("weaker models are not promoted",),
+        ((Evaluators, "list_capable", _list_only_gpu_nodes),),
+    ),
+    "worker_queues_promotion_matches": PipelineMutant(
+        "report_and_leave",
+        "auto",
+        ("only voters control promotion work",),
+        WORKERS_CONTROL_MATCHES,
+    ),
+    "one_node_is_trusted": PipelineMutant(
+        "inflating",
+        "auto",
+        ("weaker models are not promoted",),
+        ((Evaluators, "can_confirm", lambda *_: False),),
+    ),
+    "matches_not_frozen": PipelineMutant(
+        "rewrite_verdict",
+        "required",
+        ("only voters control promotion work", "verdicts freeze their matches"),
+        ((apply_work, "_is_frozen", lambda *_: False),),
+    ),
+    "worker_cancels_panel_tasks": PipelineMutant(
+        "cancel_tasks",
+        "required",
+        ("only voters control promotion work",),
+        WORKERS_CONTROL_MATCHES,
+    ),
+}
