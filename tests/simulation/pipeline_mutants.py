@@ -13,8 +13,10 @@ from ringrift.node.pipeline.panels import PanelSource
 from ringrift.node.pipeline.tracks import is_gpu_model
 from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.pipeline.plan import Consensus, Scenario
+from ringrift.node.sim.pipeline.safety import SafetyChecker
 from ringrift.node.state import apply_files, apply_work
 from ringrift.node.state.charter import Sessions
+from ringrift.node.state.table import MAX_STORED_INT
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
 Patch = tuple[object, str, object]
@@ -31,6 +33,7 @@ class PipelineMutant:
     consensus: Consensus
     rules: tuple[Rule, ...]
     patches: tuple[Patch, ...]
+    nodes: int | None = None
 
     @contextmanager
     def active(self) -> Iterator[None]:
@@ -70,6 +73,9 @@ BROKEN_NODES_SEATED = (
     (Evaluators, "is_failing", lambda *_: False),
 )
 WORKERS_CONTROL_MATCHES = ((access, "_affects_verdict", lambda *_: False),)
+ONE_NODE_IS_TRUSTED = ((Evaluators, "can_confirm", lambda *_: False),)
+PROPOSER_UNCHECKED = (SafetyChecker, "_check_proposer", lambda *_: None)
+"""Disables the rule that would fire first, to show that the damage itself is detected too."""
 DAMAGED: tuple[Rule, ...] = ("no unexpected exceptions", "snapshots reload", "views decode")
 STALLED: tuple[Rule, ...] = ("stronger models are promoted",)
 
@@ -81,7 +87,10 @@ PIPELINE_MUTANTS = {
         "limit_values",
         "auto",
         (*DAMAGED, "honest reports are accepted"),
-        ((apply_files, "check_shard", lambda *_: None),),
+        (
+            (apply_files, "check_shard", lambda *_: None),
+            (apply_files, "MAX_TOTAL", MAX_STORED_INT),
+        ),
     ),
     "sessions_unlimited": PipelineMutant(
         "limit_values",
@@ -89,8 +98,10 @@ PIPELINE_MUTANTS = {
         ("no command is refused forever",),
         ((Sessions, "close_surplus", lambda *_: 0),),
     ),
-    "crashing_node_seated": PipelineMutant("crashing", "auto", STALLED, BROKEN_NODES_SEATED),
-    "full_node_seated": PipelineMutant("full_disk", "auto", STALLED, BROKEN_NODES_SEATED),
+    "crashing_node_seated": PipelineMutant(
+        "crashing", "auto", STALLED, BROKEN_NODES_SEATED, nodes=6
+    ),
+    "full_node_seated": PipelineMutant("full_disk", "auto", STALLED, BROKEN_NODES_SEATED, nodes=6),
     "failing_node_not_reported": PipelineMutant(
         "crashing",
         "required",
@@ -99,8 +110,9 @@ PIPELINE_MUTANTS = {
             (problems, "find_failing_nodes", lambda *_: ()),
             (problems, "find_panel_problems", lambda *_: ()),
         ),
+        nodes=6,
     ),
-    "seats_not_refilled": PipelineMutant("churn", "auto", STALLED, NO_REFILL_OR_FALLBACK),
+    "seats_not_refilled": PipelineMutant("churn", "auto", STALLED, NO_REFILL_OR_FALLBACK, nodes=7),
     "trainer_evaluates_alone": PipelineMutant(
         "lone_gpu",
         "auto",
@@ -110,20 +122,27 @@ PIPELINE_MUTANTS = {
     "worker_queues_promotion_matches": PipelineMutant(
         "report_and_leave",
         "auto",
-        ("only voters control promotion work",),
-        WORKERS_CONTROL_MATCHES,
+        ("weaker models are not promoted",),
+        (
+            *WORKERS_CONTROL_MATCHES,
+            *ONE_NODE_IS_TRUSTED,
+            *NO_REFILL_OR_FALLBACK,
+            PROPOSER_UNCHECKED,
+        ),
+        nodes=6,
     ),
     "one_node_is_trusted": PipelineMutant(
         "inflating",
         "auto",
         ("weaker models are not promoted",),
-        ((Evaluators, "can_confirm", lambda *_: False),),
+        ONE_NODE_IS_TRUSTED,
+        nodes=5,
     ),
     "matches_not_frozen": PipelineMutant(
         "rewrite_verdict",
         "required",
-        ("only voters control promotion work", "verdicts freeze their matches"),
-        ((apply_work, "_is_frozen", lambda *_: False),),
+        ("verdicts freeze their matches",),
+        ((apply_work, "_is_frozen", lambda *_: False), PROPOSER_UNCHECKED),
     ),
     "worker_cancels_panel_tasks": PipelineMutant(
         "cancel_tasks",

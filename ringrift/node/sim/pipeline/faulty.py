@@ -26,7 +26,7 @@ CRASH_AFTER_S: Final = 5.0
 SLOW_FACTOR: Final = 10
 MISCONDUCT_INTERVAL_S: Final = 120.0
 ABSENCE_S: Final = 300.0
-SESSION_FLOOD_CHANCE: Final = 0.01
+SESSION_FLOOD_AT_S: Final = 3000.0
 
 
 class CrashingWorker(Worker):
@@ -108,9 +108,10 @@ class Liar(Worker):
 
 
 class LimitValueWorker(Liar):
-    """Sets one field of most reports to a limit of its type, and opens sessions in a loop."""
+    """Sets one field of each report to a limit of its type, and opens sessions in a loop."""
 
     is_healthy = False
+    _has_flooded = False
 
     def report(self, command: c.RegisterShard | c.CompleteWork) -> None:
         rng = self.cluster.rng
@@ -131,7 +132,8 @@ class LimitValueWorker(Liar):
             self.fail(job, "the job returned an invalid result")
 
     def misbehave(self) -> None:
-        if self.cluster.rng.random() < SESSION_FLOOD_CHANCE:
+        if not self._has_flooded and self.cluster.now >= SESSION_FLOOD_AT_S:
+            self._has_flooded = True
             self.cluster.trace.add_event(self.name, f"opens {MAX_SESSIONS} sessions")
             for _ in range(MAX_SESSIONS):
                 self.cluster.log.request_session(self.proposer)

@@ -154,7 +154,7 @@ def _describe(command: c.Command, applied: Applied) -> str:
         case _, Refused(reason=reason):
             detail = f"refused: {reason}"
         case c.Promote(model=model, verdict=verdict) | c.Reject(model=model, verdict=verdict), _:
-            detail = f"{model[:8]} {verdict.decision}: {verdict.reason}"
+            detail = f"{model[:8]} {verdict.decision}: {str(verdict.reason)[:120]}"
         case c.JoinMember(life=life), _:
             detail = f"boot {life.boot}, format {life.supports}, {' '.join(life.abilities.kinds)}"
         case c.OpenPanel(terms=terms), _:

@@ -94,8 +94,8 @@ def generate_plan(seed: int, nodes: int | None, hours: int) -> Plan:
     stay_s = rng.choice((None, None, 3600.0))
     if scenario == "churn":
         # A test then lasts about as long as a worker stays.
-        game_s = 1.5
-        stay_s = 300.0
+        game_s = 2.0
+        stay_s = 360.0
     if scenario == "checkpoints":
         game_s = 0.1
     term_s = 3600.0

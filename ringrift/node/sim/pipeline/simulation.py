@@ -24,8 +24,6 @@ from ringrift.node.state.formats import NEWEST
 
 STEPS_PER_INSPECTION: Final = 30
 LEADER_DOWNTIME_S: Final = 60.0
-FINAL_ROUNDS: Final = 3
-"""Enough to write an evidence file, replicate it and compact its models."""
 
 
 def run_plan(seed: int, plan: Plan, detail: Detail = "none") -> SeedResult:
@@ -85,10 +83,9 @@ class PipelineSimulation:
                 self._archivist.step()
         if plan.scenario == "checkpoints":
             self._operator.overfill_registry()
-            for _ in range(FINAL_ROUNDS):
-                self._leader.run_controllers(only_due=False)
-                self._archivist.step()
-                self._fleet.replicate_files()
+            self._archivist.step()
+            self._fleet.replicate_files()
+            self._leader.run_controllers(only_due=False)
         self._inspector.reload_state()
         state = cluster.state
         cluster.trace.add_event("run", f"{state.index} entries, digest {state.digest()[:16]}")

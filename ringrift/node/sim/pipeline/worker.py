@@ -77,8 +77,6 @@ class Worker(Node):
         if self.row.circuits_generation > self._circuits_generation:
             self._circuits_generation = self.row.circuits_generation
             self._circuits.reset()
-        if self.row.mode == "draining":
-            self.release_jobs("the node is draining")
         work = self.cluster.state.work
         for job in list(self.running):
             if work.validate_claim(job.item.id, job.claim) is not None:
@@ -86,10 +84,14 @@ class Worker(Node):
             elif job.ends_at <= self.cluster.now:
                 self.running.remove(job)
                 self.finish(job)
+        if self.row.mode == "draining":
+            self.release_jobs("the node is draining")
 
     def release_jobs(self, reason: str) -> None:
+        """Stop every job in an orderly way, which keeps its finished games."""
         while self.running:
             job = self.running.pop()
+            self._register_shards(job)
             self.propose(c.ReturnWork(item=job.item.id, claim=job.claim, reason=reason))
 
     def claim_work(self, workers: int, urgent: list[Item]) -> None:
@@ -145,12 +147,11 @@ class Worker(Node):
         item = job.item
         seconds = min(self.cluster.now, job.ends_at) - job.started_at
         match item.payload:
-            case SelfplayWork() as work:
-                games = int(work.games * seconds / (job.ends_at - job.started_at))
+            case SelfplayWork():
+                games = self._register_shards(job)
                 if not games:
                     self.propose(c.ReturnWork(item=item.id, claim=job.claim, reason="preempted"))
                     return
-                self._register_shards(job, work, games)
                 outcome = SelfplayOutcome(games, DECISIONS_PER_GAME * games, seconds)
             case TrainingWork() as work:
                 outcome = self.train(item, work, seconds)
@@ -160,12 +161,19 @@ class Worker(Node):
                 outcome = summarize_games(item.config, work, self.play(item, work), seconds)
         self.complete(job, outcome)
 
-    def _register_shards(self, job: Job, work: SelfplayWork, games: int) -> None:
+    def _register_shards(self, job: Job) -> int:
+        """Register the games that a self-play job has finished, and return their number."""
+        work = job.item.payload
+        if not isinstance(work, SelfplayWork):
+            return 0
+        share = min(1.0, (self.cluster.now - job.started_at) / (job.ends_at - job.started_at))
+        games = int(work.games * share)
         run_id = self.cluster.draw_hex(32)
         for first in range(0, games, work.games_per_shard):
             count = min(work.games_per_shard, games - first)
             shard = self.jobs.play_shard(job.item.config, work, run_id, first, count)
             self.report(c.RegisterShard(item=job.item.id, claim=job.claim, shard=shard))
+        return games
 
     def train(self, item: Item, work: TrainingWork, seconds: float) -> Outcome:
         return self.jobs.train(item.config, work, seconds)
