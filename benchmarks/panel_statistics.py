@@ -17,9 +17,10 @@ from ringrift.train.stats.scores import build_histogram
 from ringrift.wire.panels import count_tolerated_faults
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
-from tests.node.hashgraph.panel_trials import Trial, TrialResult, list_attacks, make_terms
+from tests.node.hashgraph.panel_trials import Attack, Trial, TrialResult, list_attacks, make_terms
 
 CHUNK_OPENINGS = 20
+SUBTLE_FLIP_RATE = 0.15
 JOB_OVERHEAD_GAMES = 3.5
 """Measured with `scout` on `hex8_2p`: startup, and the small batches at the end of a job."""
 
@@ -79,6 +80,21 @@ def report_attacks(size: int, config: str, trials: int) -> None:
         print("; ".join([*cells, f"{framed} honest members accused"]), flush=True)
 
 
+def report_subtle_liar(size: int, config: str, trials: int) -> None:
+    """Print how often a moderate gain is promoted while one member hides a few of its wins."""
+    terms = make_terms(size, config)
+    attack = Attack(helps=False, flip_rate=SUBTLE_FLIP_RATE)
+    honest = [Trial(seed, terms, 50, mixed=True).run() for seed in range(trials)]
+    attacked = [Trial(seed, terms, 50, 1, attack, mixed=True).run() for seed in range(trials)]
+    print(
+        f"n={size:<2} mixed, +50 Elo promoted {mean(it.promoted for it in honest):.1%}; with one "
+        f"member that hides {SUBTLE_FLIP_RATE:.0%} of the wins "
+        f"{mean(it.promoted for it in attacked):.1%}, caught in "
+        f"{mean(bool(it.accused) for it in attacked):.1%}",
+        flush=True,
+    )
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--trials", type=int, default=1000)
@@ -88,6 +104,7 @@ def main() -> None:
     for size in arguments.sizes:
         report_cost(size, arguments.config, arguments.trials)
         report_attacks(size, arguments.config, arguments.trials)
+        report_subtle_liar(size, arguments.config, arguments.trials)
 
 
 if __name__ == "__main__":
