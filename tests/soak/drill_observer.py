@@ -46,7 +46,7 @@ class Observer:
         self.models = config["generation"]
         for model in self._cluster.read_json(OBSERVED_VOTER, "models", "list"):
             if model["verdict"] and model["verdict"]["decision"] == "promoted":
-                self.promotions.setdefault(model["generation"], model["certificate"] is not None)
+                self.promotions[model["generation"]] = model["certified"]
         self._poll_problems()
 
     def format_promotions(self) -> str:
