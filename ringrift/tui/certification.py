@@ -1,6 +1,6 @@
 """Describe a model's evaluation panel and certificate, for the dashboard and the CLI."""
 
-from typing import Final
+from typing import Final, Literal
 
 from ringrift.tui import text
 from ringrift.tui.model_index import was_champion
@@ -17,6 +17,18 @@ PHASES: Final[dict[PanelPhase, str]] = {
 }
 
 
+def classify_promotion(model: ModelView) -> Literal["certified", "uncertified", "manual"] | None:
+    """Return how a current or former champion was promoted, or None for any other model."""
+    if model.is_certified:
+        return "certified"
+    if model.status != "champion" and not was_champion(model):
+        return None
+    verdict = model.verdict
+    if verdict is None or verdict.decision != "promoted" or not (verdict.checks or model.archived):
+        return "manual"
+    return "uncertified"
+
+
 def describe_basis(model: ModelView) -> str:
     """Return whether a promotion is certified and how many nodes a verdict rests on, if known."""
     verdict = model.verdict
@@ -29,9 +41,10 @@ def describe_basis(model: ModelView) -> str:
         return f"certified by {describe_approvals(certificate)}; {nodes}"
     if (archived := model.archived) is not None and archived.approvals:
         return f"certified by {_format_approvals(archived.approvals, archived.members)}; {nodes}"
-    if model.status != "champion" and not was_champion(model):
+    promotion = classify_promotion(model)
+    if promotion is None:
         return nodes
-    if verdict is None or verdict.decision != "promoted" or not (verdict.checks or archived):
+    if promotion == "manual":
         return "uncertified; promoted without an evaluation"
     return "; ".join(filter(None, ("uncertified", nodes)))
 

@@ -16,6 +16,8 @@ MAX_PANEL_SIZE: Final = 13
 MAX_STAGES: Final = 40
 MAX_PREDECESSORS: Final = 16
 MAX_TASK_GAMES: Final = 600
+MIN_STRAGGLER_TIMEOUT_S: Final = 300.0
+STRAGGLER_TIMEOUT_FACTOR: Final = 4
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
 PublicKey = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
@@ -38,6 +40,11 @@ def compute_quorum(members: int) -> int:
 def count_tolerated_faults(members: int) -> int:
     """Return the largest number of faulty members that is less than a third."""
     return (members - 1) // 3
+
+
+def compute_straggler_timeout_s(needed_s: float) -> float:
+    """Return how long a stage waits for its last members after the first needed `needed_s`."""
+    return max(MIN_STRAGGLER_TIMEOUT_S, STRAGGLER_TIMEOUT_FACTOR * needed_s)
 
 
 class _Row(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):

@@ -80,7 +80,7 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
         scripted.do(c.JoinMember(node="spot", name="spot", life=ephemeral))
         scripted.do(c.LeaveCluster(node="spot", boot=1, by=by))
 
-    panels = PanelCluster()
+    panels = PanelCluster(consensus="required")
     panels.crown()
     panels.liars.add("n3")
     for strength in (0.2, 0.8):
@@ -92,8 +92,16 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
         panels.do(panels.build_fork_report(model, node))
     panels.lead()
 
+    churn = PanelCluster(4, panel_size=3)
+    model = churn.publish(0.8)
+    churn.lead()
+    for lost in (("n1",), ("n1", "n2")):
+        churn.unreachable.update(lost)
+        churn.lead()
+    churn.run(model)
+
     emitted, accepted = set[type](), set[type]()
-    for ledger in (randomized, scripted, panels.ledger):
+    for ledger in (randomized, scripted, panels.ledger, churn.ledger):
         replayed = ClusterState()
         for entry in ledger.entries:
             applied = replayed.apply(entry)

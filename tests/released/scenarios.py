@@ -579,6 +579,43 @@ def panels_and_quarantine(log: Transcript) -> None:
     log.twice(c.ReleaseNode(node="n", by="n"))
 
 
+@since(15)
+def refills_fallback_and_frozen_matches(log: Transcript) -> None:
+    keys = {node: SigningKey(node.encode()) for node in ("n", "m", "o", "p")}
+    for node, key in keys.items():
+        log.join(node, panel_key=key.public_key)
+    members = tuple(PanelMember(node=node, key=keys[node].public_key) for node in "nmo")
+    terms = Terms(config=CONFIG, candidate=B, champion=A, seed="5" * 32, members=members)
+    tasks = tuple(Task(member, A, openings=1) for member in range(3))
+    result = TaskResult("10", 1, 2, 3)
+
+    def play(work: EvaluationWork, node: str) -> None:
+        log.add(work, target=node)
+        claimed = log.claim(node=node)
+        log.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=match(1, 2, 7)))
+
+    publish(log, A)
+    log.do(promote(A, against=None))
+    publish(log, B, parent=A)
+    log.do(c.OpenPanel(terms=terms))
+    panel = log.state.index
+    log.do(c.StartStage(candidate=B, number=0, kind="match", tasks=tasks))
+    stage = log.state.index
+    for node in "nmo":
+        log.do(c.ConfirmStage(candidate=B, stage=stage, node=node, results=(result, result, None)))
+    log.do(c.StartStage(candidate=B, number=1, kind="match", tasks=tasks))
+    log.twice(c.RefillSeats(candidate=B, panel=panel, seats=((1, "p"),)))
+    log.twice(c.AbandonPanel(candidate=B, panel=panel, reason="R", nodes=("o",), fall_back=True))
+    log.do(c.RefillSeats(candidate=B, panel=panel, seats=((1, "m"),)))
+    play(EvaluationWork(B, A, 10, 32, first_opening=2), "m")
+    play(EvaluationWork(A, "heuristic-2", 10, 32), "n")
+    for _ in range(2):
+        log.add()
+        claimed = log.claim(node="p")
+        log.do(c.FailWork(item=claimed.items[0], claim=claimed.claim, reason="crashed"))
+    log.do(c.ResetCircuits(node="o", by="n"))
+
+
 @since(1)
 def repeated_format_and_revoked_id(log: Transcript) -> None:
     log.do(c.RaiseFormat(format=log.format, by="n"))

@@ -29,22 +29,15 @@ from ringrift.wire.hashgraph import (
     RejectionCode,
     Signer,
 )
+from ringrift.wire.panels import compute_straggler_timeout_s
 
 MAX_EVENTS_PER_RESPONSE: Final = 32
 """Bounds the time for which a response blocks the event loop."""
-MIN_STRAGGLER_TIMEOUT_S: Final = 300.0
-STRAGGLER_TIMEOUT_FACTOR: Final = 4
-"""Once a supermajority has submitted, the others get this multiple of the time that it needed."""
 _HASH_PREFIX_BYTES: Final = 16
 
 _Response = Annotated[list[bytes], msgspec.Meta(max_length=MAX_EVENTS_PER_RESPONSE)]
 _decode_response: Final = msgspec.msgpack.Decoder[list[bytes]](_Response).decode
 EMPTY_RESPONSE: Final = msgspec.msgpack.encode([])
-
-
-def compute_straggler_timeout_s(needed_s: float) -> float:
-    """Return how long the last members are awaited after the first needed `needed_s`."""
-    return max(MIN_STRAGGLER_TIMEOUT_S, STRAGGLER_TIMEOUT_FACTOR * needed_s)
 
 
 class Participant:

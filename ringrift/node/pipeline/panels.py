@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec import UNSET
 
-from ringrift.node.hashgraph.participant import compute_straggler_timeout_s
 from ringrift.node.pipeline import evaluation
 from ringrift.node.pipeline.evaluation_budget import may_start_match
 from ringrift.node.pipeline.evaluators import Evaluators
@@ -36,7 +35,14 @@ from ringrift.train.stats.panel.verdict import (
     find_next_opponent,
 )
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.wire.panels import MAX_STAGES, MIN_PANEL_SIZE, Evidence, PanelMember, Terms
+from ringrift.wire.panels import (
+    MAX_STAGES,
+    MIN_PANEL_SIZE,
+    Evidence,
+    PanelMember,
+    Terms,
+    compute_straggler_timeout_s,
+)
 
 NAME: Final = "panels"
 MAX_ATTEMPTS: Final = 3

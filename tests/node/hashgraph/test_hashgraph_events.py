@@ -16,7 +16,6 @@ from ringrift.node.hashgraph.consensus import Consensus
 from ringrift.node.hashgraph.graph import MAX_SEQUENCE, Graph
 from ringrift.node.hashgraph.participant import (
     MAX_EVENTS_PER_RESPONSE,
-    MIN_STRAGGLER_TIMEOUT_S,
     Participant,
 )
 from ringrift.wire.hashgraph import (
@@ -25,6 +24,7 @@ from ringrift.wire.hashgraph import (
     InvalidEventError,
     verify_fork_proof,
 )
+from ringrift.wire.panels import MIN_STRAGGLER_TIMEOUT_S
 from tests.node.hashgraph.panel_trials import KEYS
 
 GRAPH = bytes(16)

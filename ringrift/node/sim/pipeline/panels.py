@@ -6,7 +6,6 @@ once a supermajority has reported, and the others are unavailable or have missed
 
 from dataclasses import dataclass, field
 
-from ringrift.node.hashgraph.participant import MIN_STRAGGLER_TIMEOUT_S, STRAGGLER_TIMEOUT_FACTOR
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import ForkingWorker
 from ringrift.node.sim.pipeline.worker import Worker
@@ -15,7 +14,7 @@ from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.train.stats.panel.promotion import vote_on_promotion
 from ringrift.wire.hashgraph import Event
 from ringrift.wire.panel_reports import decode_reports, encode_report
-from ringrift.wire.panels import Results
+from ringrift.wire.panels import Results, compute_straggler_timeout_s
 
 
 @dataclass(slots=True)
@@ -72,8 +71,7 @@ class PanelMembers:
             return
         now = self._cluster.now
         if agreement.deadline is None:
-            timeout_s = STRAGGLER_TIMEOUT_FACTOR * (now - agreement.started_at)
-            agreement.deadline = now + max(MIN_STRAGGLER_TIMEOUT_S, timeout_s)
+            agreement.deadline = now + compute_straggler_timeout_s(now - agreement.started_at)
         if agreement.results is None:
             if len(reporters) < len(present) and now < agreement.deadline:
                 return
