@@ -38,6 +38,8 @@ nightly: $(VENV)/.dev  ## run the slow tests, long cluster simulations and rando
 	$(BIN)/ringrift sim --seeds 2000 --nodes 5
 	$(BIN)/ringrift sim --seeds 200 --nodes 7
 	$(BIN)/ringrift sim --seeds 200 --nodes 5 --tier driver
+	$(BIN)/ringrift sim --seeds 100 --tier pipeline
+	$(BIN)/ringrift sim --seeds 1 --nodes 50 --tier pipeline --hours 48
 	$(BIN)/python tests/engine/fresh_games.py 2000
 	$(BIN)/python -m pytest -m slow
 

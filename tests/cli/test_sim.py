@@ -15,7 +15,11 @@ from ringrift.cli import sim
 from ringrift.node.raft.leader import LeaderState
 from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.monitor import CoverageCounts
+from ringrift.node.sim.pipeline.coverage import COMMAND_NAMES
 from ringrift.node.sim.runner import run_seed, run_seeds
+from ringrift.node.state.commands import Promote
+from ringrift.node.state.results import Effect, Refused
+from ringrift.node.state.state import TRANSITIONS
 
 
 def assert_exit_code(*, code: int, **options: object) -> None:
@@ -67,6 +71,26 @@ def test_violation_includes_a_replay_command(
     assert trace[-1].endswith(reported.removeprefix(f"Seed {seed}: "))
 
 
+def test_pipeline_tier_reports_applied_commands(capsys: pytest.CaptureFixture[str]) -> None:
+    assert_exit_code(code=0, tier="pipeline", seeds=1, first=1, hours=1, jobs=1, as_json=True)
+    report = json.loads(capsys.readouterr().out)
+    assert report["applied"]["Promote"] == report["counts"]["promotions"] > 0
+    assert sorted([*report["applied"], *report["not_applied"]]) == sorted(COMMAND_NAMES)
+    assert 0 < report["counts"]["peak_state_bytes"] < report["counts"]["max_state_bytes"]
+
+
+def test_pipeline_violation_includes_a_replay_command(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(TRANSITIONS, Promote, lambda *_: Effect(Refused.of("no_op")))
+    assert_exit_code(code=1, tier="pipeline", seeds=1, first=1, hours=1, jobs=1)
+    *_, reported, command = capsys.readouterr().out.splitlines()
+    assert reported.endswith("[no command is refused forever]")
+    assert command.endswith("`ringrift sim --replay 1 --tier pipeline --hours 1`.")
+    assert_exit_code(code=1, tier="pipeline", replay=1, hours=1)
+    assert capsys.readouterr().out.splitlines()[-1].endswith(reported.removeprefix("Seed 1: "))
+
+
 def _raise_broken_pool(*_: object) -> None:
     raise BrokenProcessPool
 
@@ -115,7 +139,13 @@ def test_replay_prints_the_trace_of_a_passing_seed(capsys: pytest.CaptureFixture
 
 @pytest.mark.parametrize(
     ("options", "expected"),
-    [({"verbose": True}, "--replay SEED"), ({"replay": 1, "as_json": True}, "--json")],
+    [
+        ({"verbose": True}, "--replay SEED"),
+        ({"replay": 1, "as_json": True}, "--json"),
+        ({"hours": 2}, "--tier pipeline"),
+        ({"nodes": 8}, "at most 7"),
+        ({"nodes": 3, "tier": "pipeline"}, "needs a worker"),
+    ],
 )
 def test_incompatible_options_are_rejected(
     capsys: pytest.CaptureFixture[str], options: dict[str, object], expected: str
