@@ -18,11 +18,13 @@ from cluster_support import (
 
 from ringrift.node.data.history import event_name
 from ringrift.node.state import commands as c
+from ringrift.node.state.evidence_files import encode_evidence_file, hash_evidence_file
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TransferOutcome, TransferWork
 from ringrift.wire import events as e
+from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.raft import Entry
 from tests.node.pipeline.panel_support import PanelCluster
 
@@ -91,6 +93,13 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     for node in ("n1", "n2"):
         panels.do(panels.build_fork_report(model, node))
     panels.lead()
+
+    certified = panels.state.configs.rows[CONFIG].champion
+    endorsement = Endorsement(voter="n", root=sha(1), signed_at=1, signer=b"S", signature=b"s")
+    panels.do(c.EndorsePromotion(model=certified, endorsement=endorsement))
+    file = hash_evidence_file(encode_evidence_file(panels.state.models, (sha(101),)))
+    panels.do(c.RegisterEvidenceFile(file=file, node="n", models=(sha(101),)))
+    panels.do(c.CompactModels(file=file))
 
     churn = PanelCluster(4, panel_size=3)
     model = churn.publish(0.8)
