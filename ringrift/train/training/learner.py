@@ -171,16 +171,21 @@ class Learner:
     """A network with its optimizer and averaged weights.
 
     `rows` counts the samples trained on since the optimizer was created. With bfloat16 precision,
-    the forward pass uses autocast while weights and losses stay float32.
+    the forward pass uses autocast while weights and losses stay float32. With `fine_tune`,
+    batch normalization uses the network's stored statistics and does not update them.
     """
 
-    def __init__(self, network: Network, team: ProcessGroup, precision: Precision) -> None:
+    def __init__(
+        self, network: Network, team: ProcessGroup, precision: Precision, *, fine_tune: bool = False
+    ) -> None:
         self.team = team
         # PyTorch's type stubs lack the `memory_format` overload of `to`.
         moved = cast(Any, network).to(team.device, memory_format=torch.channels_last)
         self.network = cast(Network, moved)
         self.average = copy.deepcopy(self.network).requires_grad_(False).eval()
         synchronize_batch_norms(self.network, team)
+        norms = [module for module in self.network.modules() if isinstance(module, nn.BatchNorm2d)]
+        self._frozen_norms = norms if fine_tune else []
         self._parallel: DistributedDataParallel | None = None
         self._kernels = {each: TrainingKernels(each) for each in (self.network, self.average)}
         # Walking the modules on every step would add a tenth to a small network's training time.
@@ -215,6 +220,8 @@ class Learner:
         If `learning` is False, batch normalization statistics are not updated either.
         """
         self.network.train(learning)
+        for norm in self._frozen_norms:
+            norm.eval()
         self.optimiser.zero_grad()
         counts = torch.stack([loss_counts(batch) for batch in batches]).sum(0)
         counts = upload(counts, self.team.device)
