@@ -114,7 +114,9 @@ def import_model(tables: Tables, command: c.ImportNetwork, position: LogPosition
             training=None,
             copies=(position.owner,),
             state_copies=() if command.state is None else (position.owner,),
-            imported=Imported(command.source, command.by, command.bytes, command.state),
+            imported=Imported(
+                command.source, command.by, command.bytes, command.state, command.architecture
+            ),
         )
     )
     return Effect(Done.of("model_imported", config=config, generation=row.generation), events)

@@ -473,7 +473,7 @@ def _publish_model(
     if len(tables.models.rows) >= MAX_MODELS:
         return Effect(Refused.of("too_many_models", limit=MAX_MODELS))
     totals, row = tables.shards.totals_for(item.config), tables.configs.rows[item.config]
-    if work.track is UNSET:
+    if not work.track:
         # Shards may have been lost since the job was queued.
         games, rows = min(work.games_seen, totals.games), min(work.rows_seen, totals.full_rows)
         tables.configs.rows[item.config] = replace(row, games_fitted=games, rows_fitted=rows)
@@ -491,7 +491,7 @@ def _publish_model(
         maker=item.claim.node,
         games_seen=work.games_seen,
         rows_seen=work.rows_seen,
-        training=replace(outcome, track=work.track),
+        training=replace(outcome, track=work.track or UNSET),
     )
     return _complete_with_model(tables, item, model)
 

@@ -26,7 +26,15 @@ from ringrift.node.state.formats import (
 from ringrift.node.state.members import Boot, Role
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.work import MAX_DEPENDENCIES, Count, Kind, Needs, Outcome, Payload
+from ringrift.node.state.work import (
+    MAX_DEPENDENCIES,
+    ArchitectureName,
+    Count,
+    Kind,
+    Needs,
+    Outcome,
+    Payload,
+)
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import MAX_EVENT_BYTES
@@ -277,6 +285,7 @@ class ImportNetwork(Operation, frozen=True, tag="import_network"):
         parent: Hash of the model it was trained from.
         state: Hash of its optimizer state.
         outlook: Whether it uses lookahead features (format 9).
+        architecture: The description produced by `train.base.header`, if known (format 15).
     """
 
     config: ConfigName
@@ -286,6 +295,7 @@ class ImportNetwork(Operation, frozen=True, tag="import_network"):
     state: Sha256 | None
     source: Source
     outlook: bool | UnsetType = UNSET
+    architecture: ArchitectureName | UnsetType = UNSET
 
 
 class NoOp(CommandBase, frozen=True, tag="blank"):

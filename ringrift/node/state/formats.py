@@ -125,6 +125,9 @@ ENDORSEMENTS = 15
 EVIDENCE_FILES = 15
 """The checks and evidence of old verdicts move from the state to replicated files."""
 
+FINE_TUNING = 15
+"""Training jobs can fine-tune, and imported models record their architecture."""
+
 NEWEST = 15
 """The newest format that this version supports."""
 
@@ -213,6 +216,8 @@ SINCE: dict[str, int] = {
     "RegisterEvidenceFile": EVIDENCE_FILES,
     "Verdict.archived": EVIDENCE_FILES,
     "evidence_files": EVIDENCE_FILES,
+    "ImportNetwork.architecture": FINE_TUNING,
+    "TrainingWork.fine_tune": FINE_TUNING,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

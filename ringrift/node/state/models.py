@@ -150,7 +150,7 @@ class Imported(msgspec.Struct, frozen=True, gc=False, array_like=True):
             the source configuration.
         bytes: Size of the weights file.
         state: Hash of the optimizer state.
-        architecture: The architecture of a transferred model (format 12).
+        architecture: The architecture of a transferred (format 12) or imported (format 15) model.
     """
 
     source: Line
@@ -272,6 +272,7 @@ class Models:
         self.evidence_files: Table[str, EvidenceFile] = Table("evidence_files")
         self._by_config: dict[str, list[tuple[int, str]]] = {}
         self._by_verdict: dict[tuple[str, Decision | None], list[tuple[int, str]]] = {}
+        self._imported: dict[str, list[tuple[int, str]]] = {}
         self._by_optimizer_state: dict[str, str] = {}
         self._tracks: dict[str, set[str]] = {}
 
@@ -290,6 +291,21 @@ class Models:
     def with_verdict(self, config: str, decision: Decision | None) -> list[Model]:
         """Return the models with the given verdict (None for no verdict yet), oldest first."""
         return [self.rows[sha256] for _, sha256 in self._by_verdict.get((config, decision), ())]
+
+    def list_imported(self, config: str) -> list[Model]:
+        """Return a configuration's imported and transferred models, oldest first."""
+        return [self.rows[sha256] for _, sha256 in self._imported.get(config, ())]
+
+    def iter_lineage(self, model: Model) -> Iterator[Model]:
+        """Iterate over a model and its ancestors, up to an import, a transfer or a retired one."""
+        yield model
+        while model.imported is UNSET:
+            parent = self.rows.get(model.parent or "")
+            # A retired parent's hash can be published again, which could close a cycle.
+            if parent is None or parent.generation >= model.generation:
+                return
+            model = parent
+            yield model
 
     def champion_before(self, row: "ConfigRow") -> Model | None:
         """Return the champion that a rollback restores, or None if there was none."""
@@ -327,6 +343,8 @@ class Models:
         """Add a newly inserted row to the secondary indexes."""
         for order in self._indexes_for(model):
             insort(order, (model.generation, model.sha256))
+        if model.imported is not UNSET:
+            insort(self._imported.setdefault(model.config, []), (model.generation, model.sha256))
         self._tracks.setdefault(model.config, set()).add(model.track)
         if model.provenance.state is not None:
             self._by_optimizer_state[model.provenance.state] = model.sha256
@@ -359,6 +377,8 @@ class Models:
             return False
         for order in self._indexes_for(model):
             order.remove((model.generation, sha256))
+        if model.imported is not UNSET:
+            self._imported[model.config].remove((model.generation, sha256))
         if model.provenance.state is not None:
             self._by_optimizer_state.pop(model.provenance.state, None)
         del self.rows[sha256]

@@ -164,6 +164,7 @@ class TrainingWork(
         source_elos: The Elo of each self-play model in the window, by the first 12 characters of
             its hash, if `weighting` needs it (format 12).
         track: The job's track, unless it is the main track (format 13).
+        fine_tune: Whether the job keeps the parent's normalization statistics (format 15).
     """
 
     shards: Annotated[tuple[Sha256, ...], msgspec.Meta(min_length=1, max_length=1_500)]
@@ -182,9 +183,14 @@ class TrainingWork(
     source_elos: Annotated[tuple[SourceElo, ...], msgspec.Meta(max_length=1_500)] | UnsetType = (
         UNSET
     )
-    track: Track | UnsetType = UNSET
+    track: Track | UnsetType | None = UNSET
+    fine_tune: bool | UnsetType = UNSET
 
-    def with_track(self, track: str) -> "TrainingWork":
+    def with_fine_tuning(self) -> "TrainingWork":
+        """Return a copy with `fine_tune` set, which requires state format 15."""
+        return replace(self.with_track(self.track or None), fine_tune=True)
+
+    def with_track(self, track: str | None) -> "TrainingWork":
         """Return a copy with `track` set, which requires state format 13."""
         weighted = self.with_weighting(self.weighting or "uniform")
         return replace(weighted, source_elos=self.source_elos or (), track=track)
