@@ -143,7 +143,7 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
     def do_GET(self) -> None:
-        is_unchanged = self.path == "/models" and self.headers.get("if-none-match") == "1"
+        is_unchanged = self.path.startswith("/models") and self.headers.get("if-none-match") == "1"
         self.send_response(304 if is_unchanged else 200)
         if self.path == "/events":
             self.end_headers()

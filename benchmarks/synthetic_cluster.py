@@ -403,13 +403,15 @@ class SyntheticCluster:
             backups=(v.BackupAgeView(node=me.id, age_s=1500, interval_s=3600),),
         )
 
-    def models(self) -> v.ModelsView:
+    def models(self, query: v.ModelQuery | None = None) -> v.ModelsView:
+        """Return all models, like a node that predates paging."""
         return self._models
 
     def access(self) -> AccessView:
         return self.permissions
 
-    def work(self) -> tuple[v.WorkView, ...]:
+    def work(self, limit: int | None = None) -> tuple[v.WorkView, ...]:
+        """Return all items, like a node that predates paging."""
         return tuple(self.items)
 
     def work_item(self, item: int) -> WorkDetailView:

@@ -25,6 +25,7 @@ from ringrift.cli.target import (
     print_json,
 )
 from ringrift.wire.actions import DropGames
+from ringrift.wire.views import ModelQuery
 
 if TYPE_CHECKING:
     from ringrift.registry import ModelRegistry
@@ -77,7 +78,7 @@ def list_games(
             games = sum(each.games for each in selected)
             print_json({"games": games, "shards": [each.shard for each in selected]})
             return
-        models = registry.list_models().models
+        models = registry.list_models(ModelQuery(details=False)).models
     limit = len(selected) if show_all else LISTED_SHARDS
     print(*format_games(selected, models, SystemClock().wall_ms() / 1000, limit), sep="\n")
 

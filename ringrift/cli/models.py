@@ -23,7 +23,7 @@ from ringrift.cli.target import (
     warn,
 )
 from ringrift.wire import actions
-from ringrift.wire.views import ModelView
+from ringrift.wire.views import ModelQuery, ModelView
 
 RECENT_MODELS = 5
 """The number of recent models that `models list` shows for each configuration by default."""
@@ -48,8 +48,12 @@ def list_models(
     from ringrift.cli.model_report import format_model_table
 
     name = None if config is None else parse_config_name(config)
+    limit = None if show_all or as_json else RECENT_MODELS
     with open_registry(target) as registry:
-        models = [model for model in registry.list_models().models if name in (None, model.config)]
+        view = registry.list_models(
+            ModelQuery(config=name, limit=limit, current=True, details=as_json)
+        )
+    models = [model for model in view.models if name in (None, model.config)]
     if as_json:
         print_json(models)
         return
@@ -65,8 +69,9 @@ def list_models(
         if show_all or is_recent or model.status in ("champion", "generator"):
             shown.append(model)
     print(*format_model_table(shown), sep="\n")
-    if len(shown) < len(models):
-        print(f"Showing {len(shown):,} of {len(models):,} models. Use --all to list them all.")
+    total = sum(view.counts.get(each, listed) for each, listed in seen.items())
+    if len(shown) < total:
+        print(f"Showing {len(shown):,} of {total:,} models. Use --all to list them all.")
 
 
 @app.command
@@ -85,7 +90,6 @@ def show(
     from ringrift.registry import ModelUnavailableError, parse_reference
     from ringrift.registry.evidence import load_archived_details
     from ringrift.registry.lineage import build_export_metadata
-    from ringrift.registry.references import select_model
     from ringrift.registry.registry import read_model_file
 
     with open_registry(target) as registry:
@@ -96,8 +100,8 @@ def show(
             result |= {"parent": file.parent, **msgspec.to_builtins(file.export or {})}
             lines = format_model_file(file)
         else:
-            view = registry.list_models()
-            found = select_model(reference, view.models)
+            found = registry.find(reference)
+            view = registry.list_models(ModelQuery(details=False))
             try:
                 found = load_archived_details(registry, found)
             except ModelUnavailableError as error:
@@ -140,7 +144,7 @@ def export(
 
     with open_registry(target) as registry:
         found = obtain_certificate(registry, registry.find(model, config))
-        metadata = build_export_metadata(found, registry.list_models())
+        metadata = build_export_metadata(found, registry.list_models(ModelQuery(details=False)))
         path = _choose_output_path(out, f"{parse_config_name(found.config)}-gen{found.generation}")
         with create_output_file(path, force=force) as file:
             try:

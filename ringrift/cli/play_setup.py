@@ -10,6 +10,7 @@ from ringrift.bounded import open_bounded
 from ringrift.cli.model_file import open_registry
 from ringrift.cli.target import Target
 from ringrift.engine.config import CONFIGS, EngineError
+from ringrift.wire.views import ModelQuery
 
 if TYPE_CHECKING:
     from ringrift.engine.game import Game
@@ -80,7 +81,9 @@ def resolve_models(
 
 def _find_trained_config(registry: "ModelRegistry", seats: int) -> str | None:
     """Return the only configuration with this number of seats that has models, or None."""
-    trained = {model.config for model in registry.list_models().models}
+    trained = {
+        model.config for model in registry.list_models(ModelQuery(limit=1, details=False)).models
+    }
     found = [each.name for each in CONFIGS if each.players == seats and each.name in trained]
     return found[0] if len(found) == 1 else None
 

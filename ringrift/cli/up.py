@@ -31,7 +31,7 @@ from ringrift.cli.target import (
 from ringrift.processes import PYTHON
 from ringrift.tui import text
 from ringrift.wire.events import event_level
-from ringrift.wire.views import EventView, ModelsView, ModelView, StatusView
+from ringrift.wire.views import EventView, ModelQuery, ModelsView, ModelView, StatusView
 
 if TYPE_CHECKING:
     from ringrift.client import Client
@@ -122,6 +122,8 @@ PRINTED_EVENTS: Final = {
     "WORK_CANCELLED",
     "GENERATOR_CHANGED",
 }
+WATCHED_MODELS = ModelQuery(limit=50, current=True)
+"""The models whose results are printed. Older ones rarely change."""
 
 
 @dataclass(slots=True)
@@ -169,9 +171,12 @@ class LiveView:
 
     def _format_model_changes(self, models: ModelsView) -> Iterator[str]:
         assert self._known_models is not None
+        newest = {model.config: model.generation for model in self._known_models.values()}
         for model in models.models:
             known = self._known_models.get(model.sha256)
             if known is None:
+                if model.generation < newest.get(model.config, 0):
+                    continue  # An old model has entered the list, for example after a rollback.
                 yield format_new_model(model)
             old = () if known is None else (*known.matches, *known.rating_matches)
             changed = [
@@ -275,7 +280,8 @@ def _format_intro(status: StatusView, models: ModelsView) -> Iterator[str]:
     trains = f", training {names}" if names else ""
     yield f"node {status.name} ({status.profile}), process {status.pid}{trains}"
     if games or models.models:
-        yield f"resuming: {games:,} games and {len(models.models)} models so far"
+        count = sum(models.counts.values()) or len(models.models)
+        yield f"resuming: {games:,} games and {count} models so far"
         for config in sorted({model.config for model in models.models}):
             yield from format_ratings(models, config)
 
@@ -453,7 +459,7 @@ def _wait_for_startup(client: "Client", sentinel: _SentinelProcess) -> None:
         _require_alive(sentinel)
         try:
             client.status()
-            client.models()
+            client.models(ModelQuery(limit=1, details=False))
         except ClientError as error:
             problem = str(error)
         else:
@@ -494,7 +500,7 @@ def _watch_node(client: "Client", sentinel: _SentinelProcess | None, profile: st
             return
         _require_alive(sentinel)
         try:
-            status, models = client.status(watch=False), client.models()
+            status, models = client.status(watch=False), client.models(WATCHED_MODELS)
             events = client.recent_events(1000, view.last_seq)
         except ClientError as error:
             lines = view.report_unreachable(str(error))

@@ -32,7 +32,7 @@ from ringrift.cli.work_report import fetch_work, format_work_detail, format_work
 from ringrift.tui.summary import build_display_names
 from ringrift.wire import actions
 from ringrift.wire.details import WorkDetailView
-from ringrift.wire.views import ModelView, StatusView
+from ringrift.wire.views import ModelQuery, ModelView, StatusView
 from ringrift.wire.work_kinds import Kind
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def list_work(
     """List running, pending and recently finished work items."""
     with open_client(target) as client:
         status = client.status()
-        items = [item for item in fetch_work(client, status) if state in (None, item.state)]
+        items = fetch_work(client, status, state)
     if as_json:
         print_json(items)
         return
@@ -177,7 +177,9 @@ def add(
                     priority=priority,
                     node=node,
                 )
-                for newer, older in _pair_champions(client.models().models, name, round_robin)
+                for newer, older in _pair_champions(
+                    client.models(ModelQuery(config=name, details=False)).models, name, round_robin
+                )
             ]
             submit_all(client, requests, as_json=as_json)
         return

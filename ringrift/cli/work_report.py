@@ -16,16 +16,17 @@ if TYPE_CHECKING:
 MAX_NAMES_PER_PLACEMENT = 3
 
 
-def fetch_work(client: "Client", status: StatusView) -> tuple[WorkView, ...]:
-    """Return all work items or, from an older node, the subset that its status lists."""
+def fetch_work(client: "Client", status: StatusView, state: str | None = None) -> list[WorkView]:
+    """Return the work items in a state or, from an older node, the subset that its status lists."""
     from ringrift.client import RefusedError
 
     try:
-        return client.work()
+        items = client.work(state=state)
     except RefusedError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
-        return status.work
+        items = status.work
+    return [item for item in items if state in (None, item.state)]
 
 
 def format_work_list(items: Sequence[WorkView], names: Mapping[str, str]) -> list[str]:

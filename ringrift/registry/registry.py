@@ -12,7 +12,7 @@ from ringrift.registry.references import SYNTAX, ModelReference, parse_reference
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import ModelFile, inspect_model_file
 from ringrift.wire.files import ShardQuery, ShardsView
-from ringrift.wire.views import ModelsView, ModelView, RatingView
+from ringrift.wire.views import ModelQuery, ModelsView, ModelView, RatingView
 
 if TYPE_CHECKING:
     from ringrift.client import Address
@@ -99,9 +99,13 @@ class ModelRegistry:
         """Whether the latest result came from the data directory of a stopped node."""
         return self._is_used and self._source.stopped is not None
 
-    def list_models(self) -> ModelsView:
-        """Return all models, oldest first within each game configuration."""
-        return self._source.list_models(live_only=False)
+    def list_models(self, query: ModelQuery | None = None) -> ModelsView:
+        """Return models, oldest first within each game configuration.
+
+        Args:
+            query: The models to select, by default all. A stopped or older node may return more.
+        """
+        return self._source.list_models(query, live_only=False)
 
     def list_shards(self, query: ShardQuery) -> ShardsView:
         """Return one page of the shards that match a query, newest first."""
@@ -120,9 +124,14 @@ class ModelRegistry:
         """
         parsed = _to_reference(reference, config)
         if parsed.kind != "path":
-            return select_model(parsed, self._source.list_models(live_only=live_only).models)
+            view = self._source.list_models(_build_query(parsed), live_only=live_only)
+            try:
+                return select_model(parsed, view.models)
+            except ModelReferenceError:
+                # The error suggests alternatives, which requires the other models.
+                return select_model(parsed, self._source.list_models(live_only=live_only).models)
         sha256 = read_model_file(parsed).sha256
-        for model in self._source.list_models(live_only=live_only).models:
+        for model in self._source.list_models(ModelQuery(model=sha256), live_only=live_only).models:
             if model.sha256 == sha256:
                 return model
         raise ModelReferenceError(
@@ -198,6 +207,15 @@ def read_model_file(reference: ModelReference) -> ModelFile:
     if reference.config not in (None, file.config):
         raise ModelReferenceError(f"{name} is a model for {file.config}, not {reference.config}.")
     return file
+
+
+def _build_query(reference: ModelReference) -> ModelQuery:
+    """Return a small query that includes every model that a reference could match."""
+    if reference.kind == "hash":
+        return ModelQuery(model=reference.value)
+    if reference.kind == "generation":
+        return ModelQuery(before=int(reference.value) + 1, limit=1)
+    return ModelQuery(limit=1, current=True)
 
 
 def _to_reference(

@@ -26,7 +26,7 @@ from ringrift.registry.errors import (
     ModelUnavailableError,
 )
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery, ShardsView
-from ringrift.wire.views import ModelsView
+from ringrift.wire.views import ModelQuery, ModelsView
 
 T = TypeVar("T")
 PROXY_VARIABLE = "RINGRIFT_PEERS_PROXY"
@@ -78,9 +78,11 @@ class NodeSource:
             self._client.close()
             self._client = None
 
-    def list_models(self, *, live_only: bool) -> ModelsView:
-        """Return all models with their ratings. With `live_only`, never read a data directory."""
-        return self._query(Client.models, None if live_only else lambda node: node.models)
+    def list_models(self, query: ModelQuery | None = None, *, live_only: bool) -> ModelsView:
+        """Return at least the selected models. With `live_only`, never read a data directory."""
+        return self._query(
+            lambda client: client.models(query), None if live_only else lambda node: node.models
+        )
 
     def list_shards(self, query: ShardQuery) -> ShardsView:
         """Return one page of shards, newest first."""

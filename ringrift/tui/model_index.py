@@ -6,6 +6,8 @@ from functools import cached_property
 from math import hypot
 from typing import Final
 
+from msgspec.structs import replace
+
 from ringrift.tui.text import player
 from ringrift.wire.views import MatchView, ModelsView, ModelView
 from ringrift.wire.views.models import STANDARD_ERRORS_95
@@ -52,14 +54,34 @@ def label_matches(model: ModelView) -> list[tuple[str, MatchView]]:
 
 
 class ModelIndex:
-    """Models by hash and by game configuration, oldest first."""
+    """Models by hash and by game configuration, oldest first.
 
-    def __init__(self, view: ModelsView) -> None:
+    Args:
+        recent: Models with their details, including the champions and self-play models.
+        history: An earlier list of all models without details, unless `recent` has them all.
+    """
+
+    def __init__(self, recent: ModelsView, history: ModelsView | None = None) -> None:
+        self.recent = recent
+        self.history = history
+        self.detailed = {model.sha256 for model in recent.models}
+        view = recent
+        if history is not None:
+            older = [model for model in history.models if model.sha256 not in self.detailed]
+            merged = sorted([*older, *recent.models], key=lambda it: (it.config, it.generation))
+            view = replace(recent, models=tuple(merged))
         self.view = view
         self.by_hash = {model.sha256: model for model in view.models}
         self.by_config: dict[str, list[ModelView]] = {}
         for model in view.models:
             self.by_config.setdefault(model.config, []).append(model)
+
+    @property
+    def is_consistent(self) -> bool:
+        """Whether `history` lacks no model, and lists none that is gone or no longer current."""
+        current = (it for it in self.view.models if it.status in ("champion", "generator"))
+        is_complete = len(self.view.models) == sum(self.recent.counts.values())
+        return is_complete and all(model.sha256 in self.detailed for model in current)
 
     def describe(self, name: str | None) -> str:
         """Describe a model by generation and hash, or a baseline by name."""

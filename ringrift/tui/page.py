@@ -6,9 +6,10 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from ringrift.tui.draw.lines import Line, stack
 from ringrift.tui.draw.table import Table, TableState, TableView
-from ringrift.tui.queries import Query
+from ringrift.tui.queries import Query, query_model
 from ringrift.tui.state import ClusterData
 from ringrift.wire.games import GameSummaryView
+from ringrift.wire.views import ModelView
 
 T = TypeVar("T")
 
@@ -101,6 +102,14 @@ class Frame:
         """Return a query's latest result, and keep it updated while the page uses it."""
         self.queries.append(query)
         return self.data.get(query)
+
+    def fetch_details(self, model: ModelView) -> ModelView | None:
+        """Return a listed model with its checks and panel, or None until they are loaded."""
+        if model.sha256 in self.data.models.detailed:
+            return model
+        view = self.fetch(query_model(model.sha256))
+        models = () if view is None else view.models
+        return next((each for each in models if each.sha256 == model.sha256), None)
 
     def arrange(self, table: Table[T]) -> TableView[T]:
         """Apply the user's sorting, filter and cursor to a table, and add it to the tab order."""

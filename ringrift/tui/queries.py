@@ -12,7 +12,7 @@ from ringrift.tui.notable import NOTABLE_EVENTS
 from ringrift.wire.details import NodeDetailView, WorkDetailView
 from ringrift.wire.games import GameSummaryView, GameView
 from ringrift.wire.logs import LogsView
-from ringrift.wire.views import DayView, EventView, SettingsView, WorkView
+from ringrift.wire.views import DayView, EventView, ModelQuery, ModelsView, SettingsView, WorkView
 
 T = TypeVar("T")
 
@@ -20,6 +20,11 @@ MAX_EVENTS: Final = 500
 MAX_LOG_LINES: Final = 2000
 LOG_PAGE_LINES: Final = 1000
 DEBOUNCE_S: Final = 0.2
+MAX_WORK_PER_STATE: Final = 1000
+RECENT_MODELS: Final = ModelQuery(limit=50, current=True)
+"""The models whose details are always loaded. Nearly all changes concern them."""
+MODEL_HISTORY: Final = ModelQuery(details=False)
+HISTORY_INTERVAL_S: Final = 60.0
 
 
 @dataclass(frozen=True)
@@ -42,8 +47,18 @@ class Query(Generic[T]):
 
 
 async def _fetch_models(client: AsyncClient, previous: ModelIndex | None) -> ModelIndex:
-    view = await client.models()
-    return previous if previous is not None and previous.view is view else ModelIndex(view)
+    """Fetch the recent models and, less often, summaries of the rest for tables and charts."""
+    recent = await client.models(RECENT_MODELS)
+    if previous is not None and previous.recent is recent:
+        return previous
+    if len(recent.models) >= sum(recent.counts.values()):  # Older nodes return every model.
+        return ModelIndex(recent)
+    history = None if previous is None else previous.history
+    if history is not None and abs(recent.at - history.at) < HISTORY_INTERVAL_S:
+        index = ModelIndex(recent, history)
+        if index.is_consistent:
+            return index
+    return ModelIndex(recent, await client.models(MODEL_HISTORY))
 
 
 async def _fetch_notable(client: AsyncClient, _: object) -> tuple[EventView, ...]:
@@ -60,7 +75,9 @@ EVENTS: Final = Query[tuple[EventView, ...]](
 )
 DAY: Final = Query[DayView]("day", lambda client, _: client.day(), 120, cached=True)
 HOUR: Final = Query[DayView]("hour", lambda client, _: client.hour(), 15, cached=True)
-WORK: Final = Query[tuple[WorkView, ...]]("work", lambda client, _: client.work(), 5)
+WORK: Final = Query[tuple[WorkView, ...]](
+    "work", lambda client, _: client.work(limit=MAX_WORK_PER_STATE), 5
+)
 """The status has the current values of the most important items."""
 SETTINGS: Final = Query[SettingsView]("settings", lambda client, _: client.settings(), 4)
 GAMES: Final = Query[tuple[GameSummaryView, ...]](
@@ -75,6 +92,12 @@ def query_game(game: str) -> Query[GameView]:
         return previous or await client.game(game)
 
     return Query(f"game {game}", fetch, 8)
+
+
+def query_model(sha256: str) -> Query[ModelsView]:
+    """Return the query for the details of a model that is not recent."""
+    query = ModelQuery(model=sha256)
+    return Query(f"model {sha256}", lambda client, _: client.models(query), 30, DEBOUNCE_S)
 
 
 def query_node(node: str) -> Query[NodeDetailView]:

@@ -27,6 +27,7 @@ from ringrift.tui.panels.models import (
     describe_verdict,
     format_score,
 )
+from ringrift.tui.queries import query_model
 from ringrift.wire.views import MatchView, ModelView
 
 MIN_VERDICT_HEIGHT: Final = 7
@@ -37,6 +38,9 @@ def draw(frame: Frame) -> list[Line]:
     model = models.by_hash.get(frame.route.argument)
     if model is None:
         return [join(" ", dim(f"Model {text.player(frame.route.argument)} has been retired."))]
+    if (detailed := frame.fetch_details(model)) is None:
+        return [join(" ", dim(frame.data.explain_missing(query_model(model.sha256))))]
+    model = detailed
     frame.subjects |= {"model": model.sha256, "config": model.config}
     title = join(dim(" Models › "), strong(f"{model.config} generation {model.generation}"))
     title += join(

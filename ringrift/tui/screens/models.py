@@ -135,7 +135,10 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
 
 def _draw_details(frame: Frame, model: ModelView, width: int, height: int) -> list[Line]:
     models, gap = frame.data.models, frame.gap
-    verdict = describe_verdict(models, model, width - 2, full=False)
+    if (detailed := frame.fetch_details(model)) is None:
+        verdict = [join(dim(frame.data.explain_missing(queries.query_model(model.sha256))))]
+    else:
+        verdict = describe_verdict(models, detailed, width - 2, full=False)
     lines = panel(f"GENERATION {model.generation}", verdict, width, height=height)
     rows: list[list[Content]] = [
         [

@@ -1,5 +1,6 @@
 """The Work screen: running jobs on every node, and why each pending item waits."""
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
@@ -113,6 +114,10 @@ def _build_table(frame: Frame) -> Table[WorkView]:
 
     job = Column[WorkView]("JOB", lambda item: dim(item.summary), lambda i: i.summary, flex=40)
     failed = data.status.work_counts.get("failed", 0)
+    limit = queries.MAX_WORK_PER_STATE
+    listed = data.memoize(
+        "listed work", lambda: Counter(it.state for it in data.get(queries.WORK) or ())
+    )
     return Table(
         name="work",
         title="WORK",
@@ -148,7 +153,11 @@ def _build_table(frame: Frame) -> Table[WorkView]:
         rows=data.memoize("work order", lambda: sorted(data.work.values(), key=rank)),
         key=lambda item: f"{item.id}{'' if item.state in ('pending', 'claimed') else ' ended'}",
         note=separate(
-            [work.summarize_queue(data), join(bad(f"{failed}"), dim(" failed")) if failed else ""]
+            [
+                work.summarize_queue(data),
+                join(bad(f"{failed}"), dim(" failed")) if failed else "",
+                dim(f"listing {limit:,} per state") if limit in listed.values() else "",
+            ]
         ),
         empty="The queue is empty",
         subjects=lambda item: {"work": str(item.id)},
