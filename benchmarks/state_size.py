@@ -33,8 +33,8 @@ from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState
 from ringrift.node.state.tokens import MAX_TOKENS, Token
 from ringrift.node.state.work import (
-    MAX_ITEMS,
-    MAX_LIVE_ITEMS,
+    MAX_ITEMS_V15,
+    MAX_LIVE_ITEMS_V15,
     Claim,
     EvaluationOutcome,
     Item,
@@ -180,9 +180,9 @@ def build_full_state(scale: float) -> ClusterState:
             bytes=sum(facts.bytes for facts in shards),
         )
         state.configs.rows[config] = ConfigRow(name=config, mode="active", generation=900)
-    items = count(MAX_ITEMS)
+    items = count(MAX_ITEMS_V15)
     for number in range(1, items + 1):
-        row = make_item(number, live=number > items - count(MAX_LIVE_ITEMS))
+        row = make_item(number, live=number > items - count(MAX_LIVE_ITEMS_V15))
         state.work.rows[number] = row
         state.work.index_row(row)
     for number in range(1, count(MAX_LINES) + 1):

@@ -140,6 +140,12 @@ def build_controllers(
         commands = leases.replace_lost_champions(ctx.term, ctx.state, ctx.unreachable(), ctx.now)
         return [] if ctx.is_recovering_files() else commands
 
+    def expire_claims(ctx: ControlContext) -> Sequence[Command]:
+        return leases.expire_claims(ctx.term, ctx.state, ctx.now)
+
+    def reap_claims(ctx: ControlContext) -> Sequence[Command]:
+        return leases.reap_claims(ctx.term, ctx.state, ctx.now)
+
     def release_work(ctx: ControlContext) -> Sequence[Command]:
         unavailable = ctx.unreachable() | ctx.blocked_nodes("training")
         return leases.relax_constraints(ctx.term, ctx.state, ctx.now, unavailable)
@@ -167,10 +173,9 @@ def build_controllers(
             "generator", fast, lambda ctx: choose_selfplay_models(ctx.state, ctx.unreachable())
         ),
         Controller("lost-champions", slow, replace_champions),
-        Controller(
-            "claim-expiry", fast, lambda ctx: leases.expire_claims(ctx.term, ctx.state, ctx.now)
-        ),
-        Controller("reaper", slow, lambda ctx: leases.reap_claims(ctx.term, ctx.state, ctx.now)),
+        # These two visit every claim, and act on timeouts rather than on state changes.
+        Controller("claim-expiry", fast, expire_claims, reactive=False),
+        Controller("reaper", slow, reap_claims, reactive=False),
         Controller("releaser", slow, release_work),
         Controller(
             "session-expiry", slow, lambda ctx: leases.expire_sessions(ctx.term, ctx.state, ctx.now)

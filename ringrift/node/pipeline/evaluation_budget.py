@@ -70,7 +70,7 @@ def measure_core_time(
     """
     rating_s = evaluation_s = total_s = 0.0
     for kind in WORK_KINDS:
-        for item in state.work.matching(config, kind):
+        for item in state.work.select("completed", kind, config):
             if item.claim is None or item.ended_at_ms is None:
                 continue
             if nodes is None or item.claim.node in nodes:

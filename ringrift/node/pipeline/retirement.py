@@ -33,8 +33,11 @@ RESERVE = 1.25
 """Multiple of the training window that is kept, in case shards inside it are lost."""
 MIN_RETIRED_SHARDS = 32
 """Minimum batch size for retiring shards, which avoids many small Raft log entries."""
-MAX_INDEXED_SHARDS = 24_000
-"""Index size above which the oldest shards are retired early to leave room for new games."""
+MAX_INDEXED_SHARDS = 18_000
+"""Index size above which the oldest shards are retired early to leave room for new games.
+
+It holds the largest training window of all twelve configurations, and takes about 7 MiB.
+"""
 MAX_KEPT_MODELS = 3_600
 """Model limit, shared by all configurations, above which the older half is thinned out."""
 

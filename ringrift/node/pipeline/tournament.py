@@ -72,7 +72,7 @@ def schedule_rating_matches(
         return []
     active = [
         item
-        for item in (*state.work.pending(), *state.work.claimed())
+        for item in (*state.work.pending(), *state.work.claimed_without_selfplay())
         if item.kind != "selfplay" and state.configs.is_active(item.config)
     ]
     live = [item for item in active if is_automatic_rating_match(item)]

@@ -300,7 +300,7 @@ class Supervisor:
         """Start the loops and supervise them until cancelled. Raises `EssentialLoopError`."""
         async with trio.open_nursery() as nursery:
             for loop in self._loops:
-                await nursery.start(self._supervise, loop)
+                await nursery.start(self._supervise, loop, name=loop.name)
             task_status.started()
 
     async def _supervise(

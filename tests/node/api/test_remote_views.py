@@ -138,7 +138,7 @@ def test_backup_of_unreachable_node_keeps_aging() -> None:
     assert make_status(ledger, observe(gpu=stale)).backups == (BackupAgeView("gpu", 95.0, 600.0),)
 
 
-async def test_status_keeps_important_items_and_work_lists_all(monkeypatch) -> None:
+async def test_status_keeps_important_items() -> None:
     ledger = create_cluster()
     failed = ledger.add(attempts=1)
     ledger.do(c.FailWork(item=failed, claim=ledger.claim(node="other").claim, reason="crashed"))
