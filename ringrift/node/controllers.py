@@ -173,9 +173,9 @@ def build_controllers(
             "generator", fast, lambda ctx: choose_selfplay_models(ctx.state, ctx.unreachable())
         ),
         Controller("lost-champions", slow, replace_champions),
-        # These two visit every claim, and act on timeouts rather than on state changes.
+        # These two visit many claims, and act on timeouts rather than on state changes.
         Controller("claim-expiry", fast, expire_claims, reactive=False),
-        Controller("reaper", slow, reap_claims, reactive=False),
+        Controller("reaper", fast, reap_claims, reactive=False),
         Controller("releaser", slow, release_work),
         Controller(
             "session-expiry", slow, lambda ctx: leases.expire_sessions(ctx.term, ctx.state, ctx.now)

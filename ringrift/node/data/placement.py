@@ -129,8 +129,17 @@ class ReplicaScan:
         """Classify a batch of files."""
         reachable = self.state.members.rows[self.me].reach.inbound
         members = {row.id for row in self.state.members.nodes()}
+        durable = self.placement.durable - self.unreachable
+        min_replicas = max(MIN_REPLICAS, self.placement.replication_factor)
         for sha256, kind, holders in files:
             self.files[kind] += 1
+            # Nearly every file is fully replicated and changes nothing below, so skip it quickly.
+            if (
+                self.fewest_replicas is not None
+                and len(durable.intersection(holders)) >= max(min_replicas, self.fewest_replicas)
+                and (self.me in holders) == (sha256 in self.local)
+            ):
+                continue
             current = members.intersection(holders)
             online = current - self.unreachable
             if self.fewest_replicas is None or len(online) < self.fewest_replicas:

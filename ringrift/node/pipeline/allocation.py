@@ -6,10 +6,10 @@ longer. This module collects the inputs for the formula in `train.feedback.share
 
 import math
 from collections import Counter, defaultdict, deque
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.architectures import summarize_architectures
@@ -35,6 +35,13 @@ REFRESH_INTERVAL_MS: Final = 10_000
 """How long shares are cached. Their inputs change slowly and take milliseconds to collect."""
 STALE_RATINGS_S: Final = 90.0
 """Ratings that are in use are replaced sooner. Shares from older ones are not worth keeping."""
+MAX_FRESH_CLAIMS: Final = 1_000
+"""With more live items, recent usage is weighted only once per `REFRESH_INTERVAL_MS`.
+
+So many items take milliseconds to visit, and each one hardly changes the sum.
+"""
+MAX_RECENT_SHARDS: Final = 1_000
+"""Recent shards per configuration beyond which those with nearly the same time are merged."""
 MAX_SHARDS_PER_UPDATE: Final = 100
 """Shards read per configuration in one update, limited to avoid blocking the event loop."""
 
@@ -96,12 +103,15 @@ class ShareAllocator:
             for config in settings.configs
             if state.configs.is_active(config) and config not in waiting
         ]
-        self._played.update(state, active, now_ms, self._shares.seconds_per_game)
-        if (
+        is_due = (
             abs(now_ms - self._computed_ms) >= REFRESH_INTERVAL_MS
             or set(self._shares.views) != set(active)
             or (rated is not None and rated.at - self._rated_at > STALE_RATINGS_S)
-        ):
+        )
+        # In a large cluster, doing both steps in one call would block the event loop.
+        if not is_due or state.work.live_count <= MAX_FRESH_CLAIMS:
+            self._played.update(state, active, now_ms, self._shares.seconds_per_game)
+        if is_due:
             self._computed_ms = now_ms
             self._rated_at = -math.inf if rated is None else rated.at
             self._shares = self._refresh(state, settings, active, rated, now_ms)
@@ -152,6 +162,14 @@ class ShareAllocator:
         )
 
 
+class _ShardGroup(NamedTuple):
+    """Shards that were registered at about the same time, and their total games."""
+
+    at_ms: int
+    games: int
+    shards: int = 1
+
+
 class RecentGames:
     """Self-play games of the last hour per configuration, excluding imports.
 
@@ -163,39 +181,63 @@ class RecentGames:
     def __init__(self) -> None:
         self.games = Counter[str]()
         self.weighted_games = defaultdict[str, float](float)
-        self._shards = defaultdict[str, deque[tuple[int, int]]](deque)
+        self._shards = defaultdict[str, deque[_ShardGroup]](deque)
+        self._weighted_ms = -math.inf
         self._last_index = defaultdict[str, int](int)
 
     def update(
+        self,
+        state: ClusterState,
+        configs: Sequence[str],
+        now_ms: int,
+        seconds_per_game: Mapping[str, float],
+    ) -> None:
+        """Add shards registered since the last update and discard those older than an hour."""
+        for config in configs:
+            self._count_shards(state, config, now_ms - HOUR_MS)
+        is_small = state.work.live_count <= MAX_FRESH_CLAIMS
+        if is_small or abs(now_ms - self._weighted_ms) >= REFRESH_INTERVAL_MS:
+            self._weighted_ms = now_ms
+            self._weigh_games(state, configs, now_ms, seconds_per_game)
+
+    def _count_shards(self, state: ClusterState, config: str, since_ms: int) -> None:
+        recent = self._shards[config]
+        last_index = self._last_index[config]
+        new: list[_ShardGroup] = []
+        for shard in islice(state.shards.newest_first(config), MAX_SHARDS_PER_UPDATE):
+            if shard.index <= last_index or shard.at_ms <= since_ms:
+                break
+            self._last_index[config] = max(self._last_index[config], shard.index)
+            new += [_ShardGroup(shard.at_ms, shard.facts.games)] if shard.item else []
+        for group in reversed(new):
+            self.games[config] += group.games
+            is_crowded = len(recent) >= MAX_RECENT_SHARDS
+            if is_crowded and group.at_ms - recent[-1].at_ms < REFRESH_INTERVAL_MS:
+                last = recent.pop()
+                group = _ShardGroup(last.at_ms, last.games + group.games, last.shards + 1)
+            recent.append(group)
+        while recent and recent[0].at_ms <= since_ms:
+            self.games[config] -= recent.popleft().games
+
+    def _weigh_games(
         self,
         state: ClusterState,
         configs: Iterable[str],
         now_ms: int,
         seconds_per_game: Mapping[str, float],
     ) -> None:
-        """Add shards registered since the last update and discard those older than an hour."""
         self.weighted_games.clear()
-        for item in state.work.claimed():
-            if isinstance(item.payload, SelfplayWork) and item.claim is not None:
-                weight = 1 - max(0, now_ms - item.claim.at_ms) / HOUR_MS
-                self.weighted_games[item.config] += item.payload.games * max(0.0, weight)
-        since_ms = now_ms - HOUR_MS
         for config in configs:
-            recent, last_index = self._shards[config], self._last_index[config]
-            new: list[tuple[int, int]] = []
-            for shard in islice(state.shards.newest_first(config), MAX_SHARDS_PER_UPDATE):
-                if shard.index <= last_index or shard.at_ms <= since_ms:
-                    break
-                self._last_index[config] = max(self._last_index[config], shard.index)
-                new += [(shard.at_ms, shard.facts.games)] if shard.item else []
-            recent.extend(reversed(new))
-            self.games[config] += sum(games for _, games in new)
-            while recent and recent[0][0] <= since_ms:
-                self.games[config] -= recent.popleft()[1]
+            weighted = 0.0
+            for item in state.work.select("claimed", "selfplay", config):
+                assert isinstance(item.payload, SelfplayWork) and item.claim is not None, item
+                age_ms = now_ms - item.claim.at_ms
+                if age_ms < HOUR_MS:
+                    weighted += item.payload.games * (1 - age_ms / HOUR_MS if age_ms > 0 else 1)
             game_ms = 1000 * seconds_per_game.get(config, 0.0)
-            self.weighted_games[config] += sum(
-                games * max(0.0, 1 - (now_ms - at_ms + games * game_ms) / HOUR_MS)
-                for at_ms, games in recent
+            self.weighted_games[config] = weighted + sum(
+                games * max(0.0, 1 - (now_ms - at_ms + games / shards * game_ms) / HOUR_MS)
+                for at_ms, games, shards in self._shards[config]
             )
 
 

@@ -32,14 +32,19 @@ def summarize_architectures(
     for config in configs:
         sums, seen = dict[str | None, _Usage](), Counter[str]()
         for model in state.models.for_config(config):
-            if model.training is None:
+            training = model.training
+            if training is None:
                 continue
-            usage = sums.setdefault(architecture_name(model), _Usage())
+            name = architecture_name(model)
+            usage = sums.get(name) or sums.setdefault(name, _Usage())
             usage.networks += 1
-            usage.games += max(0, model.games_seen - seen[model.track])
-            usage.seconds += model.training.seconds
-            usage.seconds += sum(match.seconds for match in model.matches.values())
-            seen[model.track] = max(seen[model.track], model.games_seen)
+            track = model.track
+            if model.games_seen > seen[track]:
+                usage.games += model.games_seen - seen[track]
+                seen[track] = model.games_seen
+            usage.seconds += training.seconds
+            for match in model.matches.values():
+                usage.seconds += match.seconds
             rating = ratings.get(model.sha256)
             if rating is not None and rating.elo is not None:
                 usage.rating = rating

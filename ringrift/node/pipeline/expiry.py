@@ -5,7 +5,8 @@ exist only in the leader's memory, and every new term grants each claim a full l
 command that applies only if the claim is still current.
 """
 
-from collections.abc import Iterable, Mapping
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from typing import Literal, TypeVar
@@ -68,6 +69,42 @@ class TimeoutTracker(dict[Key, float]):
         return [key for key, since in seen.items() if now - since >= timeouts_s[key]]
 
 
+MAX_CLAIMS_PER_SCAN = 2_000
+"""Claims after which a scan continues in its next call. Visiting them takes about 4 ms."""
+
+
+class ClaimTimers:
+    """A timer for each claim. In a large cluster, each scan checks only some of the nodes."""
+
+    def __init__(self) -> None:
+        self._timers: dict[str, TimeoutTracker[ClaimKey]] = {}
+        self._unscanned = deque[str]()
+
+    def restart(self, node: str, claims: Iterable[ClaimKey], now: float) -> None:
+        self._timers.setdefault(node, TimeoutTracker()).update(dict.fromkeys(claims, now))
+
+    def scan(
+        self, state: ClusterState, get_timeout_s: Callable[[Item], float], now: float
+    ) -> list[ClaimKey]:
+        """Return overdue claims, oldest first. A new claim's timer starts when it is scanned."""
+        if not self._unscanned:
+            self._unscanned.extend(sorted(self._timers.keys() | state.work.claimants()))
+        overdue: list[ClaimKey] = []
+        visited = 0
+        while self._unscanned and visited < MAX_CLAIMS_PER_SCAN:
+            node = self._unscanned.popleft()
+            timeouts_s = {
+                (item.id, item.claim.index): get_timeout_s(item)
+                for item in state.work.claimed_by(node)
+                if item.claim
+            }
+            overdue += self._timers.setdefault(node, TimeoutTracker()).overdue(timeouts_s, now)
+            visited += len(timeouts_s)
+            if not timeouts_s:
+                del self._timers[node]
+        return sorted(overdue)
+
+
 @dataclass(frozen=True, slots=True)
 class LeaseTimeouts:
     """Timeouts that the leader enforces.
@@ -99,14 +136,14 @@ class LeaseTable:
         self._observe_term(term)
         held = {(item.id, item.claim.index) for item in state.work.claimed_by(node) if item.claim}
         claims = tuple(claims)
-        self._leases.update((key, now) for key in claims if key in held)
+        self._leases.restart(node, held.intersection(claims), now)
         return tuple(key for key in claims if key not in held)
 
     def expire_claims(self, term: int, state: ClusterState, now: float) -> list[Command]:
         """Return commands that expire claims whose lease was not renewed in time."""
         self._observe_term(term)
-        live = dict.fromkeys(_compute_claim_timeouts(state), self.timeouts.claim_s)
-        return [ExpireClaim(item=i, claim=claim) for i, claim in self._leases.overdue(live, now)]
+        overdue = self._leases.scan(state, lambda _: self.timeouts.claim_s, now)
+        return [ExpireClaim(item=item, claim=claim) for item, claim in overdue]
 
     def reap_claims(self, term: int, state: ClusterState, now: float) -> list[Command]:
         """Return commands that revoke claims that have exceeded their item's timeout.
@@ -114,10 +151,9 @@ class LeaseTable:
         Workers enforce the timeout too, but a stuck worker can keep renewing its lease forever.
         """
         self._observe_term(term)
-        live = {
-            key: t + self.timeouts.overrun_s for key, t in _compute_claim_timeouts(state).items()
-        }
-        return [ReapClaim(item=i, claim=claim) for i, claim in self._running.overdue(live, now)]
+        overrun_s = self.timeouts.overrun_s
+        overdue = self._running.scan(state, lambda item: item.timeout_s + overrun_s, now)
+        return [ReapClaim(item=item, claim=claim) for item, claim in overdue]
 
     def relax_constraints(
         self,
@@ -193,7 +229,8 @@ class LeaseTable:
 
     def _reset(self, term: int) -> None:
         self._term = term
-        self._leases, self._running = TimeoutTracker[ClaimKey](), TimeoutTracker[ClaimKey]()
+        self._leases = ClaimTimers()
+        self._running = ClaimTimers()
         self._constrained, self._waiting_for_gpu = TimeoutTracker[int](), TimeoutTracker[int]()
         self._idle_sessions = TimeoutTracker[tuple[int, int]]()
         self._stranded = TimeoutTracker[int]()
@@ -230,13 +267,6 @@ def _choose_successor(state: ClusterState, config: str, available: AbstractSet[s
         f"{LOST_CHAMPION_TIMEOUT_S / 60:.0f} minutes",
         by="lost-files",
     )
-
-
-def _compute_claim_timeouts(state: ClusterState) -> dict[ClaimKey, int]:
-    """Return the item timeout of every active claim, in seconds."""
-    return {
-        (item.id, item.claim.index): item.timeout_s for item in state.work.claimed() if item.claim
-    }
 
 
 MAX_FINISHED_ITEMS = 5_000

@@ -1,22 +1,28 @@
 """Choose the model that a training job continues from, or the preset that it starts with."""
 
 from collections.abc import Set as AbstractSet
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import cast
 
 from msgspec import UNSET, UnsetType
 
 from ringrift.node.pipeline.devices import can_start_preset
 from ringrift.node.pipeline.growth import architecture_name, architectures_differ, measure_plateau
-from ringrift.node.pipeline.tracks import DEFAULT_GPU_PRESET, find_track, iter_track
+from ringrift.node.pipeline.tracks import DEFAULT_GPU_PRESET, find_track
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.formats import PRESET_SELECTION
 from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK
-from ringrift.train.feedback.regression import rollback_reason
+from ringrift.train.feedback.regression import ROLLBACK_WINDOW_S, rollback_reason
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import find_preset
+
+MAX_LINEAGE_MODELS = 200
+"""The newest models of a configuration that are always considered as training parents.
+
+Older models count only while their files are kept, which spares a pass over thousands of them.
+"""
 
 
 def select_lineage(
@@ -34,7 +40,11 @@ def select_lineage(
     Imports and models from older versions have no recorded architecture. Training continues from
     them, and the resulting model records it.
     """
-    models = [model for model in iter_track(state, config, track) if not model.rolled_back][::-1]
+    models = [
+        model
+        for model in _list_possible_parents(state, config)
+        if not model.rolled_back and find_track(state, model) == track
+    ]
     if track != MAIN_TRACK:
         return _select_secondary_lineage(models, settings, track)
     row = state.configs.rows[config]
@@ -51,6 +61,14 @@ def select_lineage(
     kept = state.available_models(frozenset())
     models = current if any(model.sha256 in kept for model in current) else models
     return models, "scout" if can_start_preset(state, config, "scout", unreachable) else UNSET
+
+
+def _list_possible_parents(state: ClusterState, config: str) -> list[Model]:
+    """Return the newest models and the older ones whose files are kept, oldest first."""
+    recent = islice(state.models.newest_first(config), MAX_LINEAGE_MODELS)
+    kept = (model for model in state.list_models_in_use() if model.config == config)
+    models = {model.sha256: model for model in (*recent, *kept)}
+    return sorted(models.values(), key=lambda model: (model.generation, model.sha256))
 
 
 def _select_secondary_lineage(
@@ -114,6 +132,23 @@ def choose_parent(
     return state.models.rows[row.champion], reason
 
 
+def _list_models_for_regression(
+    state: ClusterState, champion: Model, track: str, now_ms: int
+) -> list[Model]:
+    """Return the models since the champion and within the rollback window, oldest first.
+
+    The list starts at an earlier trained model of the track, to which the next one is compared.
+    """
+    since_ms = now_ms - 1000 * ROLLBACK_WINDOW_S
+    models: list[Model] = []
+    for model in state.models.newest_first(champion.config):
+        models.append(model)
+        is_old = model.generation <= champion.generation and model.at_ms <= since_ms
+        if is_old and model.imported is UNSET and find_track(state, model) == track:
+            break
+    return models[::-1]
+
+
 def check_regression(
     state: ClusterState, champion: str, now_ms: int
 ) -> tuple[list[Model], str | None]:
@@ -126,8 +161,8 @@ def check_regression(
         revert, or None.
     """
     first = state.models.rows[champion]
-    models = state.models.for_config(first.config)
     track = find_track(state, first)
+    models = _list_models_for_regression(state, first, track, now_ms)
     related = [(index, m) for index, m in enumerate(models) if find_track(state, m) == track]
     trained = [(index, model) for index, model in related if model.imported is UNSET]
     if trained and architectures_differ(

@@ -33,6 +33,8 @@ RESERVE = 1.25
 """Multiple of the training window that is kept, in case shards inside it are lost."""
 MIN_RETIRED_SHARDS = 32
 """Minimum batch size for retiring shards, which avoids many small Raft log entries."""
+MAX_RETIRED_SHARDS = 128
+"""Maximum batch size for retiring shards. Applying it blocks the event loop for about 8 ms."""
 MAX_INDEXED_SHARDS = 18_000
 """Index size above which the oldest shards are retired early to leave room for new games.
 
@@ -75,10 +77,12 @@ def compact_models(
     return [CompactModels(file=file.sha256)]
 
 
-def batch_hashes(hashes: Sequence[str]) -> Iterator[tuple[str, ...]]:
+def batch_hashes(
+    hashes: Sequence[str], size: int = MAX_SHARDS_PER_COMMAND
+) -> Iterator[tuple[str, ...]]:
     """Split hashes into groups that fit into one command."""
-    for start in range(0, len(hashes), MAX_SHARDS_PER_COMMAND):
-        yield tuple(hashes[start : start + MAX_SHARDS_PER_COMMAND])
+    for start in range(0, len(hashes), size):
+        yield tuple(hashes[start : start + size])
 
 
 def _retire_shards(
@@ -116,7 +120,10 @@ def _retire_shards(
         for sha256 in item.payload.shards
     }
     unused = [sha256 for sha256 in due if sha256 not in in_use]
-    return [RetireShards(config=config, shards=batch) for batch in batch_hashes(unused)]
+    return [
+        RetireShards(config=config, shards=batch)
+        for batch in batch_hashes(unused, MAX_RETIRED_SHARDS)
+    ]
 
 
 def _select_surplus_models(state: ClusterState, config: str) -> list[str]:

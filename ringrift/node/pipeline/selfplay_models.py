@@ -27,10 +27,13 @@ def choose_selfplay_models(
 ) -> list[Command]:
     """Return commands that update the self-play models. If no model qualifies, nothing changes."""
     commands: list[Command] = []
-    available = state.available_models(unreachable)
+    available = sorted(
+        (state.models.rows[sha256] for sha256 in state.available_models(unreachable)),
+        key=lambda model: (model.generation, model.sha256),
+    )
     for config in sorted(state.configs.rows):
         row = state.configs.rows[config]
-        models = [model for model in state.models.for_config(config) if model.sha256 in available]
+        models = [model for model in available if model.config == config]
         if has_tracks(state):
             chosen, for_cpus = _choose_for_hardware(state, row, models, unreachable)
         else:

@@ -55,6 +55,8 @@ def find_track(state: ClusterState, model: Model) -> str:
 
 def iter_track(state: ClusterState, config: str, track: str) -> Iterator[Model]:
     """Iterate lazily over a track's models, newest first."""
+    if not any(find_track(state, model) == track for model in state.models.list_examples(config)):
+        return iter(())  # A new track need not search through all models.
     models = state.models.newest_first(config)
     return (model for model in models if find_track(state, model) == track)
 

@@ -173,7 +173,7 @@ def needs_more_samples(state: ClusterState, config: str, settings: PipelineSetti
 def needs_warm_start(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
     """Return whether warm start is enabled and the configuration has no model yet."""
     allowed = state.charter.current.format >= WARM_STARTS
-    return settings.warm_start != "" and allowed and not state.models.for_config(config)
+    return settings.warm_start != "" and allowed and not any(state.models.newest_first(config))
 
 
 def compute_required_new_samples(

@@ -275,10 +275,15 @@ class Models:
         self._imported: dict[str, list[tuple[int, str]]] = {}
         self._by_optimizer_state: dict[str, str] = {}
         self._tracks: dict[str, set[str]] = {}
+        self._examples: dict[str, dict[tuple[str, str | None, int], Model]] = {}
 
     def list_tracks(self, config: str) -> AbstractSet[str]:
         """Return the tracks of a configuration's models, and possibly of removed models."""
         return self._tracks.get(config, frozenset())
+
+    def list_examples(self, config: str) -> list[Model]:
+        """Return one model, possibly removed, of each track, architecture and file size."""
+        return list(self._examples.get(config, {}).values())
 
     def for_config(self, config: str) -> list[Model]:
         """Return a configuration's models, oldest first."""
@@ -346,6 +351,8 @@ class Models:
         if model.imported is not UNSET:
             insort(self._imported.setdefault(model.config, []), (model.generation, model.sha256))
         self._tracks.setdefault(model.config, set()).add(model.track)
+        shape = model.track, model.provenance.architecture or None, model.provenance.bytes
+        self._examples.setdefault(model.config, {})[shape] = model
         if model.provenance.state is not None:
             self._by_optimizer_state[model.provenance.state] = model.sha256
 

@@ -74,6 +74,10 @@ class LiveIndex:
         """Return the IDs of the items claimed by a node, oldest first."""
         return sorted(self._claimed.get(node, ()))
 
+    def claimants(self) -> set[str]:
+        """Return the nodes that hold claims."""
+        return set(self._claimed)
+
     def dependents(self, item: int) -> list[int]:
         """Return the IDs of the items that depend on `item`, oldest first."""
         return sorted(self._dependents.get(item, ()))
@@ -193,6 +197,10 @@ class WorkQueue:
     def claimed_by(self, node: str) -> Iterator[Item]:
         """Iterate over the items claimed by a node, oldest first."""
         return (self.rows[item] for item in self._live.claimed_by(node))
+
+    def claimants(self) -> set[str]:
+        """Return the nodes that hold claims."""
+        return self._live.claimants()
 
     def matching(self, config: str, kind: Kind) -> Iterator[Item]:
         """Iterate over a configuration's items of one kind, in any state, oldest first."""

@@ -24,6 +24,8 @@ _ELO_LEVELS = (20.0, 35.0, 50.0, 75.0)
 _WIN_RATE_LEVELS = (0.05, 0.05, 0.10, 0.15)
 _NORMAL_95 = 1.96
 _MIN_GAMES = 50
+ROLLBACK_WINDOW_S = 86_400
+"""Earlier rollbacks do not affect the next one."""
 
 
 class Severity(IntEnum):
@@ -113,7 +115,7 @@ def rollback_blockers(
 
     `rolled_back_at` (the times of earlier rollbacks) and `now` are seconds on the same clock.
     """
-    today = [at for at in rolled_back_at if now - at < 86_400]
+    today = [at for at in rolled_back_at if now - at < ROLLBACK_WINDOW_S]
     checks = (
         (severity >= Severity.SEVERE, f"severity is {severity.name.lower()}, below severe"),
         (consecutive >= 3, f"{consecutive} regressions in a row, fewer than 3"),

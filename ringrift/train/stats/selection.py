@@ -33,6 +33,8 @@ _PRIOR_FREEDOM = 6
 _PRIOR_CENTRES = np.arange(-300.0, 501.0, 10.0)
 _PRIOR_SCALES = np.geomspace(10.0, 240.0, 9)
 _CENTRE_SPREAD = 200.0
+_MIN_LOG_RATIO = -200.0
+"""Smaller terms cannot affect a sum, and would lead to subnormal numbers, which are very slow."""
 
 
 def estimate_ratings(
@@ -65,7 +67,7 @@ def _shrink_tests(tests: Sequence[Match]) -> list[Match]:
     evidence = likelihoods @ priors.T
     means = (likelihoods * _ADVANTAGES) @ priors.T / evidence
     log_posterior = _sum_neighbours(np.log(evidence)) + log_weights
-    posterior = np.exp(log_posterior - log_posterior.max(axis=1, keepdims=True))
+    posterior = _scale_to_row_maximum(log_posterior)
     advantages = (posterior * means).sum(axis=1) / posterior.sum(axis=1)
     strengths: list[float] = np.exp(advantages / ELO_PER_NAT).tolist()
     return [
@@ -95,15 +97,24 @@ def _compute_likelihoods(tests: Sequence[Match]) -> Vector:
     scores = np.array([[test.wins_a / test.games] for test in tests])
     edges = _ADVANTAGES / ELO_PER_NAT - np.log([[test.opponents] for test in tests])
     logs = games * (scores * edges - np.logaddexp(0.0, edges))
-    return np.exp(logs - logs.max(axis=1, keepdims=True))
+    return _scale_to_row_maximum(logs)
+
+
+def _scale_to_row_maximum(logs: Vector) -> Vector:
+    """Exponentiate a matrix of logarithms in place, so that each row's maximum is 1."""
+    logs -= logs.max(axis=1, keepdims=True)
+    return np.exp(np.maximum(logs, _MIN_LOG_RATIO, out=logs), out=logs)
 
 
 def _sum_neighbours(rows: Vector) -> Vector:
     """Sum each row with its neighbours. Near either end, the window shifts to keep its length."""
     length = min(len(rows), 2 * NEIGHBOURS + 1)
     starts = np.clip(np.arange(len(rows)) - NEIGHBOURS, 0, len(rows) - length)
-    totals = np.vstack([np.zeros_like(rows[:1]), np.cumsum(rows, axis=0)])
-    return totals[starts + length] - totals[starts]
+    totals = np.zeros((len(rows) + 1, rows.shape[1]))
+    # `cumsum` along the first axis reads by column, which is several times slower.
+    for position, row in enumerate(rows):
+        np.add(totals[position], row, out=totals[position + 1])
+    return (totals[length:] - totals[:-length])[starts]
 
 
 def _bound_one_sided_matches(matches: Sequence[Match]) -> Iterator[Match]:

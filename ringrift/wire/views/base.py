@@ -5,8 +5,12 @@ import msgspec
 MetricValue = int | float | str | None
 
 
-class View(msgspec.Struct, frozen=True, kw_only=True):
-    """The base class for immutable views. Decoding ignores fields added by newer nodes."""
+class View(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """The base class for immutable views. Decoding ignores fields added by newer nodes.
+
+    Views form no reference cycles. The garbage collector skips them, because a node holds tens of
+    thousands, and a collection blocks the event loop.
+    """
 
 
 class ErrorView(View, frozen=True, omit_defaults=True):
