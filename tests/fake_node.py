@@ -79,7 +79,7 @@ class _Handler(BaseHTTPRequestHandler):
         self._reply(self.rfile.read(int(self.headers["content-length"])))
 
     def _reply(self, body: bytes) -> None:
-        if (path := self.path.removesuffix("?watch=1")) in self.server.raw:
+        if (path := urlsplit(self.path).path) in self.server.raw:
             status, content = self.server.raw[path]
         else:
             status, view = self.server.respond(self.command, self.path, body)
