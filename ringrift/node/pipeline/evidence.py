@@ -15,7 +15,7 @@ from ringrift.wire.panels import Evidence
 RECENT_MODELS: Final = 100
 """The number of newest models whose details stay in the state, where the dashboard shows them."""
 MODELS_PER_FILE: Final = 64
-"""A file of about 200 kB, which every node can encode and hash in a few milliseconds."""
+"""About 300 kB. Every node encodes and hashes a file in `apply`, which must stay under 50 ms."""
 
 
 class PlannedFile(NamedTuple):
