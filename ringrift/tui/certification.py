@@ -17,16 +17,11 @@ PHASES: Final[dict[PanelPhase, str]] = {
 }
 
 
-def classify_promotion(model: ModelView) -> Literal["certified", "uncertified", "manual"] | None:
-    """Return how a current or former champion was promoted, or None for any other model."""
+def classify_promotion(model: ModelView) -> Literal["certified", "uncertified"] | None:
+    """Return whether a panel certified a model's promotion, or None if it was never champion."""
     if model.is_certified:
         return "certified"
-    if model.status != "champion" and not was_champion(model):
-        return None
-    verdict = model.verdict
-    if verdict is None or verdict.decision != "promoted" or not (verdict.checks or model.archived):
-        return "manual"
-    return "uncertified"
+    return "uncertified" if model.status == "champion" or was_champion(model) else None
 
 
 def describe_basis(model: ModelView) -> str:
@@ -41,10 +36,9 @@ def describe_basis(model: ModelView) -> str:
         return f"certified by {describe_approvals(certificate)}; {nodes}"
     if (archived := model.archived) is not None and archived.approvals:
         return f"certified by {_format_approvals(archived.approvals, archived.members)}; {nodes}"
-    promotion = classify_promotion(model)
-    if promotion is None:
+    if classify_promotion(model) is None:
         return nodes
-    if promotion == "manual":
+    if verdict is None or verdict.decision != "promoted" or not (verdict.checks or archived):
         return "uncertified; promoted without an evaluation"
     return "; ".join(filter(None, ("uncertified", nodes)))
 

@@ -4,6 +4,7 @@ from functools import partial
 from typing import Final
 
 from ringrift.tui import queries, text
+from ringrift.tui.certification import classify_promotion
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,
@@ -72,6 +73,11 @@ def find_match(model: ModelView, opponent: str) -> MatchView | None:
     return next((m for m in reversed(matches) if against in (None, m.opponent)), None)
 
 
+def _format_promotion(model: ModelView) -> Span:
+    promotion = classify_promotion(model)
+    return Span(promotion or "", theme.GOOD if promotion == "certified" else theme.MUTED)
+
+
 def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
     def build_score_column(opponent: str, drop: int) -> Column[ModelView]:
         def get_score(model: ModelView) -> float | None:
@@ -105,6 +111,7 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
             Column("GEN", lambda m: str(m.generation), lambda m: m.generation, right=True),
             Column("MODEL", lambda model: dim(text.player(model.sha256))),
             Column("STATUS", lambda model: MODEL_STATUSES[model.status]),
+            Column("PROMOTION", _format_promotion),
             Column("ELO", lambda m: format_rating(m.rating), lambda m: m.rating.elo, right=True),
             Column(
                 "GAMES",
