@@ -21,7 +21,7 @@ class _OversizedMatch(EvaluationOutcome, frozen=True, tag="evaluation"):
 
 
 class _OversizedModel(Model, frozen=True, kw_only=True):
-    matches: dict[str, _OversizedMatch] = field(default_factory=dict[str, _OversizedMatch])
+    matches: dict[str, _OversizedMatch] = field(default_factory=dict[str, _OversizedMatch])  # pyright: ignore[reportIncompatibleVariableOverride]
 
 
 class _OversizedChunk(EvaluationWork, frozen=True, tag="evaluation"):

@@ -1,0 +1,88 @@
+"""Whatever a non-voter may propose, the state can still be saved, displayed and controlled."""
+
+import typing
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from ringrift.node.net.access import authorize_proposal
+from ringrift.node.sim.pipeline.limits import list_limit_variants
+from ringrift.node.state import commands as c
+from ringrift.node.state.charter import MAX_SESSIONS_PER_OWNER
+from tests.node.state.consumers import consume
+from tests.node.state.proposal_support import (
+    TEMPLATES,
+    WORKER,
+    Worker,
+    generate_values,
+    get_type_info,
+    list_fields,
+    set_field,
+)
+
+
+def test_templates_cover_every_command_that_a_worker_may_propose() -> None:
+    covered = {type(build(Worker())) for build in TEMPLATES.values()}
+    state = Worker().state
+    for kind in set(typing.get_args(c.Command)) - covered:
+        # Authorization reads only these fields, and structs do not validate the others.
+        names = {"by", "node", "owner"}
+        command = kind(**{name: WORKER if name in names else 1 for name in kind.__struct_fields__})
+        assert authorize_proposal(state, WORKER, 0, command) is not None, kind
+
+
+@pytest.mark.parametrize("name", [name for name in TEMPLATES if name != "vote"])
+def test_unchanged_template_takes_effect(name: str) -> None:
+    worker = Worker()
+    assert worker.propose(TEMPLATES[name](worker))
+    errors = (item.error for item in worker.state.work.rows.values())
+    assert not any(getattr(error, "code", None) == "report_invalid" for error in errors)
+
+
+def propose_generated_commands(data: st.DataObject) -> None:
+    """Change fields of a few commands, and propose each several times so that values add up."""
+    worker = Worker()
+    for name in data.draw(st.lists(st.sampled_from(list(TEMPLATES)), min_size=1, max_size=6)):
+        command = TEMPLATES[name](worker)
+        fields = list(list_fields(command, get_type_info(type(command))))
+        chosen = data.draw(st.lists(st.sampled_from(fields), max_size=2), "fields")
+        changes = [(path, data.draw(generate_values(kind), str(path))) for path, kind in chosen]
+        for repetition in range(data.draw(st.sampled_from([1, 2, MAX_SESSIONS_PER_OWNER + 1]))):
+            if repetition:
+                command = TEMPLATES[name](worker)
+            for path, value in changes:
+                command = set_field(command, path, value)
+            worker.propose(command)
+    owners = [session.owner for session in worker.state.sessions.rows.values()]
+    assert owners.count(WORKER) <= MAX_SESSIONS_PER_OWNER
+    consume(worker.ledger)
+
+
+@given(st.data())
+@settings(max_examples=60, suppress_health_check=list(HealthCheck))
+def test_generated_commands_break_nothing(data: st.DataObject) -> None:
+    propose_generated_commands(data)
+
+
+@pytest.mark.slow
+@given(st.data())
+@settings(max_examples=2_000, suppress_health_check=list(HealthCheck))
+def test_many_generated_commands_break_nothing(data: st.DataObject) -> None:
+    propose_generated_commands(data)
+
+
+@pytest.mark.parametrize("name", TEMPLATES)
+def test_repeated_limit_values_break_nothing(name: str) -> None:
+    build = TEMPLATES[name]
+    for number, (description, _) in enumerate(list_limit_variants(build(Worker()))):
+        worker = Worker()
+        if not worker.propose(list_limit_variants(build(worker))[number][1]):
+            continue
+        for _, again in list_limit_variants(build(worker))[number : number + 1]:
+            worker.propose(again)
+        try:
+            consume(worker.ledger)
+        except Exception as error:
+            error.add_note(description)
+            raise
