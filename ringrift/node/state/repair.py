@@ -85,6 +85,9 @@ def _reset_training_metrics(tables: Tables) -> list[_Finding]:
             fields = {it.field: _get_reset_value(model.training, it.field) for it in violations}
             tables.models.rows[sha256] = replace(model, training=replace(model.training, **fields))
             findings.append((sha256[:12], violations[0]))
+        elif model.imported and (violation := reports.check_file_size(model.imported.bytes)):
+            tables.models.rows[sha256] = replace(model, imported=replace(model.imported, bytes=0))
+            findings.append((sha256[:12], violation))
     return findings
 
 

@@ -99,7 +99,7 @@ def check_outcome(item: Item, outcome: Outcome) -> Violation | None:
         case TrainingWork() as work, TrainingOutcome():
             checks = _check_training(work, outcome)
         case TransferWork(), TransferOutcome():
-            checks = [_check_range("bytes", outcome.bytes, 0, MAX_FILE_BYTES)]
+            checks = [check_file_size(outcome.bytes)]
         case EvaluationWork() as work, EvaluationOutcome() if work.task is UNSET:
             checks = _check_match(item.config, outcome, work.openings, MAX_JOB_S)
         case EvaluationWork(task=task), TaskResult() if task is not UNSET:
@@ -121,8 +121,7 @@ def check_request(command: c.Command) -> Violation | None:
         case c.AddWork(by=str()):
             return _check_names("command", command) or check_payload(command.payload)
         case c.ImportNetwork():
-            size = _check_range("bytes", command.bytes, 0, MAX_FILE_BYTES)
-            return size or _check_names("command", command)
+            return check_file_size(command.bytes) or _check_names("command", command)
         case c.JoinMember():
             return _check_names("command", command) or _check_speeds(command.life.abilities)
         case c.SetConfigMode() | c.ReturnWork():
@@ -157,7 +156,7 @@ def check_match_total(config: str, total: EvaluationOutcome) -> Violation | None
 def check_training_metrics(outcome: TrainingOutcome) -> list[Violation]:
     """Return every metric that is impossible for any training job."""
     checks = (
-        _check_range("bytes", outcome.bytes, 0, MAX_FILE_BYTES),
+        check_file_size(outcome.bytes),
         _check_range("rows", outcome.rows, 0, MAX_TRAINING_ROWS),
         _check_range("rows_drawn", outcome.rows_drawn, 0, MAX_TRAINING_ROWS),
         _check_range("steps", outcome.steps, 0, MAX_TRAINING_ROWS),
@@ -170,6 +169,11 @@ def check_training_metrics(outcome: TrainingOutcome) -> list[Violation]:
         _check_duration(outcome.seconds, MAX_JOB_S),
     )
     return [violation for violation in checks if violation is not None]
+
+
+def check_file_size(size: int) -> Violation | None:
+    """Return a violation if a model's file is too large for any node to read."""
+    return _check_range("bytes", size, 0, MAX_FILE_BYTES)
 
 
 def check_shard_totals(config: str, totals: Totals) -> Violation | None:

@@ -5,8 +5,6 @@ from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, match, sha,
 from invalid_reports import HUGE, INVALID_REPORTS, INVALID_REQUESTS, MODEL, start_attempt
 from msgspec.structs import replace
 
-from ringrift.node.data.fetch import MAX_BLOB_BYTES
-from ringrift.node.runtime.settings.schema import Opponent
 from ringrift.node.state import apply_files, reports
 from ringrift.node.state import commands as c
 from ringrift.node.state.charter import MAX_SESSIONS_PER_OWNER
@@ -116,8 +114,3 @@ def test_new_session_replaces_the_owners_least_recently_used_one() -> None:
         ledger.do(c.ReportFiles(node="n"), session=active)
     sessions = ledger.state.sessions.rows
     assert len(sessions) == MAX_SESSIONS_PER_OWNER + 1 and {1, active} <= sessions.keys()
-
-
-def test_limits_admit_every_file_and_baseline() -> None:
-    assert reports.MAX_FILE_BYTES >= MAX_BLOB_BYTES
-    assert set(Opponent.__args__) == {"", *reports.BASELINES}

@@ -1,10 +1,13 @@
 """Whatever a non-voter may propose, the state can still be saved, displayed and controlled."""
 
+import random
 import typing
+from functools import cache
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from msgspec import inspect
 
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.sim.pipeline.limits import list_limit_variants
@@ -14,12 +17,15 @@ from tests.node.state.consumers import consume
 from tests.node.state.proposal_support import (
     TEMPLATES,
     WORKER,
+    Path,
     Worker,
     generate_values,
     get_type_info,
     list_fields,
     set_field,
 )
+
+COMMANDS_PER_EXAMPLE = 20
 
 
 def test_templates_cover_every_command_that_a_worker_may_propose() -> None:
@@ -40,34 +46,48 @@ def test_unchanged_template_takes_effect(name: str) -> None:
     assert not any(getattr(error, "code", None) == "report_invalid" for error in errors)
 
 
+@cache
+def list_template_fields() -> list[tuple[str, Path, inspect.Type]]:
+    commands = {name: build(Worker()) for name, build in TEMPLATES.items()}
+    return [
+        (name, path, kind)
+        for name, command in commands.items()
+        for path, kind in list_fields(command, get_type_info(type(command)))
+    ]
+
+
 def propose_generated_commands(data: st.DataObject) -> None:
-    """Change fields of a few commands, and propose each several times so that values add up."""
+    """Change fields of some commands, and propose each several times so that values add up."""
     worker = Worker()
-    for name in data.draw(st.lists(st.sampled_from(list(TEMPLATES)), min_size=1, max_size=6)):
-        command = TEMPLATES[name](worker)
-        fields = list(list_fields(command, get_type_info(type(command))))
-        chosen = data.draw(st.lists(st.sampled_from(fields), max_size=2), "fields")
-        changes = [(path, data.draw(generate_values(kind), str(path))) for path, kind in chosen]
-        for repetition in range(data.draw(st.sampled_from([1, 2, MAX_SESSIONS_PER_OWNER + 1]))):
-            if repetition:
-                command = TEMPLATES[name](worker)
-            for path, value in changes:
-                command = set_field(command, path, value)
+    fields = list_template_fields()
+    # Hypothesis favours the start of a list, but every field is equally likely to hide a bug.
+    rng = random.Random(data.draw(st.integers(0, 2**32), "seed"))
+    for name, path, kind in rng.sample(fields, COMMANDS_PER_EXAMPLE):
+        changes = [(path, kind)]
+        if rng.random() < 0.3:
+            changes.append(rng.choice([field[1:] for field in fields if field[0] == name]))
+        values = [(at, data.draw(generate_values(of), f"{name}: {at}")) for at, of in changes]
+        for _ in range(2):
+            command = TEMPLATES[name](worker)
+            for at, value in values:
+                command = set_field(command, at, value)
             worker.propose(command)
+    for _ in range(MAX_SESSIONS_PER_OWNER + 1):
+        worker.propose(TEMPLATES["open session"](worker))
     owners = [session.owner for session in worker.state.sessions.rows.values()]
     assert owners.count(WORKER) <= MAX_SESSIONS_PER_OWNER
     consume(worker.ledger)
 
 
 @given(st.data())
-@settings(max_examples=60, suppress_health_check=list(HealthCheck))
+@settings(max_examples=40, suppress_health_check=list(HealthCheck))
 def test_generated_commands_break_nothing(data: st.DataObject) -> None:
     propose_generated_commands(data)
 
 
 @pytest.mark.slow
 @given(st.data())
-@settings(max_examples=2_000, suppress_health_check=list(HealthCheck))
+@settings(max_examples=1_000, suppress_health_check=list(HealthCheck))
 def test_many_generated_commands_break_nothing(data: st.DataObject) -> None:
     propose_generated_commands(data)
 
