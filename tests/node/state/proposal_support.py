@@ -24,7 +24,7 @@ from ringrift.consensus import TaskResult, Vote
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.sim.pipeline.limits import LIMIT_FLOATS
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import CommandError
+from ringrift.node.state.formats import CommandError, _UnsetFieldError
 from ringrift.node.state.results import Refused, Result
 from ringrift.node.state.work import (
     EvaluationWork,
@@ -68,7 +68,7 @@ class Worker:
         """Pass a command through the leader's guards, apply it, and return whether it was taken."""
         try:
             c.encode_command(command)
-        except CommandError:
+        except (CommandError, _UnsetFieldError):  # No peer can send these.
             return False
         if authorize_proposal(self.state, WORKER, 0, command) is not None:
             return False

@@ -5,7 +5,7 @@ import typing
 from functools import cache
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 from msgspec import inspect
 
@@ -26,6 +26,8 @@ from tests.node.state.proposal_support import (
 )
 
 COMMANDS_PER_EXAMPLE = 20
+GENERATE_ONLY = settings(phases=[Phase.generate], suppress_health_check=list(HealthCheck))
+"""Shrinking an example of this size takes minutes, and its draws already name each field."""
 
 
 def test_templates_cover_every_command_that_a_worker_may_propose() -> None:
@@ -80,14 +82,14 @@ def propose_generated_commands(data: st.DataObject) -> None:
 
 
 @given(st.data())
-@settings(max_examples=40, suppress_health_check=list(HealthCheck))
+@settings(GENERATE_ONLY, max_examples=40)
 def test_generated_commands_break_nothing(data: st.DataObject) -> None:
     propose_generated_commands(data)
 
 
 @pytest.mark.slow
 @given(st.data())
-@settings(max_examples=1_000, suppress_health_check=list(HealthCheck))
+@settings(GENERATE_ONLY, max_examples=1_000)
 def test_many_generated_commands_break_nothing(data: st.DataObject) -> None:
     propose_generated_commands(data)
 
