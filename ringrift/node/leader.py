@@ -63,6 +63,7 @@ class ControllerDriver:
             if self.is_leader():
                 async with self.turn:
                     commands = self.decide() if self.is_leader() else ()
+                    await trio.lowlevel.checkpoint()  # Tasks that were delayed run before the next.
                 refused = [it for it in commands if not await self._submit(it)]
                 if any(map(self._refused.count, refused)):
                     self.circuits.record_failure(

@@ -28,6 +28,12 @@ MAX_AGE_S = 30.0
 """Seconds that an update may be overdue before the cached status is considered stale."""
 
 
+async def _yield_to_delayed_tasks() -> None:
+    """Skip an event loop iteration. After one checkpoint, the caller could still run first."""
+    await trio.lowlevel.checkpoint()
+    await trio.lowlevel.checkpoint()
+
+
 @dataclass(slots=True)
 class ViewCache:
     """The latest status and model views, which are None until they are first built.
@@ -37,6 +43,7 @@ class ViewCache:
 
     Attributes:
         watch_peers: Speeds up the polling of other nodes, and returns whether it had to catch up.
+        turn: The lock that keeps controllers from running in the same event loop iteration.
         observed: The observation from which `status` was built.
     """
 
@@ -48,6 +55,7 @@ class ViewCache:
     ratings: RatingTracker
     publish: Callable[[AnyEvent], object]
     watch_peers: Callable[[], Awaitable[bool]] | None = None
+    turn: trio.Lock = field(default_factory=trio.Lock)
     status: StatusView | None = None
     observed: Observation | None = None
     problems: ProblemTracker = field(default_factory=ProblemTracker)
@@ -97,12 +105,15 @@ class ViewCache:
             started = self.clock.now()
             built, self._next_build = self._next_build, trio.Event()
             self._rebuild_requested = trio.Event()
-            state = self.replica.state
-            observed = reachability.update(state, self.observe(), started)
-            observed = dataclasses.replace(observed, game_stats=game_stats.summarize(state))
-            problems = self.problems.update(state, observed, started)
-            await trio.lowlevel.checkpoint()  # The steps before and after can each take 20 ms.
-            status = build_status_view(state, self.models, self.process, observed, problems)
+            # In a large cluster, each of these three steps can take 20 ms.
+            async with self.turn:
+                state = self.replica.state
+                observed = reachability.update(state, self.observe(), started)
+                observed = dataclasses.replace(observed, game_stats=game_stats.summarize(state))
+                await _yield_to_delayed_tasks()
+                problems = self.problems.update(state, observed, started)
+                await _yield_to_delayed_tasks()
+                status = build_status_view(state, self.models, self.process, observed, problems)
             events = self.changes.detect(status, self.problems.active)
             self.status = replace(
                 status,

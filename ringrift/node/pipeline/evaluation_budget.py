@@ -1,6 +1,7 @@
 """Limit evaluation to its share of each configuration's compute time."""
 
 from collections.abc import Set as AbstractSet
+from functools import cache, partial
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -70,12 +71,13 @@ def measure_core_time(
     """
     rating_s = evaluation_s = total_s = 0.0
     for kind in WORK_KINDS:
+        count_cores = cache(partial(_cores_per_item, state, kind=kind))
         for item in state.work.select("completed", kind, config):
             if item.claim is None or item.ended_at_ms is None:
                 continue
             if nodes is None or item.claim.node in nodes:
                 seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
-                core_s = seconds * _cores_per_item(state, item.claim.node, kind)
+                core_s = seconds * count_cores(item.claim.node)
                 total_s += core_s
                 if is_automatic_rating_match(item):
                     rating_s += core_s
