@@ -79,7 +79,8 @@ class _Handler(BaseHTTPRequestHandler):
         self._reply(self.rfile.read(int(self.headers["content-length"])))
 
     def _reply(self, body: bytes) -> None:
-        if (path := urlsplit(self.path).path) in self.server.raw:
+        path = self.path if self.path in self.server.raw else urlsplit(self.path).path
+        if path in self.server.raw:
             status, content = self.server.raw[path]
         else:
             status, view = self.server.respond(self.command, self.path, body)
