@@ -139,8 +139,8 @@ class Evaluators:
 class EvaluatorHistory:
     """The leader's memory of when each evaluator was last healthy, and when it last failed.
 
-    The times are monotonic seconds. Times in the state come from the workers' own clocks, which a
-    broken or dishonest worker could use to escape its backoff.
+    The times are monotonic seconds, because the wall-clock times in the state may come from an
+    earlier leader's clock.
     """
 
     def __init__(self) -> None:

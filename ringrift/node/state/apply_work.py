@@ -575,7 +575,20 @@ def reap_claim(tables: Tables, command: c.ReapClaim, position: LogPosition) -> E
 
 
 def release_work(tables: Tables, command: c.ReleaseWork, position: LogPosition) -> Effect:
+    item = tables.work.rows.get(command.item)
+    if item is not None and item.target is not None and _is_unclaimed_test(tables, item):
+        # Otherwise a node that never claims would be awaited for every confirmation.
+        reason = Message.of("match_unclaimed")
+        tables.failures.record(item.target, item.kind, reason, position.index, position.at_ms)
     return tables.work.relax(command.item, allow_cpu=command.card is True)
+
+
+def _is_unclaimed_test(tables: Tables, item: Item) -> bool:
+    """Return whether an item is a promotion match that its active target has never claimed."""
+    work = item.payload
+    is_test = isinstance(work, EvaluationWork) and not work.rating and not work.task
+    is_untried = item.state == "pending" and not item.attempts
+    return is_test and is_untried and tables.members.rows[item.target or ""].is_schedulable
 
 
 def evict_work(tables: Tables, command: c.EvictWork, position: LogPosition) -> Effect:

@@ -102,6 +102,7 @@ TEMPLATES: Final[dict[str, str]] = {
     "match_already_played": "{candidate} has already been evaluated against {opponent}.",
     "match_in_progress": "This match is already queued or running (#{item}).",
     "match_offset_invalid": "The next part of this match must start at opening {opening}.",
+    "match_unclaimed": "it did not claim a match that was assigned to it",
     "member_admitted": "admitted {member} as {role}",
     "member_already_revoked": "{member} is already revoked",
     "member_exists": "{member} is already a member. Choose another ID.",

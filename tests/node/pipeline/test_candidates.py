@@ -239,6 +239,20 @@ def test_only_remaining_evaluator_is_trusted_after_a_wait() -> None:
     assert (verdict.decision, verdict.nodes) == ("promoted", 1)
 
 
+def test_evaluator_that_never_claims_is_not_awaited_forever() -> None:
+    cluster, model = start(2)
+    while cluster.state.models.rows[model].verdict is None:
+        assert cluster.now < 3600
+        cluster.run_job("n")
+        cluster.now += cluster.settings.pipeline.release_patience_s
+        for item in list(cluster.state.work.pending()):
+            if item.target == "n1":
+                cluster.do(c.ReleaseWork(item=item.id))
+        cluster.lead()
+    assert cluster.state.configs.rows[CONFIG].champion == model
+    assert cluster.state.failures.list_failing("n1")
+
+
 def test_quarantine_discards_an_uncertified_test() -> None:
     cluster, other = start(4)
     model = cluster.publish(0.45)
