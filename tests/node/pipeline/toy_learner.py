@@ -276,6 +276,7 @@ class ToyLearner:
             case SelfplayWork(games=games) as work:
                 rows = games * self.curves[item.config].rows
                 facts = replace(shard(self.files, games=games), config=item.config, full_rows=rows)
+                facts = replace(facts, decisions=max(facts.decisions, rows))
                 facts = self.with_quality(facts, (work.options or SelfplayOptions()).temperature)
                 self.do(c.RegisterShard(item=item.id, claim=claim, shard=facts))
                 outcome: Outcome = SelfplayOutcome(games, 15 * games, 1.0)
@@ -285,6 +286,8 @@ class ToyLearner:
                     training_outcome(sha(self.files)),
                     architecture=TRUNKS["scout64" if model.larger else "scout"],
                     loss_spikes=model.loss_spikes,
+                    rows_drawn=int(work.max_reuse * work.new_rows),
+                    reuse=work.max_reuse,
                 )
             case EvaluationWork() as work:
                 outcome = match(*self.play_match(item.config, work))
