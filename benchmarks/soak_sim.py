@@ -249,14 +249,15 @@ class Simulation:
                 )  # fmt: skip
                 self.propose(name, c.RegisterShard(item=item.id, claim=claim, shard=shard))
                 return SelfplayOutcome(games, 60 * games, 1.0), [(shard.sha256, shard.bytes)]
-            case TrainingWork(parent=parent):
+            case TrainingWork(parent=parent, max_reuse=reuse, new_rows=new_rows):
+                drawn = int(reuse * new_rows)
                 model, optimizer = self.random_hash(), self.random_hash()
                 self.strength[model] = self.strength.get(parent or "", 0.0) + self.rng.gauss(2, 9)
                 training = TrainingOutcome(
                     model=model, bytes=MODEL_BYTES, dataset=self.random_hash(), rows=200_000,
-                    rows_drawn=800_000, steps=12_500, reuse=4.0, policy_loss=2.1, value_loss=0.6,
-                    holdout_policy_loss=2.2, holdout_value_loss=0.61, parameters_changed=True,
-                    seconds=TRAINING_S, state=optimizer,
+                    rows_drawn=drawn, steps=drawn // 64, reuse=reuse, policy_loss=2.1,
+                    value_loss=0.6, holdout_policy_loss=2.2, holdout_value_loss=0.61,
+                    parameters_changed=True, seconds=TRAINING_S, state=optimizer,
                 )  # fmt: skip
                 return training, [(model, MODEL_BYTES), (optimizer, 2 * MODEL_BYTES)]
             case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings):
