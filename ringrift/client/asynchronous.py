@@ -116,9 +116,10 @@ class AsyncClient:
         cached = self._models.pop(query, None)
         headers = {} if cached is None else {"if-none-match": cached[0]}
         async with self._request("GET", "/models", params=params, headers=headers) as response:
+            # Reading even an empty body keeps the connection open.
+            body = await self._read_body(response)
             if response.status_code != NOT_MODIFIED or cached is None:
-                view = decode_response(await self._read_body(response), ModelsView)
-                cached = (response.headers.get("etag", ""), view)
+                cached = (response.headers.get("etag", ""), decode_response(body, ModelsView))
         self._models[query] = cached
         if len(self._models) > _MAX_CACHED_MODEL_QUERIES:
             del self._models[next(iter(self._models))]

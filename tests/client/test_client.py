@@ -77,6 +77,20 @@ def test_refused_error_has_message_status_and_code(client: Client, node: FakeNod
         assert (str(caught.value), caught.value.status, caught.value.code) == ("no", 409, code)
 
 
+async def test_unchanged_models_keep_the_connection_open(
+    node: FakeNode, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    accepted = []
+    monkeypatch.setattr(node.RequestHandlerClass, "protocol_version", "HTTP/1.1")
+    monkeypatch.setattr(node, "verify_request", lambda *request: not accepted.append(request))
+    with Client(node_socket_path(data)) as client:
+        async with AsyncClient(node_socket_path(data)) as async_client:
+            for _ in range(4):
+                assert client.models() == await async_client.models() == dashboard.MODELS
+                node.raw["/models"] = (304, b"")
+    assert len(accepted) == 2
+
+
 def test_async_client_has_every_client_method() -> None:
     public = {name for name in vars(Client) if not name.startswith("_")}
     assert public - set(vars(AsyncClient)) == {"close"}
