@@ -80,6 +80,7 @@ def test_every_route_is_documented():
 def test_every_query_parameter_and_error_status_is_documented():
     source, page = read_source(PACKAGE / "node"), read_reference("http-api.md")
     parameters = re.findall(r'(?:query|query_params|parameters)\.get(?:list)?\("(\w+)"', source)
+    parameters += re.findall(r'parse_flag\([\w.]+, "(\w+)"', source)
     assert set(re.findall(r"`(\w+)` \| query", page)) == set(parameters)
     statuses = re.findall(r"RequestError\(\s*(\d+)", source)
     assert set(statuses) <= set(re.findall(r"^\| (\d+)", page, re.MULTILINE))
