@@ -140,6 +140,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
         heads: The auxiliary heads, if there is no parent.
         dataset_bytes: The limit on the memory-mapped samples. The window is truncated to fit.
         checkpoint: This job's checkpoint from another node, used if there is no local one.
+        fine_tune: Normalize with the parent's batch norm statistics, and leave them unchanged.
     """
 
     out_dir: Path
@@ -162,6 +163,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     checkpoint: Weights | None = None
     source_elos: tuple[tuple[str, int], ...] = ()
     lookahead: bool = False
+    fine_tune: bool = False
 
 
 class TransferJob(_Job, frozen=True, tag="transfer"):

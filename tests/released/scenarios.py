@@ -706,6 +706,18 @@ def repairs(log: Transcript) -> None:
         log.do(c.RaiseFormat(format=log.format, by="n"))
 
 
+@since(15)
+def fine_tuning(log: Transcript) -> None:
+    model = c.ImportNetwork(
+        config=CONFIG, model=A, bytes=9, parent=None, state=None, source="S", by="n"
+    )
+    log.do(replace(model, architecture="2 × 32, outlook"))
+    log.register(1)
+    log.do(add_work(training((sha(1),), parent=A).with_fine_tuning()))
+    claimed = log.claim()
+    log.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=training_outcome(B)))
+
+
 def record() -> None:
     """Record new scenarios and new formats. Refuse to change anything already recorded."""
     for scenario, first_format in FIRST_FORMAT.items():

@@ -85,9 +85,11 @@ def job(make_shard: MakeShard, tmp_path: Path) -> TrainingJob:
     )
 
 
+@pytest.mark.parametrize("fine_tune", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_two_rank_training_matches_single_process_after_twenty_steps(
-    job: TrainingJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    job: TrainingJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fine_tune: bool
 ):
+    job = msgspec.structs.replace(job, fine_tune=fine_tune)
     file = tmp_path / "2.json"
     file.write_bytes(msgspec.json.encode(msgspec.structs.replace(job, out_dir=str(tmp_path / "2"))))
     program = str(Path(double_precision.__file__))
@@ -108,6 +110,8 @@ def test_two_rank_training_matches_single_process_after_twenty_steps(
     first, second = (load_file(done.path) for done in (one, two))
     for name, tensor in first.items():
         torch.testing.assert_close(tensor, second[name], rtol=0, atol=1e-5, msg=name)
+        if "running_mean" in name:
+            assert second[name].any() != fine_tune
 
 
 def test_group_batch_norm_matches_local_in_bfloat16(tmp_path: Path):

@@ -446,3 +446,16 @@ def test_model_that_diverges_in_the_last_step_is_not_published(job: MakeJob) -> 
     with pytest.raises(TrainingError, match="not published"):
         run(spec)
     assert not list(Path(spec.out_dir).glob("*.safetensors"))
+
+
+@pytest.mark.parametrize("fine_tune", [False, True])
+def test_fine_tuning_keeps_normalization_statistics(job: MakeJob, small_parent: Weights, fine_tune):
+    done = train_model(job(fine_tune=fine_tune), make_context())
+    assert done is not None
+    before = load_weights(Path(small_parent.path), HEX8)[1].state_dict()
+    after = load_weights(Path(done.path), HEX8)[1].state_dict()
+    unchanged = {name for name in before if torch.equal(before[name], after[name])}
+    statistics = {name for name in before if "running_" in name}
+    assert statistics
+    assert unchanged & statistics == (statistics if fine_tune else set())
+    assert not any(name.endswith("norm.weight") for name in unchanged)

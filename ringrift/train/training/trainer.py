@@ -362,7 +362,7 @@ def _create_learner(job: TrainingJob, config: Config, group: ProcessGroup) -> Le
         network = initial_network(config, seed, job.preset, **inputs, **heads)
         return Learner(network, group, precision)
     network = load_weights(Path(job.parent.path), config, job.parent.sha256)[1]
-    learner = Learner(network, group, precision)
+    learner = Learner(network, group, precision, fine_tune=job.fine_tune)
     if job.parent_state is not None:
         path = job.parent_state.path
         tensors, metadata = load_state(Path(path), job.parent_state.sha256)
@@ -487,6 +487,7 @@ def _checkpoint_path(job: TrainingJob, window: MappedWindow) -> Path | None:
     inputs = (
         job.run_id, window.sha256, parents, job.new_rows, job.max_reuse, job.batch_size,
         job.learning_rate, job.threads, job.precision, job.weighting, job.preset, job.heads,
+        job.fine_tune,
     )  # fmt: skip
     digest = sha256(msgspec.json.encode(inputs)).hexdigest()
     return Path(job.checkpoint_dir) / f"{job.run_id}-{digest[:32]}.checkpoint"

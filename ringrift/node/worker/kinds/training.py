@@ -81,6 +81,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             window_rows=work.window_rows,
             dataset_bytes=_choose_window_bytes(context),
             checkpoint=checkpoint,
+            fine_tune=work.fine_tune is True,
         )
 
     def build_outcome(
