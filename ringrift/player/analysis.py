@@ -14,6 +14,7 @@ class RankedMove:
     Attributes:
         move: The whole move in canonical notation, as accepted by `Game.play`.
         win_probability: The estimated probability that the player who makes this move wins.
+            Under the pie rule, it assumes that seat 2 swaps sides if that is better for it.
         visits: The number of simulations spent on the move. With few visits, the estimate is rough.
     """
 

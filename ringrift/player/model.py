@@ -10,15 +10,15 @@ from ringrift.engine.notation import format_move
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import SEAT, SWAP, WINNER, Row, tables_for
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS, Analysis, RankedMove
+from ringrift.player.pie_rule import SWAP_MOVE, add_swap, analyze_first_turn
 from ringrift.player.positions import check_position
 from ringrift.player.search import PositionSearch, RankedChoice, WinEvaluator
 from ringrift.registry import ModelReferenceError, ModelRegistry, ResolvedModel
 from ringrift.train.data.replay import Referee
+from ringrift.train.games.openings import make_value_function
 from ringrift.train.network import Network
 from ringrift.train.network.weights import WeightsError
 from ringrift.train.training.validation import load_validated_model
-
-_SWAP_MOVE = "swap_sides"
 
 
 class Model:
@@ -45,6 +45,7 @@ class Model:
         self.config, self.sha256, self.generation = config, sha256, generation
         self._tables = tables_for(Config.parse(config))
         self._evaluator = WinEvaluator(network)
+        self._evaluate = make_value_function(self._tables, self._evaluator)
         self._search = PositionSearch(self._tables, self._evaluator, DEFAULT_SIMULATIONS)
         self._referee = Referee(self._tables)
         self._scratch = new_scratch(self._tables)
@@ -86,6 +87,10 @@ class Model:
         A forced move is evaluated at the next decision. Recovery slides are searched in parts,
         which can take several times the budget; each slide is listed with its best options.
 
+        Under the pie rule, seat 2 swaps if seat 1 is more likely to win, and seat 1 chooses the
+        most even first turn. To find that turn, it evaluates up to 16 turns per simulation (1,024
+        at most) and searches the best four with the whole budget each.
+
         Args:
             game: The game, which is not modified.
             simulations: The search budget, from 1 to 8192. More is stronger and slower, and 1
@@ -102,15 +107,26 @@ class Model:
         """
         self._check_arguments(game, simulations)
         row = game.row
-        # Search values seats, not players, so it cannot evaluate the pie rule.
-        can_swap = bool(row[SWAP]) and _SWAP_MOVE in game.legal()
-        row[SWAP] = 0
+        precedes_swap = bool(row[SWAP]) and row[SEAT] == 0
+        can_swap = bool(row[SWAP]) and SWAP_MOVE in game.legal()
+        row[SWAP] = 0  # `Search` rejects the flag.
         rng = None if seed is None else seed_rng(seed ^ int(position_hash(self._tables, row)))
         with self._lock:
             if simulations > self._search.capacity:
                 self._search = PositionSearch(self._tables, self._evaluator, simulations)
+            if precedes_swap:
+                return analyze_first_turn(
+                    self._referee,
+                    game.row,
+                    simulations,
+                    rng,
+                    evaluate=self._evaluate,
+                    search=self._estimate_seat_1_wins,
+                )
             analysis = self._analyze_row(row, simulations, rng)
-        return _add_swap(analysis) if can_swap else analysis
+            if can_swap:
+                return add_swap(analysis, self._estimate_seat_1_wins(row, simulations))
+            return analysis
 
     def _check_arguments(self, game: Game, simulations: int) -> None:
         if not 1 <= simulations <= MAX_SIMULATIONS:
@@ -118,6 +134,13 @@ class Model:
                 f"Invalid simulations {simulations}: expected 1 to {MAX_SIMULATIONS}."
             )
         check_position(game, self.config)
+
+    def _estimate_seat_1_wins(self, row: Row, simulations: int) -> float:
+        decision = row.copy()
+        choices, _ = self._referee.apply_forced_moves(decision)
+        if len(choices) == 0:
+            return float(decision[WINNER] == 0)
+        return self._search.estimate(decision, simulations)
 
     def _analyze_row(self, row: Row, simulations: int, rng: Rng | None) -> Analysis:
         t, scratch = self._tables, self._scratch
@@ -154,14 +177,6 @@ class Model:
 
     def __repr__(self) -> str:
         return f"<Model {self.config} {self.sha256[:12]}>"
-
-
-def _add_swap(analysis: Analysis) -> Analysis:
-    """Add the pie rule's move, which gives the player in seat 2 the chances of seat 1."""
-    first, second = analysis.win_probabilities
-    swap = RankedMove(_SWAP_MOVE, first, analysis.moves[0].visits)
-    moves = (swap, *analysis.moves) if first > second else (*analysis.moves, swap)
-    return Analysis(moves, analysis.win_probabilities, forced=False)
 
 
 def load_model(

@@ -17,7 +17,7 @@ from ringrift.train.games.player import match_budget
 from ringrift.train.network import Network
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse
-from ringrift.train.search.search import Budget, Search
+from ringrift.train.search.search import Budget, Decision, Search
 from ringrift.train.search.tree import WIN_SHARE
 
 Floats = NDArray[np.float32]
@@ -86,12 +86,7 @@ class PositionSearch(Search):
 
     def rank(self, row: Row, simulations: int, rng: Rng | None) -> list[RankedChoice]:
         """Search a position with at least two choices and return the searched ones, best first."""
-        budget = match_budget(simulations) if simulations > 1 else None
-        self._reusable[0] = False  # Reuse would renumber the nodes of `_wins`.
-        self.begin(0, row, budget or Budget(1, 1), rng)
-        while not self.step():
-            pass
-        decision = self.result(0)
+        decision = self._run(row, simulations, rng)
         visits, winner = decision.visits, decision.winner
         others = [edge for edge in np.flatnonzero(visits).tolist() if edge != winner]
         others.sort(key=lambda edge: (-visits[edge], -decision.policy[edge]))
@@ -104,6 +99,22 @@ class PositionSearch(Search):
             RankedChoice(int(decision.moves[edge]), int(visits[edge]), tuple(each))
             for edge, each in zip(edges, wins, strict=True)
         ]
+
+    def estimate(self, row: Row, simulations: int) -> float:
+        """Return seat 1's win probability in a two-player position with at least two choices.
+
+        This is the value of the root. The mean below the best choice, which `rank` reports,
+        includes the mover's exploratory blunders, and with a small budget can reverse a clear lead.
+        """
+        return float(self._run(row, simulations, None).root_value[0].clip(0, 1))
+
+    def _run(self, row: Row, simulations: int, rng: Rng | None) -> Decision:
+        budget = match_budget(simulations) if simulations > 1 else None
+        self._reusable[0] = False  # Reuse would renumber the nodes of `_wins`.
+        self.begin(0, row, budget or Budget(1, 1), rng)
+        while not self.step():
+            pass
+        return self.result(0)
 
     def _apply_evaluations(self, group: int, slots: NDArray[np.int64]) -> None:
         super()._apply_evaluations(group, slots)

@@ -16,7 +16,7 @@ from search_support import (
 
 from ringrift.engine.config import Config
 from ringrift.engine.rng import seed_rng
-from ringrift.engine.state import GAME_OVER, PHASE, new_state, tables_for
+from ringrift.engine.state import GAME_OVER, PHASE, SWAP, new_state, tables_for
 from ringrift.train.search.search import Budget, Decision, Search
 from ringrift.train.search.tree import absolute_values, write_utilities
 
@@ -252,6 +252,16 @@ def test_invalid_search_requests_are_rejected():
     with pytest.raises(ValueError, match="fewer than two"):
         search.begin(0, over, Budget(8, 4), None)
     assert search.step() == []
+
+
+@pytest.mark.parametrize("turns", [0, 1])
+def test_position_with_a_pending_swap_is_rejected(turns):
+    tables, state = random_position("hex8_2p", 1, turns)
+    search = Search(tables, HashEvaluator(tables), slots=1, simulations=8)
+    state[SWAP] = 1
+    with pytest.raises(ValueError, match="swap sides"):
+        search.begin(0, state, Budget(8, 4), None)
+    assert (search.step(), search.evaluations) == ([], 0)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringrift.engine.rng import Rng, seed_rng
-from ringrift.engine.state import Row, Tables
+from ringrift.engine.state import SWAP, Row, Tables
 from ringrift.train.search import kernels
 from ringrift.train.search.kernels import build_leaf_symmetries
 from ringrift.train.search.policy import considered_visits
@@ -234,8 +234,15 @@ class Search:
             salt: Seed for the leaf symmetries. Use the same value throughout a game.
 
         Raises:
-            ValueError: The budget is out of range, or the position has fewer than two choices.
+            ValueError: The budget is out of range, or the position has fewer than two choices or
+                still allows a swap under the pie rule.
         """
+        if state[SWAP]:
+            # Values belong to seats, and a swap exchanges the players without changing the seats.
+            raise ValueError(
+                "Cannot search a position in which seat 2 may still swap sides. Use Model.analyze, "
+                "which plays the pie rule, or clear the position's swap flag."
+            )
         f = self._forest
         if budget.simulations > f.schedule.shape[1]:
             raise ValueError(
