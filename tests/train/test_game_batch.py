@@ -126,7 +126,7 @@ def test_partly_chosen_move_is_repeated_after_resume():
     assert comparable_fields(game) == comparable_fields(reference)
 
 
-@pytest.mark.parametrize(("share", "turns"), [(0.0, {0}), (1.0, {2, 4, 6})])
+@pytest.mark.parametrize(("share", "turns"), [(0.0, {0}), (1.0, {1, 2, 3, 4, 5, 6})])
 def test_random_openings_last_whole_turns_and_are_not_searched(share, turns):
     games = generate("hex8_2p", games=8, slots=8, random_openings=share, opening_turns=3)
     assert {game.opening_turns for game in games.values()} <= turns

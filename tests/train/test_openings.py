@@ -32,6 +32,19 @@ def test_openings_are_distinct_decisions_after_full_turns(config):
     assert texts != [format_state(t, opening.start) for opening in random_openings(t, 8, 20)]
 
 
+@pytest.mark.parametrize(
+    ("config", "keys"),
+    [
+        ("hex8_2p", [406647626303677646, 2744429217374667005]),
+        ("square8_3p", [585314952159029061, 5740768879076958417]),
+        ("hex8_4p", [2199779112852644563, 4320154726147694908]),
+    ],
+)
+def test_openings_of_a_seed_never_change(config, keys):
+    """Nodes of different versions replay each other's matches from the seed."""
+    assert [opening.key for opening in random_openings(tables(config), 7, 2, first=70)] == keys
+
+
 def test_opening_does_not_depend_on_requested_count():
     t = tables("hex8_2p")
     judge = make_value_function(t, HashEvaluator(t))

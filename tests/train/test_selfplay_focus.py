@@ -99,6 +99,17 @@ def test_unbalanced_openings_are_replaced_deterministically():
     )
 
 
+def test_one_turn_openings_are_kept_even_if_unbalanced(monkeypatch):
+    monkeypatch.setattr("ringrift.train.games.batch.FIRST_TURN_SHARE", 1)
+    monkeypatch.setattr("ringrift.train.games.focus.MAX_OPENING_IMBALANCE", 0)
+    plain, balanced = (
+        play(make_batch(FocusSettings(balanced), games=4, slots=4, random_openings=1))
+        for balanced in (False, True)
+    )
+    assert {game.opening_turns for game in balanced} == {1}
+    assert list(map(comparable_fields, balanced)) == list(map(comparable_fields, plain))
+
+
 @pytest.mark.parametrize("opponent", [{}, {"opponent": "random-1", "opponent_share": 1}])
 def test_branch_copies_its_parent_and_records_only_new_decisions(opponent):
     batch = make_batch(

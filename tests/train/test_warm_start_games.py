@@ -41,7 +41,7 @@ def test_targets_are_teacher_choices_and_outcome() -> None:
     np.testing.assert_array_equal(data.later, won)
     for game in games:
         assert game.models == ("heuristic-1",)
-        assert game.opening_turns in (3, 6, 9)
+        assert 1 <= game.opening_turns <= 9
         assert all(sorted(row.policy)[-2:] == [0, 1] for row in game.rows)
 
 

@@ -49,7 +49,7 @@ from ringrift.train.base.artifacts import (
     write_file,
 )
 from ringrift.train.base.context import derive_seed
-from ringrift.train.data.replay import Referee, Replayer, play_random_turns, winning_seat
+from ringrift.train.data.replay import Referee, Replayer, winning_seat
 from ringrift.train.data.shards import (
     DecisionRow,
     GameRecord,
@@ -65,11 +65,15 @@ from ringrift.train.games.focus import (
     FocusSettings,
 )
 from ringrift.train.games.player import Player, Position, baseline
+from ringrift.train.games.selfplay_openings import play_random_opening
 from ringrift.train.search.search import Budget, Decision, Search, SearchEvaluator
 from ringrift.wire.decoding import msgpack_decoder
 
 VERSION: Final = 1
 _PLAYER_COUNT_INDEX: Final = -2  # index of the player count in a name such as "hex8_2p"
+FIRST_TURN_SHARE: Final = 1 / 6
+"""Fraction of random openings that last one turn. They teach the model the value of the first turns
+that it does not choose. With the pipeline's branching, this is about 10% of all games."""
 
 
 class CarryError(ValueError):
@@ -184,7 +188,8 @@ class ExplorationSettings:
 
     Attributes:
         random_openings: Fraction of games that start with random turns.
-        opening_turns: Maximum number of random turns per player.
+        opening_turns: Maximum number of random turns per player. The total can be any number up to
+            this limit, so every seat can be the first to search.
         sampled_turns: Number of initial turns per player in which moves are sampled from the
             improved policy, restricted to visited choices.
         temperature: Sampling temperature. At 0, the search's best choice is played.
@@ -206,7 +211,9 @@ class ExplorationSettings:
         """Draw the total number of random opening turns for a new game."""
         if uniform(rng) >= self.random_openings:
             return 0
-        return (1 + randbelow(rng, self.opening_turns)) * players
+        if uniform(rng) < FIRST_TURN_SHARE:
+            return 1
+        return 2 + randbelow(rng, self.opening_turns * players - 1)
 
 
 @dataclass(slots=True)
@@ -371,8 +378,7 @@ class GameBatch:
     def _open_game(self, opened: int, seed: int, rng: Rng, turns: int) -> _Game:
         """Start a game with `turns` random turns."""
         opponent = self._draw_opponent(rng)
-        state = new_state(self._tables)
-        choices, moves = play_random_turns(self._referee, state, turns, rng)
+        state, choices, moves = play_random_opening(self._referee, turns, rng)
         game = _Game(opened, seed, rng, state, moves, turns, opponent)
         self._play_opponent_moves(game, choices)
         return game
@@ -395,9 +401,11 @@ class GameBatch:
         return Opponent(randbelow(rng, self._tables.players), variety.opponent)
 
     def _should_replace_opening(self, game: _Game, decision: Decision) -> bool:
-        is_random = game.opening_turns > 0 and not game.is_branch
+        # One-turn openings are always kept: filtering them by the model's own estimate would hide
+        # the first turns that it misjudges.
+        is_replaceable = game.opening_turns > 1 and not game.is_branch
         return (
-            is_random
+            is_replaceable
             and not game.rows
             and self._focus.rejects_opening(decision.root_value, game.rng)
         )

@@ -14,10 +14,11 @@ from ringrift.engine.kernels.encoding import write_actions
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import PART, Moves, Row, Tables, new_state
 from ringrift.train.base.context import derive_seed
-from ringrift.train.data.replay import Referee, play_random_turns, winning_seat
+from ringrift.train.data.replay import Referee, winning_seat
 from ringrift.train.data.shards import DecisionRow, GameRecord
 from ringrift.train.games.batch import ExplorationSettings
 from ringrift.train.games.player import Position, baseline
+from ringrift.train.games.selfplay_openings import play_random_opening
 
 TeacherDecision = tuple[int, int, NDArray[np.int32], int]
 """Tuple of (step, part, policy indices of the legal choices, index of the teacher's choice)."""
@@ -68,10 +69,9 @@ class WarmStartGames:
         return [self._build_record(game)]
 
     def _start_game(self) -> _Game:
-        t = self._tables
-        rng, state = seed_rng(derive_seed(self._run_id, self._played)), new_state(t)
-        turns = self._exploration.random_turns(t.players, rng)
-        choices, moves = play_random_turns(self._referee, state, turns, rng)
+        rng = seed_rng(derive_seed(self._run_id, self._played))
+        turns = self._exploration.random_turns(self._tables.players, rng)
+        state, choices, moves = play_random_opening(self._referee, turns, rng)
         return _Game(rng, state, turns, choices, moves)
 
     def _play_move(self, game: _Game) -> None:
