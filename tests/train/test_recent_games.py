@@ -78,7 +78,7 @@ def test_final_board_scores_and_winner_match_the_engine(tmp_path: Path, config: 
 
 
 def test_recovery_is_listed_among_its_candidates(tmp_path: Path):
-    records = play(tmp_path, config="square8_4p", games=30, full_fraction=1.0)
+    records = play(tmp_path, config="square8_4p", games=60, full_fraction=1.0)
     steps = [step for it in records for step in convert(Config("square8", 4), it).steps]
     recoveries = [step for step in steps if step.move.endswith(" recovery") and step.values]
     assert recoveries
