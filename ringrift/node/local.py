@@ -49,6 +49,7 @@ from ringrift.node.worker.admission import Admission, decide_admission, find_blo
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.kinds import list_input_files
 from ringrift.node.worker.worker import Worker
+from ringrift.train.base import header
 from ringrift.wire.peer import SoftState
 from ringrift.wire.work_kinds import Kind
 
@@ -156,6 +157,11 @@ class LocalNode:
         except BlobError:
             return None
         return await self._node.base.blocking(partial(self._node.base.blobs.size, sha256))
+
+    async def read_architecture(self, sha256: str) -> str | None:
+        """Describe a local model's architecture, or return None if its header has none."""
+        base = self._node.base
+        return await base.blocking(lambda: header.read_architecture(base.blobs.path(sha256)))
 
     def find_full_disks(self) -> set[str]:
         """Return the nodes whose remaining disk space is reserved for new work."""

@@ -205,6 +205,7 @@ class Node:
             settings=settings,
             clock=clock,
             fetch_size=self.local.obtain_file,
+            read_architecture=self.local.read_architecture,
             unreachable=self.cluster.dead_nodes,
         )
         self._controller_turn = trio.Lock()

@@ -110,6 +110,7 @@ class ActionHandler:
         fetch_size: Fetches and verifies a file and returns its size, or None if no intact replica
             is available.
         unreachable: Returns the IDs of unreachable nodes.
+        read_architecture: Describes a local model file's architecture, or returns None.
     """
 
     state: Callable[[], ClusterState]
@@ -121,6 +122,7 @@ class ActionHandler:
     clock: Clock
     fetch_size: Callable[[str], Awaitable[int | None]]
     unreachable: Callable[[], AbstractSet[str]] = frozenset
+    read_architecture: Callable[[str], Awaitable[str | None]] | None = None
 
     async def act(self, request: ActionRequest, member: str | None = None) -> ActionReply:
         """Commit an action for a remote `member`, or for the user of this node's socket.
@@ -324,7 +326,14 @@ class ActionHandler:
                 self._check_lookahead_support(request)
                 if state is not None:
                     await self._require_size(state)
-                return {"bytes": await self._require_size(model)}
+                size = await self._require_size(model)
+                return {"bytes": size, "architecture": await self._find_architecture(model)}
+
+    async def _find_architecture(self, model: str) -> str | msgspec.UnsetType:
+        is_recorded = self.state().charter.current.format >= formats.FINE_TUNING
+        if not is_recorded or self.read_architecture is None:
+            return msgspec.UNSET
+        return await self.read_architecture(model) or msgspec.UNSET
 
     def _check_lookahead_support(self, request: ImportNetwork) -> None:
         # The state format check covers only the small boards, which gained lookahead earlier.

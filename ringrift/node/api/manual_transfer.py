@@ -49,12 +49,14 @@ def _choose_related_champion(
         if row.name != config and row.champion is not None and row.champion in available
     ]
     # An untrained transfer is only a copy of another configuration's model.
-    sources = [model for model in champions if is_transferable(model) and model.training]
+    sources = [
+        model for model in champions if is_transferable(model) and not model.transferred_from
+    ]
     if not sources:
         raise RequestError(
             409,
-            "No other configuration has a trained scout champion on a reachable node. Wait for a "
-            "promotion, or name a source model",
+            "No other configuration has a trained or imported scout champion on a reachable "
+            "node. Wait for a promotion, or name a source model",
         )
     return choose_source(config, sources)
 
@@ -66,7 +68,7 @@ def _check_source(config: str, source: Model) -> None:
             f"Model {source.sha256[:12]} already belongs to {config}. Choose a model of another "
             "configuration",
         )
-    # Imports do not record their architecture, so the job checks them.
+    # Imports before state format 15 have no recorded architecture, so the job checks them.
     if architecture_name(source) is not None and not is_transferable(source):
         raise RequestError(
             409,

@@ -37,18 +37,18 @@ def select_lineage(
     Models with the target architecture are preferred, then those with the newest model's
     architecture, then all models. An unset preset means `tiny`.
 
-    Imports and models from older versions have no recorded architecture. Training continues from
-    them, and the resulting model records it.
+    Models from older versions have no recorded architecture. Training continues from them, and the
+    resulting model records it.
     """
     models = [
         model
         for model in _list_possible_parents(state, config)
         if not model.rolled_back and find_track(state, model) == track
     ]
+    # An import must not change the architecture unless it is promoted.
+    recent = list_eligible_models(models, state.configs.rows[config])
     if track != MAIN_TRACK:
-        return _select_secondary_lineage(models, settings, track)
-    row = state.configs.rows[config]
-    recent = [model for model in models if not row.supersedes(model)] or models
+        return _select_secondary_lineage(models, recent, settings, track)
     if state.charter.current.format < PRESET_SELECTION or (
         recent and architecture_name(recent[-1]) is None
     ):
@@ -72,14 +72,14 @@ def _list_possible_parents(state: ClusterState, config: str) -> list[Model]:
 
 
 def _select_secondary_lineage(
-    models: list[Model], settings: PipelineSettings, track: str
+    models: list[Model], recent: list[Model], settings: PipelineSettings, track: str
 ) -> tuple[list[Model], Preset]:
     wanted = (settings.network or settings.gpu_network) if track == GPU_TRACK else track
     if wanted:
         matching = [model for model in models if find_preset(architecture_name(model)) == wanted]
         return matching, cast(Preset, wanted)
-    current = [model for model in models if not architectures_differ(model, models[-1])]
-    newest = find_preset(architecture_name(models[-1])) if models else None
+    current = [model for model in models if not architectures_differ(model, recent[-1])]
+    newest = find_preset(architecture_name(recent[-1])) if recent else None
     return current, newest or DEFAULT_GPU_PRESET
 
 

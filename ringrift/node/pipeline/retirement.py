@@ -130,7 +130,8 @@ def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
     """Select every other model in the older half for removal, which preserves the Elo curve.
 
     Former champions are included only if they alone exceed half of the configuration's quota.
-    Transferred models are kept, because they record where their descendants came from.
+    Transferred models are kept, because they record where their descendants came from. So are
+    their sources, with which `seeding` compares newer champions.
     """
     models, share = state.models.for_config(config), MAX_KEPT_MODELS // len(state.configs.rows)
     # Adding a configuration lowers every model quota, but that alone must not delete models.
@@ -147,4 +148,11 @@ def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
         surplus += champions[1::2]
     # A track that is waiting for a GPU continues from its newest model.
     newest = {model.track: model.sha256 for model in models}.values()
-    return [model.sha256 for model in surplus if model.sha256 not in newest]
+    sources = {
+        m.parent
+        for name in state.configs.rows
+        for m in state.models.list_imported(name)
+        if m.config != config
+    }
+    kept = {*newest, *sources}
+    return [model.sha256 for model in surplus if model.sha256 not in kept]

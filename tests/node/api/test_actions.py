@@ -23,7 +23,13 @@ from ringrift.node.raft.replica import CommitResult, NotLeaderError
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.commands import Command
-from ringrift.node.state.formats import CPU_FALLBACK, IMPORTS, LOOKAHEAD_MODELS, WARM_STARTS
+from ringrift.node.state.formats import (
+    CPU_FALLBACK,
+    FINE_TUNING,
+    IMPORTS,
+    LOOKAHEAD_MODELS,
+    WARM_STARTS,
+)
 from ringrift.node.state.models import Imported
 from ringrift.node.state.work import EvaluationWork, SelfplayWork, TrainingWork
 from ringrift.wire.actions import (
@@ -436,6 +442,19 @@ async def test_import_requires_local_files() -> None:
     assert ledger.state.models.rows[sha(8)].imported == Imported("gpu-3", "ada", 5000, sha(9))
     with pytest.raises(RequestError, match="not trained here"):
         await make_handler(ledger).act(replace(network, config="square8_2p"))
+
+
+@pytest.mark.parametrize("state_format", [FINE_TUNING - 1, FINE_TUNING])
+async def test_import_records_the_architecture(state_format: int) -> None:
+    async def read_architecture(sha256: str) -> str:
+        return "4 × 48"
+
+    ledger = Ledger.bootstrap(state_format)
+    handler = make_handler(ledger)
+    handler.read_architecture = read_architecture
+    await handler.act(ImportNetwork("hex8_2p", sha(8), "laptop"))
+    recorded = ledger.state.models.rows[sha(8)].imported.architecture or None
+    assert recorded == ("4 × 48" if state_format == FINE_TUNING else None)
 
 
 async def test_import_requires_supporting_state_format() -> None:

@@ -337,7 +337,8 @@ class PipelineSettings(Section, frozen=True):
         bool,
         Meta(
             description="start a game configuration that has no model from the champion of a "
-            "related configuration, and delay its self-play until that champion is ready"
+            "related configuration, delay its self-play until that champion is ready, and offer "
+            "much improved champions as candidates later"
         ),
     ] = True
     transfer_samples: Annotated[
