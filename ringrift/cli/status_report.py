@@ -207,6 +207,8 @@ def _format_next_training(config: ConfigView) -> str:
         return "paused"
     if config.waits_for is not None:
         return f"waits for {config.waits_for}"
+    if config.fine_tuning_games_due is not None:
+        return f"waits for {text.plural(config.fine_tuning_games_due, 'game')}"
     if config.new_rows is None or not config.rows_due:
         return text.UNKNOWN
     if config.new_rows >= config.rows_due:

@@ -28,6 +28,7 @@ from ringrift.node.health.stages import (
 from ringrift.node.health.throughput import measure_throughput
 from ringrift.node.health.upgrade import build_upgrade_view
 from ringrift.node.health.waiting import QueueExplainer, count_reasons
+from ringrift.node.pipeline.fine_tuning import estimate_shortfall
 from ringrift.node.pipeline.idle_gpus import explain_idle_gpu
 from ringrift.node.pipeline.seeding import find_waiting_configs
 from ringrift.node.pipeline.training import count_new_samples
@@ -550,6 +551,8 @@ def _build_config_view(
 ) -> ConfigView:
     totals = state.shards.totals_for(row.name)
     before = state.models.champion_before(row)
+    settings = observed.shares.settings
+    shortfall = None if settings is None else estimate_shortfall(state, row.name, settings)
     return ConfigView(
         name=row.name,
         mode=row.mode,
@@ -570,4 +573,5 @@ def _build_config_view(
         rows_due=observed.shares.required_samples.get(row.name),
         game_stats=observed.game_stats.get(row.name),
         waits_for=waits_for,
+        fine_tuning_games_due=None if shortfall is None else shortfall.games,
     )

@@ -18,6 +18,7 @@ from ringrift.node.pipeline.deadlines import (
     compute_training_deadline_s,
     recent_shard_times_ms,
 )
+from ringrift.node.pipeline.fine_tuning import estimate_shortfall
 from ringrift.node.pipeline.training import count_new_samples, count_required_slots
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
@@ -378,6 +379,10 @@ def _check_training_overdue(
     due, samples = observed.shares.required_samples.get(config), count_new_samples(state, config)
     unreachable = frozenset(row.id for row in find_missing_nodes(state, observed))
     if due is None or samples < due or not _has_training_inputs(state, config, unreachable):
+        return None
+    # `due` is cached, so it may predate the promotion of an imported or transferred model.
+    settings = observed.shares.settings
+    if settings is not None and estimate_shortfall(state, config, settings) is not None:
         return None
     models = [model.at_ms for model in islice(state.models.newest_first(config), 1)]
     games = [state.shards.rows[sha256].at_ms for sha256 in state.shards.by_age(config)[:1]]

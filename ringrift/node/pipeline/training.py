@@ -18,6 +18,12 @@ from ringrift.node.pipeline.devices import (
     is_gpu_only,
 )
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.fine_tuning import (
+    apply_fine_tuning,
+    estimate_shortfall,
+    find_seed,
+    is_suitable,
+)
 from ringrift.node.pipeline.growth import architecture_name
 from ringrift.node.pipeline.intensity import adjust_training_job
 from ringrift.node.pipeline.parents import can_start_training, choose_parent, select_lineage
@@ -130,9 +136,11 @@ def _is_training_due(
         return False
     if track == MAIN_TRACK:
         return not needs_more_samples(state, config, settings)
+    if estimate_shortfall(state, config, settings, track) is not None:
+        return False
     newest = next(iter_track(state, config, track), None)
     last_job = max(items[-1].id if items else 0, 0 if newest is None else newest.item)
-    required = compute_required_new_samples(state, config, settings)
+    required = _compute_threshold(state, config, settings)
     if _count_samples_since(state, config, last_job, required) < required:
         return False
     return newest is None or not _is_match_waiting(state, newest)
@@ -180,6 +188,15 @@ def compute_required_new_samples(
     state: ClusterState, config: str, settings: PipelineSettings
 ) -> int:
     """Return the number of new samples that the next training job requires."""
+    threshold = _compute_threshold(state, config, settings)
+    shortfall = estimate_shortfall(state, config, settings)
+    if shortfall is None:
+        return threshold
+    return max(threshold, count_new_samples(state, config) + shortfall.samples)
+
+
+def _compute_threshold(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+    """Return the new samples that the regular schedule requires."""
     available = state.shards.totals_for(config).full_rows
     if available < WARM_START_SAMPLES and needs_warm_start(state, config, settings):
         return WARM_START_SAMPLES
@@ -219,7 +236,14 @@ def plan_training_job(
     lineage, preset = select_lineage(state, row.name, settings, unreachable, track)
     if not can_start_training(state, lineage, row, unreachable):
         return []
-    window, samples, (_, covered, stalled) = _select_window(state, row.name, settings, unreachable)
+    failed = _find_last_failed_job(state, row.name, track)
+    parent, rollback = choose_parent(
+        state, row, lineage, unreachable, may_revert=settings.feedback_regression and failed is None
+    )
+    seed = find_seed(state, parent)
+    window, samples, (_, covered, stalled) = _select_window(
+        state, row.name, settings, unreachable, seed
+    )
     if not any(shard.facts.full_rows for shard in window):
         return []
     recent = count_recent_selfplay_samples(state, row.name, stalled)
@@ -227,10 +251,6 @@ def plan_training_job(
         advanced = max(0, covered.rows - _find_attempted_coverage(state, row.name).rows)
         if advanced + recent < compute_required_new_samples(state, row.name, settings):
             return []
-    failed = _find_last_failed_job(state, row.name, track)
-    parent, rollback = choose_parent(
-        state, row, lineage, unreachable, may_revert=settings.feedback_regression and failed is None
-    )
     from_scratch = parent is None and preset is not UNSET
     # Reset the optimizer after a permanent failure: its state may be lost or have diverged.
     reset_optimizer = parent is not None and (
@@ -260,6 +280,8 @@ def plan_training_job(
     )
     if track != MAIN_TRACK:
         job = job.with_track(track)
+    if seed is not None:
+        job = apply_fine_tuning(state, job)
     timeout_s = compute_work_timeout_s("training", row.name, settings.timeout_factor)
     # After a permanent failure, do not restrict the job to the same few GPU nodes.
     needs = (
@@ -275,7 +297,7 @@ def plan_training_job(
         job = replace(job, batch_size=min(largest, max(settings.batch_size, samples)))
     network = (job.preset or None) if parent is None else find_preset(architecture_name(parent))
     job = scale_learning_rate(state, settings, job, network)
-    required = compute_required_new_samples(state, row.name, settings)
+    required = _compute_threshold(state, row.name, settings)
     work = AddWork(
         config=row.name,
         priority=TRAINING_PRIORITY,
@@ -288,12 +310,17 @@ def plan_training_job(
 
 
 def _select_window(
-    state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
+    state: ClusterState,
+    config: str,
+    settings: PipelineSettings,
+    unreachable: AbstractSet[str],
+    seed: Model | None,
 ) -> tuple[list[Shard], int, ArchiveSelection]:
     """Return a job's shards, the size of its window and the archive's contribution.
 
     Archive shards are added to the self-play window. They come first, as the oldest games, so a job
-    that is short of memory leaves them out before any self-play game.
+    that is short of memory leaves them out before any self-play game. A job that fine-tunes `seed`
+    skips the games of earlier models, unless there are no others.
     """
 
     def is_reachable(shard: Shard) -> bool:
@@ -301,6 +328,10 @@ def _select_window(
 
     samples = compute_training_window(state, config, settings)
     selfplay = state.shards.newest(config, samples, is_reachable, archive=False)
+    suitable = [] if seed is None else [it for it in selfplay if is_suitable(state, seed, it)]
+    if count := sum(shard.facts.full_rows for shard in suitable):
+        selfplay = suitable
+        samples = min(samples, count)
     archive = select_archive_shards(
         state,
         config,

@@ -133,6 +133,8 @@ def _build_stage_table(data: ClusterData) -> Table[ConfigView]:
 
 def estimate_missing_games(config: ConfigView) -> int | None:
     """Estimate the games needed before the next training job, from the samples per game so far."""
+    if config.fine_tuning_games_due is not None:
+        return config.fine_tuning_games_due
     if config.new_rows is None or config.rows_due is None or not config.full_rows:
         return None
     return ceil(max(0, config.rows_due - config.new_rows) * config.games / config.full_rows)
@@ -161,6 +163,9 @@ def _draw_training_status(
         rows.append([dim("status"), work.format_work_status(item)])
     elif config.waits_for is not None:
         rows.append([dim("state"), f"waiting for a model from {config.waits_for}"])
+    elif config.fine_tuning_games_due is not None:
+        games = text.plural(config.fine_tuning_games_due, "more game")
+        rows.append([dim("state"), f"fine-tuning waits for {games}"])
     elif config.new_rows is not None and config.rows_due:
         samples = join(f" {config.new_rows:,}", dim(f" of {config.rows_due:,}"))
         rows.append(

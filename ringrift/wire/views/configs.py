@@ -76,6 +76,8 @@ class ConfigView(View, frozen=True):
         game_stats: How its recent games ended, or None if no recent shard has statistics.
         waits_for: The configuration whose champion will be transferred as this one's first model.
             Self-play starts after that.
+        fine_tuning_games_due: The estimated games still to be played before an imported or
+            transferred model is trained, or None if training does not wait for that.
     """
 
     name: str
@@ -97,6 +99,7 @@ class ConfigView(View, frozen=True):
     live_games_per_s: float | None = None
     game_stats: GameStatsView | None = None
     waits_for: str | None = None
+    fine_tuning_games_due: int | None = None
 
     @property
     def current_games_per_s(self) -> float | None:

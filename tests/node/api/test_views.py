@@ -14,7 +14,9 @@ from ringrift.node.api.views import assess_node_health
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.stages import EXPORT_UNIT
 from ringrift.node.membership.member_state import SoftStateRecord
+from ringrift.node.pipeline.allocation import Shares
 from ringrift.node.pipeline.ratings import RegistrySnapshot, build_models_view, snapshot_registry
+from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
 from ringrift.tui.draw.lines import to_plain
@@ -272,6 +274,23 @@ def test_metrics_omit_unknown_values() -> None:
     assert 'ringrift_loop_healthy{loop="http"}' not in text
     assert "ringrift_memory_percent" not in text
     assert render_metrics(None) == b""
+
+
+def test_status_reports_the_games_that_fine_tuning_waits_for() -> None:
+    ledger = Ledger.bootstrap(state_format=IMPORTS)
+    ledger.do(
+        c.ImportNetwork(
+            config=CONFIG, model=sha(7), bytes=9, parent=None, state=None, source="S", by="n"
+        )
+    )
+    shares = Shares({}, {}, {}, settings=PipelineSettings())
+    observation = dataclasses.replace(make_observation(), shares=shares)
+    ledger.register(1, games=100)
+    (config,) = make_status(ledger, observation).configs
+    assert config.fine_tuning_games_due == 200
+    ledger.register(2, games=200)
+    (config,) = make_status(ledger, observation).configs
+    assert config.fine_tuning_games_due is None
 
 
 def test_imported_model_has_origin_but_no_training_statistics() -> None:

@@ -7,6 +7,7 @@ from cluster_support import CONFIG, Ledger, sha, training
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
 from ringrift.node.pipeline.allocation import Shares
+from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 from ringrift.wire.peer import SoftState
@@ -75,6 +76,21 @@ def test_overdue_training_is_not_reported_if_otherwise_explained() -> None:
     assert problems_after(ledger, 9_000, failing).keys() == {"a background loop is failing on n"}
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert problems_after(ledger, 9_000) == {}
+
+
+def test_wait_after_an_import_is_not_a_stall() -> None:
+    ledger = make_steady_cluster(600)
+    ledger.register(2)
+    model = sha(7)
+    ledger.do(
+        c.ImportNetwork(
+            config=CONFIG, model=model, bytes=9, parent=None, state=None, source="S", by="n"
+        )
+    )
+    ledger.do(c.SetChampion(config=CONFIG, model=model, reason="stronger", by="n"))
+    shares = Shares({}, {}, {}, required_samples={CONFIG: 10}, settings=PipelineSettings())
+    seen = dataclasses.replace(observed(), now_ms=ledger.clock_offset_ms + 9_000_000, shares=shares)
+    assert list(find_problems(ledger.state, seen, {})) == []
 
 
 def test_new_configuration_gets_a_warmup_period() -> None:

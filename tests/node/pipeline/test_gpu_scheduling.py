@@ -185,8 +185,9 @@ class Fleet:
         outcome: Outcome = SELFPLAY_DONE
         sha256 = self.file()
         match item.payload:
-            case SelfplayWork():
-                facts = replace(shard(int(sha256, 16)), config=item.config)
+            case SelfplayWork(weights=weights):
+                source = weights or "untrained"
+                facts = replace(shard(int(sha256, 16)), config=item.config, source=source)
                 self.do(c.RegisterShard(item=item.id, claim=claim, shard=facts))
             case TrainingWork():
                 outcome = replace(training_outcome(sha256), bytes=self.size)

@@ -18,6 +18,7 @@ from msgspec import UNSET
 
 from ringrift.node.pipeline import training as controller
 from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.fine_tuning import MIN_GAMES
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import CPU_FALLBACK, LOOKAHEAD_MODELS, PRESET_SELECTION
@@ -208,12 +209,11 @@ def test_training_item_fits_the_command_size_limit() -> None:
 
 def test_large_model_requires_a_gpu_if_one_is_reachable() -> None:
     ledger = Ledger.bootstrap(state_format=CPU_FALLBACK)
-    ledger.register(1)
-    ledger.register(2)
     large = c.ImportNetwork(
         config=CONFIG, model=sha(7), bytes=27_000_000, parent=None, state=None, source="x", by="n"
     )
     ledger.do(large)
+    ledger.register(1, games=MIN_GAMES)
     assert needs_gpu(ledger) is False
     for node, abilities in (
         ("g", make_abilities(gpu="H100")),

@@ -121,9 +121,9 @@ def test_imports_require_state_format_4() -> None:
 
 def test_new_cluster_continues_from_the_newest_imported_model() -> None:
     ledger = make_ledger()
-    ledger.register(1)
     for number in (5, 6):
         ledger.do(import_model(number, state=sha(100 + number)))
+    ledger.register(1)
     assert (parent(ledger), selected_models(ledger)) == (sha(6), [sha(6)])
     (job,) = schedule_training(ledger.state, SETTINGS)
     assert isinstance(job, c.AddWork) and isinstance(job.payload, TrainingWork)
