@@ -208,7 +208,6 @@ class Node:
             read_architecture=self.local.read_architecture,
             unreachable=self.cluster.dead_nodes,
         )
-        self._controller_turn = trio.Lock()
         self.supervisor = Supervisor(
             self._build_loops(),
             clock=self.awake_clock,
@@ -432,7 +431,7 @@ class Node:
             clock=self.clock,
             circuits=self.base.circuits,
             interval_s=controller.interval_s,
-            turn=self._controller_turn,
+            turn=self.views.turn,
         )
         return Loop(controller.name, driver.run, controller.interval_s)
 

@@ -35,6 +35,8 @@ MIN_RETIRED_SHARDS = 32
 """Minimum batch size for retiring shards, which avoids many small Raft log entries."""
 MAX_RETIRED_SHARDS = 128
 """Maximum batch size for retiring shards. Applying it blocks the event loop for about 8 ms."""
+MAX_RETIRED_MODELS = 128
+"""Maximum batch size for retiring models, which keeps each entry quick to apply."""
 MAX_INDEXED_SHARDS = 18_000
 """Index size above which the oldest shards are retired early to leave room for new games.
 
@@ -60,7 +62,7 @@ def retire(
     return [
         *(
             RetireModels(models=batch)
-            for batch in batch_hashes(_select_surplus_models(state, config))
+            for batch in batch_hashes(_select_surplus_models(state, config), MAX_RETIRED_MODELS)
         ),
         *(ForgetShards(shards=batch, only_dropped=True) for batch in batch_hashes(expired)),
         *_retire_shards(state, config, settings, cutoff_ms),
