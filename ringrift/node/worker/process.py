@@ -60,7 +60,7 @@ def _decode(line: bytes) -> JobLine:
         return _decoder.decode(line)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         excerpt = REDACTOR.redact(line[:MAX_EXCERPT_BYTES].decode(errors="backslashreplace"))[:80]
-        raise LineError(f"job printed invalid output {excerpt!r}: {error}") from error
+        raise LineError(f"job printed invalid output: {error} in {excerpt!r}") from error
 
 
 STDERR_READ_INTERVAL_S = 0.01
