@@ -23,7 +23,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from scenarios import (
     dropped_games,
+    endorsements_and_evidence_files,
     panels_and_quarantine,
+    refills_fallback_and_frozen_matches,
     reusable_tokens_and_departures,
     rollback,
     training_tracks,
@@ -249,6 +251,22 @@ def build_format_14() -> list[Entry]:
     return log.entries
 
 
+def build_format_15() -> list[Entry]:
+    """Format 15: a refilled panel that fell back, a frozen match and failure streaks."""
+    log = Transcript(15)
+    log.set_voters("n")
+    refills_fallback_and_frozen_matches(log)
+    return log.entries
+
+
+def build_format_15_evidence() -> list[Entry]:
+    """Format 15: an endorsed promotion whose verdict has moved to an evidence file."""
+    log = Transcript(15)
+    log.set_voters("n")
+    endorsements_and_evidence_files(log)
+    return log.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
@@ -302,5 +320,7 @@ if __name__ == "__main__":
         "format-12": build_format_12,
         "format-13": build_format_13,
         "format-14": build_format_14,
+        "format-15": build_format_15,
+        "format-15-evidence": build_format_15_evidence,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

@@ -609,6 +609,9 @@ def refills_fallback_and_frozen_matches(log: Transcript) -> None:
     log.do(c.RefillSeats(candidate=B, panel=panel, seats=((1, "m"),)))
     play(EvaluationWork(B, A, 10, 32, first_opening=2), "m")
     play(EvaluationWork(A, "heuristic-2", 10, 32), "n")
+    unclaimed = log.add(EvaluationWork(B, "heuristic-2", 20, 32), target="n")
+    log.do(c.ReleaseWork(item=unclaimed))
+    log.do(c.CancelWork(item=unclaimed, by="n"))
     for _ in range(2):
         log.add()
         claimed = log.claim(node="p")

@@ -258,6 +258,30 @@ def test_format_14_log_keeps_certificates_panels_and_quarantine(tmp_path: Path) 
     assert state.digest() == "a9cade34c275a890f8e961cfb500c55a362cc28135d3a3f0969b3a9e44b976f1"
 
 
+def test_format_15_log_keeps_tallies_failures_and_frozen_matches(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-15", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    (test,) = state.tallies.rows.values()
+    assert test.is_fallback and [tally.nodes for tally in test.tallies] == [("n",), ("m", "p")]
+    assert list(state.failures.list_failing("p")) == ["selfplay"]
+    assert list(state.models.rows[test.champion].matches) == ["rating:heuristic-2"]
+    assert state.digest() == "8ea0c94e8dad94749ea405124f14e29a337b77e7822d9b0158276c01d9cb01f1"
+
+
+def test_format_15_log_keeps_archived_evidence(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-15-evidence", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    champion = state.models.rows[state.configs.rows["hex8_2p"].champion]
+    assert not champion.verdict.has_details and len(state.models.evidence_files) == 1
+    assert state.digest() == "db1409d5938c6cad0a966e650180aac6a7c6908bf6c699e15ca39194567f6797"
+
+
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
     recovered = recover_fixture("log", tmp_path)
     assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(
