@@ -301,7 +301,8 @@ def test_saved_snapshot_loads_with_the_same_contents() -> None:
     assert {name: len(table) for name, table in state.tables().items()} == {
         "charter": 1, "members": 5, "tokens": 6, "sessions": 3, "models": 8, "totals": 1,
         "shards": 25, "configs": 1, "work": 46, "audit": 37, "retired": 0,
-        "settings": 0, "panels": 0,
+        "settings": 0, "panels": 0, "abandonments": 0, "tallies": 0, "failures": 0,
+        "evidence_files": 0,
     }  # fmt: skip
     assert state.shards.totals_for(CONFIG).games == 483
     assert sum(len(model.matches) for model in state.models.rows.values()) == 5

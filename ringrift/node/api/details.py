@@ -24,7 +24,7 @@ from ringrift.node.net.access import (
 from ringrift.node.net.certificates import Subject
 from ringrift.node.net.queries import NodeQueries
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import WORK_STATES
+from ringrift.node.state.work import WORK_STATES, WorkState
 from ringrift.wire.details import AttemptView, NodeDetailView
 from ringrift.wire.reports import DETAILS_TOPIC, NodeDetails, ReportError, decode_report
 from ringrift.wire.views import StatusView
@@ -82,7 +82,7 @@ class _DetailEndpoints:
         """
         parameters = request.query_params
         wanted = parameters.get("state")
-        states = [name for name in WORK_STATES if wanted in (None, name)]
+        states: list[WorkState] = [name for name in WORK_STATES if wanted in (None, name)]
         if not states:
             expected = ", ".join(WORK_STATES)
             raise RequestError(

@@ -1,10 +1,10 @@
 """Describe a model's verdict, certificate and endorsement for the HTTP API."""
 
-import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state.models import Verdict
+from ringrift.wire.decoding import convert
 from ringrift.wire.views import ArchivedVerdictView, CheckView, ModelView, VerdictView
 
 
@@ -12,7 +12,7 @@ def add_verdict(view: ModelView, verdict: Verdict | None) -> ModelView:
     """Return a copy of a model's view with the fields that follow from its verdict."""
     if verdict is None:
         return view
-    checks = msgspec.convert(verdict.checks, tuple[CheckView, ...], from_attributes=True)
+    checks = convert(verdict.checks, tuple[CheckView, ...], from_attributes=True)
     certificate = verdict.certificate
     members = () if certificate is None else certificate.evidence.terms.members
     is_refilled = any(it.first_stage is not UNSET or it.predecessors is not UNSET for it in members)

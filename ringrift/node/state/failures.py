@@ -62,12 +62,14 @@ class Failures:
             streak = FailureStreak(count=1, index=index, since_ms=at_ms, error=error)
         else:
             streak = replace(streak, count=streak.count + 1, index=index, error=error)
-        self.rows[node] = self.rows.get(node, {}) | {kind: streak}
+        self.rows[node] = {**self.rows.get(node, {}), kind: streak}
 
     def clear(self, node: str, kind: Kind | None = None) -> None:
         """End a node's streak for one kind of work, or for all kinds."""
         streaks = self.rows.get(node, {})
-        kept = {other: it for other, it in streaks.items() if kind not in (None, other)}
+        kept: dict[Kind, FailureStreak] = {
+            other: it for other, it in streaks.items() if kind not in (None, other)
+        }
         if kept:
             self.rows[node] = kept
         elif streaks:

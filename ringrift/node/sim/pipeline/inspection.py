@@ -17,6 +17,7 @@ from ringrift.node.sim.pipeline.cluster import Cluster, Node
 from ringrift.node.sim.pipeline.leader import Leader
 from ringrift.node.state.snapshot import Loader, SnapshotError
 from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState
+from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import ProblemView
 
 STATE_BUDGET_BYTES: Final = MAX_STATE_BYTES // 2
@@ -78,7 +79,7 @@ class Inspector:
 
     def _check_decodes(self, view: V) -> V:
         try:
-            return msgspec.json.decode(msgspec.json.encode(view), type=type(view))
+            return json_decoder(type(view)).decode(msgspec.json.encode(view))
         except (msgspec.DecodeError, OverflowError) as error:
             text = f"{type(view).__name__}: {error}"
             raise self._cluster.log.build_violation("views decode", text) from error
