@@ -53,7 +53,7 @@ class Network:
         status = SimpleNamespace(nodes=[replace(dashboard.NODE, id=name) for name in names])
         state = SimpleNamespace(
             members=SimpleNamespace(rows=dict.fromkeys(names)),
-            work=SimpleNamespace(rows={}),
+            work=SimpleNamespace(selfplay_claims={}),
             models=SimpleNamespace(rows={MODEL: SimpleNamespace(generation=12)}),
         )
         self.voter, _, _ = (self._create_service(name, state, status) for name in names)
