@@ -30,7 +30,7 @@ class OlderNode:
         return refuse
 
     status = staticmethod(lambda: replace(dashboard.CLUSTER, problems=None, health=None))
-    models = staticmethod(lambda: dashboard.MODELS)
+    models = staticmethod(lambda query=None: dashboard.MODELS)
     day = staticmethod(lambda: dashboard.DAY)
     settings = staticmethod(lambda: dashboard.SETTINGS)
     recent_events = staticmethod(lambda *_, **__: dashboard.EVENTS)
@@ -120,7 +120,7 @@ def test_model_pages_show_the_seed_and_rating_matches(size):
     seed = SeedView("square8_3p", "ab" * 32, 12)
     seeded = replace(newest, seed=seed, matches=(rated,), rating_matches=(rated,))
     view = replace(cluster.models(), models=(*older, seeded))
-    cluster.models = lambda: view
+    cluster.models = lambda query: view
     screen = PureDashboard(cluster, "models", size)
     assert "Seeded from square8_3p generation" in screen.text and "95% interval" in screen.text
     screen.press("\r")
