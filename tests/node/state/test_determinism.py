@@ -20,7 +20,7 @@ STEPS = 1_500
 @pytest.fixture(scope="module")
 def ledger() -> Ledger:
     ledger = Ledger.bootstrap(state_format=NEWEST)
-    apply_random_commands(ledger, random.Random(51), STEPS)
+    apply_random_commands(ledger, random.Random(12), STEPS)
     return ledger
 
 
@@ -46,7 +46,7 @@ def test_replay_digest_is_independent_of_hash_seed(ledger: Ledger, tmp_path: Pat
 def test_random_log_covers_every_table_with_successes_and_refusals(ledger: Ledger) -> None:
     state = ledger.state
     # These need signed commands, or are emptied again. `tests/released` pins their digests instead.
-    exempt = {"panels", "abandonments", "evidence_files", "tallies", "failures"}
+    exempt = {"panels", "abandonments", "evidence_files", "tallies"}
     assert {name for name, table in state.tables().items() if not table} <= exempt
     assert len(state.models.rows) >= 5
     kept = [kept.result for kept in state.sessions.rows[1].kept]
