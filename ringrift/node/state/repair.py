@@ -55,7 +55,7 @@ def _describe(row: str, violation: Violation) -> str:
 
 
 def _discard_matches(tables: Tables, position: LogPosition) -> list[_Finding]:
-    """Discard whole matches, because their valid chunks cannot be told from the others."""
+    """Discard whole matches, because the state does not record their individual chunks."""
     findings: list[_Finding] = []
     discarded: set[tuple[str, str]] = set()
     for sha256, model in sorted(tables.models.rows.items()):
