@@ -126,7 +126,7 @@ class FusedNetwork:
         )
         patches = build_patches(folded.board.xy.numpy(), folded.board.hexagonal)
         self._layers = layers = _convert_layers(folded, self._tile, patches.shape[1])
-        self._policy = _convert_policy_head(folded, self._grid_indices, layers.stem.bias.size)
+        self._policy = _convert_policy_head(folded, layers.stem.bias.size)
         self._lookahead = (
             None if folded.outlook is None else new_lookahead_scratch(folded.outlook.config)
         )
@@ -333,21 +333,27 @@ def _convert_layers(network: Network, tile: Tile, side: int) -> _Layers:
     )
 
 
-def _convert_policy_head(network: Network, grid_indices: Integers, width: int) -> _PolicyWeights:
+def _convert_policy_head(network: Network, width: int) -> _PolicyWeights:
     """Convert the policy head for trunk features that are padded to `width` channels."""
-    a, head = network.architecture, network.policy
-    outputs = head.out_features
+    head = network.policy
+    weight = aligned_copy(np.pad(head.weight.numpy(), ((0, 0), (0, width - head.in_features))))
+    return _PolicyWeights(weight, head.bias.numpy(), list_policy_terms(network))
+
+
+def list_policy_terms(network: Network) -> NDArray[np.int32]:
+    """Return the (cell, output) pairs that each logit sums, as [actions, summands, 2].
+
+    Pairs whose cell is `network.cells` are off the board.
+    """
+    a, outputs, cells = network.architecture, network.policy.out_features, network.cells
     if network.outlook is None:
-        terms = np.full((outputs, a.height * a.width), len(grid_indices) * outputs)
-        terms[:, grid_indices] = (
-            np.arange(len(grid_indices)) * outputs + np.arange(outputs)[:, None]
-        )
+        terms = np.full((outputs, a.height * a.width), cells * outputs)
+        on_board = np.arange(cells) * outputs + np.arange(outputs)[:, None]
+        terms[:, network.board.grid_indices.numpy()] = on_board
         terms = terms.reshape(1, -1)
     else:
         terms = network.outlook.terms.numpy()
-    weight = aligned_copy(np.pad(head.weight.numpy(), ((0, 0), (0, width - a.channels))))
-    pairs = np.stack(np.divmod(terms.T, outputs), axis=2)
-    return _PolicyWeights(weight, head.bias.numpy(), np.ascontiguousarray(pairs, np.int32))
+    return np.ascontiguousarray(np.stack(np.divmod(terms.T, outputs), axis=2), np.int32)
 
 
 def _extract_weights(unit: nn.Module) -> tuple[Floats, Floats]:

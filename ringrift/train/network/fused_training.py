@@ -1,244 +1,181 @@
-"""Fused forward and backward passes for training small networks on the CPU.
+"""Fused forward and backward passes for training small networks on the CPU, without autograd.
 
-The convolutions and the stem dominate a training step, and these kernels run them several times as
-fast as PyTorch does on one thread. All other layers stay in PyTorch.
+The PyTorch modules hold the weights, gradients and batch norm statistics, and define the correct
+results. `training_layers` has the layers, and `training_kernels` their passes over the cells.
 """
 
-from collections.abc import Generator
-from contextlib import contextmanager
-from functools import partial
-from typing import Any, NamedTuple, cast
+from typing import NamedTuple, cast
 
 import numpy as np
 import torch
 from torch import Tensor, nn
 
-from ringrift.engine.jit import copy, kernel
-from ringrift.train.network.features import (
-    CELL_FEATURES,
-    LookaheadScratch,
-    compute_features,
-    new_lookahead_scratch,
-)
-from ringrift.train.network.fused import can_fuse
-from ringrift.train.network.layers import GridFilter, HexFilter
+from ringrift.train.network import training_kernels as kernels
+from ringrift.train.network.fused import can_fuse, list_policy_terms
+from ringrift.train.network.layers import BoardConvolution, ResidualBlock
+from ringrift.train.network.loss_kernels import CellHead
 from ringrift.train.network.network import Network
-from ringrift.train.network.sparse_stem import (
-    add_stem_gradients,
-    apply_sparse_stem,
-    build_sparse_stem,
+from ringrift.train.network.training_layers import (
+    AllReduce,
+    Convolution,
+    LayerContext,
+    Linear,
+    LookaheadStem,
+    Norm,
+    Pool,
+    SqueezedNorm,
+    TorchStem,
+    view_parameter,
 )
-from ringrift.train.network.tile import (
-    add_outer_products,
-    aligned_copy,
-    aligned_empty,
-    select_tile,
-    split_into_strips,
-    tile_width,
-)
-from ringrift.train.network.vectors import Floats, Integers, Tile
-from ringrift.train.network.winograd import (
-    build_patches,
-    build_weight_transform,
-    choose_chunk_size,
-    convolve_patches,
-    finish_convolution,
-    transform_inner_cells,
-    transform_inputs,
-)
+from ringrift.train.network.vectors import Floats
 
 _MAX_THREADS = 4
 """The kernels use one thread, so PyTorch is faster if it has more threads than this."""
 
 
-class _Workspace(NamedTuple):
-    """Buffers for one chunk of positions, laid out as `convolve_patches` requires."""
-
-    patches: Integers
-    cells: Floats
-    at_points: Floats
-    inner_at_points: Floats
-    zero_bias: Floats
+def can_fuse_training(network: Network, device: torch.device) -> bool:
+    """Return whether `FusedTraining` supports a network on a device and is faster than PyTorch."""
+    is_plain = device.type == "cpu" and network.policy.weight.dtype == torch.float32
+    return is_plain and can_fuse(network.architecture) and torch.get_num_threads() <= _MAX_THREADS
 
 
-class TrainingKernels:
-    """The fused kernels and their buffers for one network. Use them from one thread at a time.
+class FusedOutputs(NamedTuple):
+    """The outputs of all heads. See `network.Outputs`; `ranks` has shape [B, n * n].
 
-    They apply to float32 CPU inputs, and their results match PyTorch up to rounding.
+    Before `backward`, replace the arrays' contents with their gradients, and add to the gradients
+    of each `CellHead`.
     """
 
-    def __init__(self, network: Network) -> None:
-        a = network.architecture
-        self._hooks = list[tuple[nn.Module, str, object]]()
-        if not can_fuse(a) or torch.get_num_threads() > _MAX_THREADS:
-            return
-        convolution, tile = _WinogradConvolution(network), select_tile(a.channels)
-        for module in network.trunk.blocks.modules():
-            if isinstance(module, HexFilter | GridFilter):
-                self._hooks.append((module, "convolve", convolution))
-        if network.outlook is not None and a.stem == 1 and a.channels % tile_width(tile) == 0:
-            look = new_lookahead_scratch(network.outlook.config)
-            stem_filter = partial(cast(Any, _StemFunction).apply, look, tile)
-            self._hooks.append((network, "stem_filter", stem_filter))
-
-    @contextmanager
-    def enabled(self) -> Generator[None]:
-        """Use the kernels for forward passes in this context, and for their backward passes."""
-        for module, name, hook in self._hooks:
-            setattr(module, name, hook)
-        try:
-            yield
-        finally:
-            for module, name, _ in self._hooks:
-                delattr(module, name)
+    policy: CellHead
+    owner: CellHead | None
+    wins: Floats
+    ranks: Floats | None
+    eliminations: Floats | None
 
 
-class _StemFunction(torch.autograd.Function):
-    """Lookahead features and a 1 x 1 filter, from planes [B, P, H, W] to [B, cells, channels]."""
+class FusedTraining:
+    """The training passes of a channels_last network. They match PyTorch up to rounding.
 
-    @staticmethod
-    def forward(
-        ctx: Any, look: LookaheadScratch, tile: Tile, planes: Tensor, weight: Tensor
-    ) -> Tensor:
-        t, inputs, bias = (
-            look.tables,
-            planes.contiguous().numpy(),
-            np.zeros(len(weight), np.float32),
+    The network's tensors and their `grad` may change only in place. Use it from one thread at a
+    time. `all_reduce` shares the batch norm statistics with other ranks.
+    """
+
+    def __init__(self, network: Network, all_reduce: AllReduce | None = None) -> None:
+        self._network = network
+        self._all_reduce = all_reduce
+        self._layers: _Layers | None = None
+        self.policy_terms = list_policy_terms(network)
+
+    def forward(self, planes: Tensor) -> FusedOutputs:
+        """Evaluate float32 planes [B, P, H, W]. The outputs are valid until the next call."""
+        if self._layers is None or self._layers.context.batch != len(planes):
+            self.release_buffers()
+            context = LayerContext(self._network, len(planes), self._all_reduce)
+            self._layers = _Layers(self._network, context)
+        return self._layers.forward(planes)
+
+    def backward(self) -> None:
+        """Backpropagate the gradients in the last `FusedOutputs`, and add to each `grad`."""
+        assert self._layers is not None
+        self._layers.backward()
+
+    def release_buffers(self) -> None:
+        """Free the activations until the next `forward`."""
+        self._layers = None
+
+
+class _Layers:
+    """A network's layers for one batch size."""
+
+    def __init__(self, network: Network, context: LayerContext) -> None:
+        a, width = network.architecture, context.width
+        self.context = context
+        self._stem = (
+            LookaheadStem(context, network) if a.outlook and a.stem == 1 else TorchStem(network)
         )
-        by_cell, overall = compute_features(look, inputs)
-        flat = inputs.reshape(len(inputs), t.planes, t.height * t.width)
-        stem = build_sparse_stem(t, weight.detach().numpy().T, bias, tile)
-        out = aligned_empty(len(inputs), t.cells, len(weight))
-        apply_sparse_stem(stem, tile, flat, by_cell, overall, out, -np.inf)
-        ctx.inputs = t, tile, flat, by_cell, overall
-        return torch.as_tensor(out)
+        # Two buffers hold all gradients of the trunk: the residual stream's and a branch's.
+        self._stream_grad = context.new_activations(width)
+        self._branch_grad = context.new_activations(width)
+        raw = context.new_activations(width)
+        self._stem_norm = Norm(context, network.trunk.stem.norm, raw, self._stream_grad)
+        self._chain: list[Norm | Convolution] = [self._stem_norm]
+        last = self._stem_norm
+        for block in cast(list[ResidualBlock], network.trunk.blocks):
+            last = self._add_block(block, last)
+        self._add_heads(network, last)
 
-    @staticmethod
-    def backward(ctx: Any, *grads: Tensor) -> tuple[None, None, None, Tensor]:
-        t, tile, flat, by_cell, overall = ctx.inputs
-        grad = grads[0].contiguous()
-        out = grad.new_zeros(t.planes + CELL_FEATURES + overall.shape[1], grad.shape[2])
-        add_stem_gradients(t, tile, flat, overall, grad.numpy(), out.numpy())
-        out[t.planes :][:CELL_FEATURES] = torch.as_tensor(by_cell).flatten(0, 1).T @ grad.flatten(
-            0, 1
+    def _add_block(self, block: ResidualBlock, source: Norm) -> Norm:
+        context = self.context
+        inner_raw, outer_raw = (context.new_activations(context.width) for _ in range(2))
+        inner = Norm(context, block.first.norm, inner_raw, self._branch_grad)
+        common = context, block.second.norm, outer_raw, self._stream_grad
+        outer = Norm(*common) if block.squeeze is None else SqueezedNorm(*common, block.squeeze)
+        first = Convolution(context, source, inner, [_get_filter(block.first)], accumulate=True)
+        second = Convolution(context, inner, outer, [_get_filter(block.second)], accumulate=False)
+        outer.add_residual(first.active)
+        self._chain += [first, inner, second, outer]
+        return outer
+
+    def _add_heads(self, network: Network, source: Norm) -> None:
+        """Add the heads. One 1 x 1 convolution computes all their outputs on the cells."""
+        context, value, auxiliary = self.context, network.value, network.auxiliary
+        channels = network.architecture.value_channels
+        policy_offset = context.pad(channels)
+        owner_offset = policy_offset + network.policy.out_features
+        filters = [_get_filter(value.convolution), (policy_offset, network.policy.weight)]
+        if auxiliary.owner is not None:
+            filters.append((owner_offset, auxiliary.owner.weight))
+        width = context.pad(filters[-1][0] + len(filters[-1][1]))
+        raw, grad = context.new_activations(width), context.new_activations(width)
+        norm = Norm(context, value.convolution.norm, raw, grad)
+        self._chain += [Convolution(context, source, norm, filters, accumulate=False), norm]
+
+        def view_head(module: nn.Linear, offset: int) -> CellHead:
+            return CellHead(raw, grad, offset, *view_parameter(module.bias))
+
+        self._policy = view_head(network.policy, policy_offset)
+        self._owner = None if auxiliary.owner is None else view_head(auxiliary.owner, owner_offset)
+        self._pool = Pool(context, norm, channels)
+        self._hidden = Linear(value.hidden)
+        self._wins = Linear(value.wins)
+        self._ranks = None if value.ranks is None else Linear(value.ranks)
+        eliminations = auxiliary.eliminations
+        self._eliminations = None if eliminations is None else Linear(eliminations)
+
+    def forward(self, planes: Tensor) -> FusedOutputs:
+        norm = self._stem_norm
+        self._stem.forward(planes, norm.output.first)
+        norm.moments.fill(0)
+        kernels.add_moments(self.context.tile, norm.output.first, norm.moments)
+        for layer in self._chain:
+            layer.forward()
+        hidden = self._features = np.maximum(self._hidden.forward(self._pool.forward()), 0)
+        self._policy.raw_grad.fill(0)
+        self._outputs = FusedOutputs(
+            self._policy,
+            self._owner,
+            self._wins.forward(hidden),
+            None if self._ranks is None else self._ranks.forward(hidden),
+            None if self._eliminations is None else self._eliminations.forward(hidden),
         )
-        return None, None, None, out.T
+        return self._outputs
+
+    def backward(self) -> None:
+        outputs = self._outputs
+        grad = self._wins.backward(outputs.wins)
+        for head, output in (
+            (self._ranks, outputs.ranks),
+            (self._eliminations, outputs.eliminations),
+        ):
+            if head is not None and output is not None:
+                grad += head.backward(output)
+        self._pool.backward(self._hidden.backward(grad * (self._features > 0)))
+        for layer in reversed(self._chain):
+            layer.backward()
+        kernels.combine(self.context.tile, self._stem_norm.raw_grad, 0, -np.inf, self._branch_grad)
+        self._stem.backward(self._branch_grad)
 
 
-class _WinogradConvolution:
-    """A differentiable 3 x 3 convolution with as many outputs as inputs."""
-
-    def __init__(self, network: Network) -> None:
-        channels, board = network.architecture.channels, network.board
-        self._tile = select_tile(channels)
-        patches = build_patches(board.xy.numpy(), board.hexagonal)
-        transform = build_weight_transform(patches.shape[1]).astype(np.float32)
-        self._transform = transform[:, 1:-1] if board.hexagonal else transform
-        positions = choose_chunk_size(patches, self._tile)
-        width = channels + -channels % tile_width(self._tile)
-        at_points = np.zeros((positions * len(patches), len(transform) + 1, width))
-        self._workspace = _Workspace(
-            patches,
-            aligned_copy(np.zeros((positions, board.cells + 1, width))),
-            aligned_copy(at_points),
-            aligned_copy(at_points),
-            np.zeros(width, np.float32),
-        )
-
-    def __call__(self, x: Tensor, taps: Tensor) -> Tensor:
-        """Convolve `x` [B, cells, C] with `taps` [outputs, 7 or 9, inputs]."""
-        return cast(Any, _ConvolutionFunction).apply(x.contiguous(), taps, self)
-
-    def forward(self, x: Floats, taps: Floats) -> Floats:
-        out = np.empty_like(x)
-        weight = self._transform_taps(taps.transpose(1, 2, 0))
-        _convolve_batch(self._tile, self._workspace, x, weight, out)
-        return out
-
-    def backward(self, x: Floats, taps: Floats, grad: Floats) -> tuple[Floats, Floats]:
-        """Return the gradients of `x` and `taps`.
-
-        The input gradient is a convolution of `grad` with the mirrored filter. The gradient of that
-        filter reuses the transformed `grad`.
-        """
-        channels, width = x.shape[2], len(self._workspace.zero_bias)
-        mirrored = self._transform_taps(taps.transpose(1, 0, 2)[::-1])
-        x_grad, sums = np.empty_like(x), aligned_copy(np.zeros((len(mirrored), width, width)))
-        _backpropagate_batch(self._tile, self._workspace, x, grad, mirrored, x_grad, sums)
-        by_tap = _multiply(self._transform.T, sums[:, :channels, :channels])
-        return x_grad, np.ascontiguousarray(by_tap[::-1].transpose(1, 0, 2))
-
-    def _transform_taps(self, taps: Floats) -> Floats:
-        return split_into_strips(_multiply(self._transform, taps), self._tile)
-
-
-def _multiply(matrix: Floats, stacked: Floats) -> Floats:
-    """Multiply along the first axis. NumPy's BLAS would ignore PyTorch's thread limit."""
-    rows = np.ascontiguousarray(stacked).reshape(len(stacked), -1)
-    return (torch.as_tensor(matrix) @ torch.as_tensor(rows)).numpy().reshape(-1, *stacked.shape[1:])
-
-
-class _ConvolutionFunction(torch.autograd.Function):
-    @staticmethod
-    def forward(ctx: Any, x: Tensor, taps: Tensor, convolution: _WinogradConvolution) -> Tensor:
-        ctx.save_for_backward(x, taps)
-        ctx.convolution = convolution
-        return torch.as_tensor(convolution.forward(x.detach().numpy(), taps.detach().numpy()))
-
-    @staticmethod
-    def backward(ctx: Any, *grads: Tensor) -> tuple[Tensor, Tensor, None]:
-        x, taps = (each.detach().numpy() for each in ctx.saved_tensors)
-        x_grad, taps_grad = ctx.convolution.backward(x, taps, grads[0].contiguous().numpy())
-        return torch.as_tensor(x_grad), torch.as_tensor(taps_grad), None
-
-
-@kernel
-def _copy_cells(source: Floats, target: Floats) -> None:
-    """Copy the cells and channels that two arrays [positions, cells, channels] have in common."""
-    cells, channels = min(source.shape[1], target.shape[1]), min(source.shape[2], target.shape[2])
-    for position in range(len(source)):
-        if source.shape[2] == target.shape[2]:
-            copy(source[position].reshape(-1), target[position, :cells].reshape(-1))
-        else:
-            for cell in range(cells):
-                copy(source[position, cell], target[position, cell, :channels])
-
-
-@kernel
-def _convolve_batch(tile: Tile, work: _Workspace, x: Floats, weight: Floats, out: Floats) -> None:
-    for first in range(0, len(x), len(work.cells)):
-        chunk = slice(first, first + len(work.cells))
-        cells = work.cells[: len(x[chunk])]
-        _copy_cells(x[chunk], cells)
-        convolve_patches(
-            tile, work.patches, work.at_points, cells, weight, cells, work.zero_bias, -np.inf
-        )
-        _copy_cells(cells, out[chunk])
-
-
-@kernel
-def _backpropagate_batch(
-    tile: Tile,
-    work: _Workspace,
-    x: Floats,
-    grad: Floats,
-    mirrored: Floats,
-    x_grad: Floats,
-    sums: Floats,
-) -> None:
-    """Write `x_grad`, and add the gradient of `mirrored` to `sums` [points, outputs, inputs]."""
-    patches, at_points = work.patches, work.at_points
-    for first in range(0, len(x), len(work.cells)):
-        chunk = slice(first, first + len(work.cells))
-        cells = work.cells[: len(x[chunk])]
-        _copy_cells(x[chunk], cells)
-        transform_inner_cells(tile, patches, cells, work.inner_at_points)
-        _copy_cells(grad[chunk], cells)
-        transform_inputs(tile, patches, cells, at_points)
-        rows = len(cells) * len(patches)
-        for point in range(len(sums)):
-            add_outer_products(
-                tile, at_points[:rows, point + 1], work.inner_at_points[:, point], sums[point]
-            )
-        finish_convolution(tile, patches, at_points, mirrored, cells, work.zero_bias, -np.inf)
-        _copy_cells(cells, x_grad[chunk])
+def _get_filter(unit: BoardConvolution) -> tuple[int, Tensor]:
+    (weight,) = unit.filter.parameters()
+    return 0, weight

@@ -5,7 +5,6 @@ affect convolutions, normalization or pooling. On square boards, this layout is 
 channels_last, which allows the use of standard PyTorch convolutions.
 """
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -17,9 +16,6 @@ from torch.nn import functional
 from ringrift.engine.state import Tables
 from ringrift.train.network.architecture import Architecture
 from ringrift.train.network.features import lookahead_size
-
-Convolve = Callable[[Tensor, Tensor], Tensor]
-"""A float32 CPU convolution of `[B, cells, inputs]` with weights `[outputs, taps, inputs]`."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -98,11 +94,6 @@ class _HexConvFunction(torch.autograd.Function):
         return functional.linear(gather_neighbours(grad, near), mirrored), weight_grad, None
 
 
-def is_plain_float32(x: Tensor) -> bool:
-    """Return whether `x` is a float32 CPU tensor and autocast is off."""
-    return x.is_cpu and x.dtype == torch.float32 and not torch.is_autocast_enabled("cpu")
-
-
 class HexFilter(nn.Module):
     """A hexagonal convolution, computed as one matrix product over each cell's neighbourhood.
 
@@ -111,7 +102,6 @@ class HexFilter(nn.Module):
     """
 
     near: Tensor
-    convolve: Convolve | None = None  # see `fused_training`
 
     def __init__(self, inputs: int, outputs: int, size: int, board: Board) -> None:
         super().__init__()
@@ -122,8 +112,6 @@ class HexFilter(nn.Module):
     def forward(self, x: Tensor) -> Tensor:
         """Map `[B, cells, inputs]` to `[B, cells, outputs]`."""
         weight, kind = self.product.weight, x.device.type
-        if self.convolve is not None and is_plain_float32(x):
-            return self.convolve(x, weight.reshape(len(weight), -1, x.shape[2]))
         if torch.amp.is_autocast_available(kind) and torch.is_autocast_enabled(kind):
             dtype = torch.get_autocast_dtype(kind)
             x, weight = x.to(dtype), weight.to(dtype)
@@ -133,8 +121,6 @@ class HexFilter(nn.Module):
 class GridFilter(nn.Module):
     """A convolution on a square board."""
 
-    convolve: Convolve | None = None  # see `fused_training`
-
     def __init__(self, inputs: int, outputs: int, size: int, board: Board) -> None:
         super().__init__()
         self.board = board.height, board.width
@@ -142,8 +128,6 @@ class GridFilter(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Map `[B, cells, inputs]` to `[B, cells, outputs]`."""
-        if self.convolve is not None and is_plain_float32(x):
-            return self.convolve(x, self.convolution.weight.permute(0, 2, 3, 1).flatten(1, 2))
         return from_grid(self.convolution(to_grid(x, self.board)))
 
 
@@ -174,10 +158,7 @@ class BoardConvolution(nn.Module):
         self.norm = nn.BatchNorm2d(outputs)
 
     def forward(self, x: Tensor, residual: Tensor | None = None) -> Tensor:
-        return self.finish(self.filter(x), residual)
-
-    def finish(self, out: Tensor, residual: Tensor | None = None) -> Tensor:
-        """Apply everything that follows the filter to the filter's output."""
+        out = self.filter(x)
         # Treat each cell as a 1 x 1 image, because the 2D kernels are faster.
         out = self.norm(out.reshape(-1, out.shape[2], 1, 1)).reshape(out.shape)
         if residual is not None:
@@ -332,10 +313,7 @@ class Trunk(nn.Module):
         )
 
     def forward(self, planes: Tensor, scalars: Tensor | None) -> Tensor:
-        return self.finish(self.stem(planes), scalars)
-
-    def finish(self, x: Tensor, scalars: Tensor | None) -> Tensor:
-        """Apply everything that follows the stem to the stem's output."""
+        x = self.stem(planes)
         if self.film is not None:
             x = self.film(x, scalars)
         for block in self.blocks:

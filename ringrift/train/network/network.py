@@ -1,6 +1,5 @@
 """The complete network and its weight initialization."""
 
-from collections.abc import Callable
 from typing import NamedTuple
 
 import torch
@@ -25,7 +24,6 @@ from ringrift.train.network.layers import (
     ValueHead,
     build_board,
     from_grid,
-    is_plain_float32,
 )
 from ringrift.train.network.lookahead import Lookahead
 from ringrift.train.network.scalars import DerivedScalars, needs_external_scalars
@@ -64,7 +62,6 @@ class Network(nn.Module):
     """
 
     places: Tensor | None
-    stem_filter: Callable[[Tensor, Tensor], Tensor] | None = None  # see `fused_training`
 
     def __init__(self, architecture: Architecture, board: Board) -> None:
         super().__init__()
@@ -127,19 +124,17 @@ class Network(nn.Module):
             return Outputs(policy, wins, ranks)
         return Outputs(policy, wins, ranks, *self.auxiliary(x, hidden))
 
-    def _apply_trunk(self, planes: Tensor, scalars: Tensor | None) -> Tensor:
-        is_packed = planes.dim() == 2
-        if self.stem_filter is not None and not is_packed and is_plain_float32(planes):
-            stem = self.trunk.stem
-            filtered = self.stem_filter(planes, stem.get_parameter("filter.weight"))
-            return self.trunk.finish(stem.finish(filtered), scalars)
+    def build_stem_inputs(self, planes: Tensor) -> Tensor:
+        """Convert the planes that `forward` accepts to `[B, cells, P + lookahead features]`."""
         if self.outlook is None:
-            rows = self._select_cells(planes)
-        elif is_packed:
+            return self._select_cells(planes)
+        if planes.dim() == 2:
             planes, features = unpack_inputs(tables_for(self.outlook.config), planes)
-            rows = torch.cat([self._select_cells(planes), features], 2)
-        else:
-            rows = self.outlook(self._select_cells(planes))
+            return torch.cat([self._select_cells(planes), features], 2)
+        return self.outlook(self._select_cells(planes))
+
+    def _apply_trunk(self, planes: Tensor, scalars: Tensor | None) -> Tensor:
+        rows = self.build_stem_inputs(planes)
         if scalars is None and self.derived_scalars is not None:
             scalars = self.derived_scalars(rows)
         return self.trunk(rows, scalars)

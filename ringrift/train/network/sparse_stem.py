@@ -13,6 +13,7 @@ from ringrift.engine.state import Tables
 from ringrift.train.network.features import CELL_FEATURES
 from ringrift.train.network.tile import (
     add_multiple,
+    add_outer_products,
     aligned_copy,
     multiply,
     split_into_strips,
@@ -77,14 +78,25 @@ def apply_sparse_stem(
 
 @kernel
 def add_stem_gradients(
-    t: Tables, tile: Tile, planes: Floats, overall: Floats, grad: Floats, out: Floats
+    t: Tables,
+    tile: Tile,
+    planes: Floats,
+    by_cell: Floats,
+    overall: Floats,
+    grad: Floats,
+    out: Floats,
 ) -> None:
-    """Add the weight gradients of the planes and global features to `out` [inputs, channels].
+    """Add the weight gradients to `out` [inputs, channels].
 
-    `grad` [B, cells, channels] is the gradient of the stem's output.
+    `grad` [B, cells + 1, channels] is the gradient of the stem's output, and 0 in the last cell.
     """
     total = np.empty_like(out[0])
+    # The outer products need a multiple of 8 features, so the last 8 overlap the others.
+    whole, last = CELL_FEATURES // 8 * 8, CELL_FEATURES - 8
+    tail = np.zeros((8, out.shape[1]), np.float32)
     for position in range(len(grad)):
+        add_outer_products(tile, by_cell[position], grad[position], out[t.planes :][:whole])
+        add_outer_products(tile, by_cell[position, :, last:], grad[position], tail)
         sum_rows(tile, grad[position], 1.0, total)
         for feature in range(overall.shape[1]):
             target = out[t.planes + CELL_FEATURES + feature]
@@ -98,6 +110,8 @@ def add_stem_gradients(
                 difference = values[t.grid[cell]] - first
                 if difference != 0:
                     add_multiple(tile, grad[position, cell], difference, out[plane])
+    for feature in range(whole, CELL_FEATURES):
+        add_multiple(tile, tail[feature - last], 1.0, out[t.planes + feature])
 
 
 @kernel

@@ -61,6 +61,13 @@ def aligned_empty(*shape: int) -> Floats:
     return buffer[begin : begin + size].view(np.float32).reshape(shape)
 
 
+def aligned_zeros(*shape: int) -> Floats:
+    """Allocate a float32 array of zeros aligned to a cache line."""
+    out = aligned_empty(*shape)
+    out.fill(0)
+    return out
+
+
 def aligned_copy(values: NDArray[np.floating]) -> Floats:
     """Return a float32 copy aligned to a cache line."""
     out = aligned_empty(*values.shape)

@@ -112,6 +112,11 @@ class Vector:
         below = self.build.fcmp_ordered("<", self.value, floor.value)
         return Vector(self.build, self.build.select(below, floor.value, self.value))
 
+    def keep_where_less(self, left: "Vector", right: "Vector") -> "Vector":
+        """Keep the lanes where `left < right`, and set the others to 0."""
+        less = self.build.fcmp_ordered("<", left.value, right.value)
+        return Vector(self.build, self.build.select(less, self.value, self.value.type(None)))
+
 
 class Accumulator:
     """A vector sum carried across loop iterations, which LLVM keeps in a register."""

@@ -41,7 +41,7 @@ from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import Tables, new_state, tables_for
 from ringrift.train.base.context import PROGRESS_INTERVAL_S, JobContext
 from ringrift.train.base.header import has_lookahead
-from ringrift.train.data.batches import BatchBuilder
+from ringrift.train.data.batches import Batch, BatchBuilder, PolicyTargets
 from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.kernels.records import decode_records
 from ringrift.train.data.sample_cache import SampleBuffer, encode_export
@@ -54,11 +54,13 @@ from ringrift.train.network.bitboards import is_wide
 from ringrift.train.network.features import compute_features, new_lookahead_scratch
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork
-from ringrift.train.network.fused_training import TrainingKernels
+from ringrift.train.network.fused_training import FusedTraining
 from ringrift.train.search import kernels
 from ringrift.train.search.kernels import build_leaf_symmetries
 from ringrift.train.search.search import Budget
 from ringrift.train.search.tree import new_forest, new_search_scratch
+from ringrift.train.training.fused_losses import compute_fused_losses
+from ringrift.train.training.learner import WEIGHTS
 from ringrift.wire.job import COMPILING, EvaluationJob, JobSpec, Progress, SelfplayJob, TrainingJob
 
 # Only the lookahead kernels depend on the board, so the smallest game compiles all others. The
@@ -234,9 +236,17 @@ def _compile_large_lookahead(_small: Tables) -> None:
 
 
 def _compile_gradients(t: Tables) -> None:
-    network = initial_network(_CONFIG, 0, "scout")
-    with torch.enable_grad(), TrainingKernels(network).enabled():
-        torch.autograd.backward(network(torch.zeros(1, t.planes, t.height, t.width)).wins.sum())
+    first = torch.zeros(1, 1, dtype=torch.int64)
+    batch = Batch(
+        planes=torch.zeros(1, t.planes, t.height, t.width),
+        policy=PolicyTargets(first[0], first, first == 0, torch.ones(1, 1), torch.ones(1)),
+        wins=torch.zeros(1, t.players),
+        ranks=torch.zeros(1, t.players, t.players),
+        owner=torch.zeros(1, t.cells, dtype=torch.int64),
+        eliminations=torch.zeros(1, t.players),
+    )
+    network = initial_network(_CONFIG, 0, "scout", owner=True)
+    compute_fused_losses(FusedTraining(network), batch, np.array(WEIGHTS))
 
 
 class _SearchArguments:

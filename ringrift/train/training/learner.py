@@ -26,8 +26,10 @@ from torch.optim.swa_utils import get_ema_multi_avg_fn
 from ringrift.train.base.cuda import upload
 from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network, Outputs
-from ringrift.train.network.fused_training import TrainingKernels
+from ringrift.train.network.fused_training import FusedTraining, can_fuse_training
 from ringrift.train.training.distributed import ProcessGroup, synchronize_batch_norms
+from ringrift.train.training.flat_optimizer import FlatAdamW, flatten_state
+from ringrift.train.training.fused_losses import compute_fused_losses
 
 _LOSS_WEIGHTS = {
     # The policy and value heads, which are used for play, have equal weight (Silver et al. 2018).
@@ -42,9 +44,12 @@ TERMS, WEIGHTS = tuple(_LOSS_WEIGHTS), tuple(_LOSS_WEIGHTS.values())
 
 def loss_counts(batch: Batch) -> Tensor:
     """Return each head's loss denominator: its number of samples, or cells for `owner`."""
+    return torch.tensor(_count_targets(batch)).float()
+
+
+def _count_targets(batch: Batch) -> list[int]:
     rows = batch.rows
-    cells = batch.owner.numel()
-    return torch.tensor([len(batch.policy.rows), rows, rows, cells, rows]).float()
+    return [len(batch.policy.rows), rows, rows, batch.owner.numel(), rows]
 
 
 def loss_sums(outputs: Outputs, batch: Batch, selected: bool = False) -> tuple[Tensor, Tensor]:
@@ -187,23 +192,23 @@ class Learner:
         norms = [module for module in self.network.modules() if isinstance(module, nn.BatchNorm2d)]
         self._frozen_norms = norms if fine_tune else []
         self._parallel: DistributedDataParallel | None = None
-        self._kernels = {each: TrainingKernels(each) for each in (self.network, self.average)}
         # Walking the modules on every step would add a tenth to a small network's training time.
         self._parameters = list(self.network.parameters())
-        self._averaged_pairs = list(
-            zip(
-                _parameters_and_buffers(self.average),
-                _parameters_and_buffers(self.network),
-                strict=True,
+        self._mode: bool | None = None
+        self._fused: FusedTraining | None = None
+        self._fused_average: FusedTraining | None = None
+        self.optimiser: torch.optim.Optimizer | FlatAdamW
+        if precision == "float32" and can_fuse_training(self.network, team.device):
+            averaged, raw = flatten_state(self.average), flatten_state(self.network)
+            self.optimiser = FlatAdamW(self._parameters, raw[0], _ADAM_EPSILON, _WEIGHT_DECAY)
+            self._fused = FusedTraining(self.network, team.all_reduce if team.size > 1 else None)
+            self._fused_average = FusedTraining(self.average)
+        else:
+            averaged, raw = map(_parameters_and_buffers, (self.average, self.network))
+            self.optimiser = torch.optim.AdamW(
+                self._parameters, lr=0.0, eps=_ADAM_EPSILON, weight_decay=_WEIGHT_DECAY, fused=True
             )
-        )
-        self.optimiser: torch.optim.Optimizer = torch.optim.AdamW(
-            self._parameters,
-            lr=0.0,
-            eps=_ADAM_EPSILON,
-            weight_decay=_WEIGHT_DECAY,
-            fused=True,
-        )
+        self._averaged_pairs = list(zip(averaged, raw, strict=True))
         self.rows = 0
         self._precision = precision
 
@@ -219,10 +224,14 @@ class Learner:
 
         If `learning` is False, batch normalization statistics are not updated either.
         """
-        self.network.train(learning)
-        for norm in self._frozen_norms:
-            norm.eval()
+        if not learning == self._mode == self.network.training:  # walking the modules is slow
+            self._mode = learning
+            self.network.train(learning)
+            for norm in self._frozen_norms:
+                norm.eval()
         self.optimiser.zero_grad()
+        if self._fused is not None:
+            return self._forward_backward_fused(self._fused, batches, learning)
         counts = torch.stack([loss_counts(batch) for batch in batches]).sum(0)
         counts = upload(counts, self.team.device)
         self.team.all_reduce([counts])
@@ -231,7 +240,7 @@ class Learner:
         for batch in batches:
             with self._select_model(learning, is_last=batch is batches[-1]) as model:
                 with torch.set_grad_enabled(learning), self._autocast():
-                    outputs = self._predict_targets(self.network, batch, model)
+                    outputs = _predict_targets(model, batch)
                 part, present = loss_sums(outputs, batch, selected=True)
                 if learning:  # The ranks' gradients are averaged, but they need to be summed.
                     torch.autograd.backward(total_loss(part, counts) * self.team.size)
@@ -242,6 +251,28 @@ class Learner:
             torch.cat([sums, counts * present, total_loss(sums, counts)[None]])
         )
         return StepLosses(tuple(values[: len(TERMS)]), tuple(values[len(TERMS) :]), loss)
+
+    def _forward_backward_fused(
+        self, fused: FusedTraining, batches: list[Batch], learning: bool
+    ) -> StepLosses:
+        assert isinstance(self.optimiser, FlatAdamW)
+        counts = np.zeros(len(TERMS))
+        for batch in batches:
+            counts += _count_targets(batch)
+        self._all_reduce(counts)
+        factors = np.array(WEIGHTS) / np.maximum(counts, 1)
+        sums = np.zeros_like(counts)
+        for batch in batches:
+            sums += compute_fused_losses(fused, batch, factors if learning else None)
+        self._all_reduce(sums)
+        if learning:
+            self.team.all_reduce([self.optimiser.grad])
+        counts *= _list_present_heads(self.network)
+        return StepLosses(tuple(sums.tolist()), tuple(counts.tolist()), float(factors @ sums))
+
+    def _all_reduce(self, values: NDArray[np.float64]) -> None:
+        if self.team.size > 1:
+            self.team.all_reduce([torch.as_tensor(values)])
 
     @contextmanager
     def _select_model(self, learning: bool, *, is_last: bool) -> Generator[nn.Module]:
@@ -259,22 +290,28 @@ class Learner:
 
     def step(self, rate: float, rows: int) -> bool:
         """Apply the gradients from `forward_backward`. Return False if they are not finite."""
-        norm = nn.utils.clip_grad_norm_(self._parameters, _MAX_GRADIENT_NORM)
-        if not bool(torch.isfinite(norm)):
-            return False
-        for group in self.optimiser.param_groups:
-            group["lr"] = rate
-        self.optimiser.step()
+        if isinstance(self.optimiser, FlatAdamW):
+            if not self.optimiser.step(rate, _MAX_GRADIENT_NORM):
+                return False
+        else:
+            norm = nn.utils.clip_grad_norm_(self._parameters, _MAX_GRADIENT_NORM)
+            if not bool(torch.isfinite(norm)):
+                return False
+            for group in self.optimiser.param_groups:
+                group["lr"] = rate
+            self.optimiser.step()
         self.rows += rows
         self._update_average(rows)
         return True
 
     def validate(self, batch: Batch) -> NDArray[np.float64]:
         """Return the averaged model's loss sums and counts in eval mode, as [2, len(TERMS)]."""
+        if self._fused is not None and self._fused_average is not None:
+            self._fused.release_buffers()
+            counts = np.array(_count_targets(batch)) * _list_present_heads(self.average)
+            return np.stack([compute_fused_losses(self._fused_average, batch), counts])
         with torch.inference_mode(), self._autocast():
-            sums, present = loss_sums(
-                self._predict_targets(self.average, batch), batch, selected=True
-            )
+            sums, present = loss_sums(_predict_targets(self.average, batch), batch, selected=True)
         counts = upload(loss_counts(batch), present.device) * present
         return torch.stack([sums, counts]).cpu().double().numpy()
 
@@ -311,14 +348,9 @@ class Learner:
                 # The fused optimizer keeps its step count on the parameter's device.
                 step = tensors[f"step/{name}"].to(parameter.device)
                 self.optimiser.state[parameter] = {"step": step} | moments
+        if isinstance(self.optimiser, FlatAdamW):
+            self.optimiser.flatten_moments()
         self.rows = rows
-
-    def _predict_targets(
-        self, network: Network, batch: Batch, wrapper: nn.Module | None = None
-    ) -> Outputs:
-        wanted = batch.policy.rows, batch.policy.actions
-        with self._kernels[network].enabled():
-            return (wrapper or network)(batch.planes, auxiliary=True, wanted=wanted)
 
     def _update_average(self, rows: int) -> None:
         half_life = min(AVERAGE_HALF_LIFE_ROWS, EARLY_HALF_LIFE_FRACTION * self.rows)
@@ -334,6 +366,15 @@ class Learner:
         if self._precision == "bfloat16":
             return torch.autocast(self.team.device.type, torch.bfloat16)
         return nullcontext()
+
+
+def _predict_targets(model: nn.Module, batch: Batch) -> Outputs:
+    return model(batch.planes, auxiliary=True, wanted=(batch.policy.rows, batch.policy.actions))
+
+
+def _list_present_heads(network: Network) -> list[bool]:
+    a = network.architecture
+    return [True, True, a.players > 2, a.owner, a.eliminations]
 
 
 def _parameters_and_buffers(network: Network) -> list[Tensor]:
