@@ -20,8 +20,9 @@ from ringrift.node.lifecycle.options import Options, parse_node_options
 from ringrift.node.lifecycle.restarts import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED
 from ringrift.node.node import Node
 from ringrift.node.runtime.allocator import release_free_memory_periodically, use_single_arena
-from ringrift.node.runtime.clock import EventLoopClock, SystemClock
+from ringrift.node.runtime.clock import EventLoopClock, MonotonicClock, SystemClock
 from ringrift.node.runtime.disk import DiskFullError
+from ringrift.node.runtime.garbage_collection import SurvivorFreezer
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
 from ringrift.node.runtime.reporting import print_error, print_warning
 from ringrift.node.runtime.variables import list_variable_warnings
@@ -45,6 +46,7 @@ def main(arguments: Sequence[str]) -> int:
     # collection scans them and blocks the event loop for 40 ms.
     gc.collect()
     gc.freeze()
+    gc.callbacks.append(SurvivorFreezer(MonotonicClock().now))
     sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
     use_single_arena()
     try:
