@@ -24,6 +24,13 @@ POLL_INTERVAL_S = 0.1
 """The polling interval for leader changes, which trigger an immediate rebuild."""
 REBUILD_TIMEOUT_S = 0.25
 """The longest time that a request waits for a rebuild."""
+IDLE_INTERVAL_S_PER_NODE = 0.06
+"""Time between rebuilds that no client requests. It limits them to about 1% of a core.
+
+Their cost grows with the number of nodes, so a cluster of up to eight is not delayed at all.
+"""
+MAX_IDLE_INTERVAL_S = 5.0
+"""Limit on that time, because events and alerts are derived from the status."""
 MAX_AGE_S = 30.0
 """Seconds that an update may be overdue before the cached status is considered stale."""
 
@@ -79,6 +86,13 @@ class ViewCache:
         built_at = self._built_at
         return built_at is not None and self.clock.now() - built_at > self.interval_s + MAX_AGE_S
 
+    async def refresh(self) -> None:
+        """Rebuild `status` for a client, if it is older than `interval_s` to save CPU time."""
+        if self._built_at is None or self._compute_idle_interval_s() <= self.interval_s:
+            return
+        if self.clock.now() - self._built_at > self.interval_s:
+            await self._request_rebuild()
+
     async def watch(self) -> None:
         """Note that a client is reading the views. After an idle period, bring them up to date."""
         if self.watch_peers is not None and await self.watch_peers() and self.status is not None:
@@ -100,7 +114,9 @@ class ViewCache:
 
     async def run(self, pulse: LoopReporter) -> None:
         pulse.ready()
-        reachability, game_stats = Reachability(self.interval_s), GameStatsCache()
+        reachability = Reachability()
+        game_stats = GameStatsCache()
+        interval_s = self.interval_s
         while True:
             started = self.clock.now()
             built, self._next_build = self._next_build, trio.Event()
@@ -108,7 +124,7 @@ class ViewCache:
             # In a large cluster, each of these three steps can take 20 ms.
             async with self.turn:
                 state = self.replica.state
-                observed = reachability.update(state, self.observe(), started)
+                observed = reachability.update(state, self.observe(), started, interval_s)
                 observed = dataclasses.replace(observed, game_stats=game_stats.summarize(state))
                 await _yield_to_delayed_tasks()
                 problems = self.problems.update(state, observed, started)
@@ -125,12 +141,19 @@ class ViewCache:
             for event in events:
                 self.publish(event)
             pulse.report({"build_ms": round(1000 * (self.clock.now() - started), 2)})
-            await self._wait_for_rebuild(observed.leader_id)
+            interval_s = self._compute_idle_interval_s()
+            await self._wait_for_rebuild(observed.leader_id, interval_s)
 
-    async def _wait_for_rebuild(self, leader: str | None) -> None:
+    def _compute_idle_interval_s(self) -> float:
+        nodes = 0 if self.status is None else len(self.status.nodes)
+        return max(self.interval_s, min(nodes * IDLE_INTERVAL_S_PER_NODE, MAX_IDLE_INTERVAL_S))
+
+    async def _wait_for_rebuild(self, leader: str | None, interval_s: float) -> None:
         """Wait until the next rebuild is due or requested, or the leader changes."""
-        due_at = self.clock.now() + self.interval_s
+        due_at = self.clock.now() + interval_s
         while self.replica.leader_id == leader and (remaining := due_at - self.clock.now()) > 0:
+            if leader is not None:
+                self.changes.confirm_leader(self.clock.wall_ms() / 1000)
             with self.clock.move_on_after(min(remaining, POLL_INTERVAL_S)):
                 await self._rebuild_requested.wait()
                 return

@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 
+import trio
 from msgspec.structs import asdict, replace
 from starlette.requests import Request
 from starlette.responses import Response
@@ -95,6 +96,7 @@ class _DetailEndpoints:
         _, observed = await self._observe()
         state = self._views.replica.state
         waiting = QueueExplainer(state, observed, RunningWork.from_state(state)).explain_pending()
+        await trio.lowlevel.checkpoint()  # In a large cluster, either step takes 10 ms or more.
         # Rows are immutable, so entries that are applied during the response cannot affect it.
         items = list_work_items(state, states, offset, limit)
         views = (build_work_view(item, observed, waiting) for item in items)

@@ -178,8 +178,9 @@ class _MonitoringEndpoints:
     def __init__(self, views: ViewCache, events: EventBus[EventView], recent: EventQuery) -> None:
         self._views, self._events, self._recent = views, events, recent
 
-    def _get_status(self) -> StatusView | None:
+    async def _get_status(self) -> StatusView | None:
         """Return the cached status, with its health marked as unknown if it is stale."""
+        await self._views.refresh()
         status = self._views.status
         if status is None or not self._views.is_stale:
             return status
@@ -206,7 +207,7 @@ class _MonitoringEndpoints:
             await self._views.watch()
         if needs_ratings:
             await self._views.watch_ratings()
-        return json_response(_require_view(self._get_status()))
+        return json_response(_require_view(await self._get_status()))
 
     async def health(self, request: Request) -> Response:
         """Return this node's health as `{"healthy": ..., "reason": ...}`.
@@ -214,7 +215,7 @@ class _MonitoringEndpoints:
         `healthy` is true, false, or null if unknown. Once the node has started, the HTTP status is
         200 even if it is unhealthy; use `/live` or `/ready` for probes.
         """
-        status = _require_view(self._get_status())
+        status = _require_view(await self._get_status())
         body = {"healthy": status.healthy, "reason": status.reason}
         return json_response(body)
 
@@ -273,7 +274,7 @@ class _MonitoringEndpoints:
     async def metrics(self, request: Request) -> Response:
         """Return metrics in the Prometheus text format. Unknown values are omitted."""
         await self._views.watch_ratings()
-        return await serve_metrics(request, self._get_status(), self._views.models)
+        return await serve_metrics(request, await self._get_status(), self._views.models)
 
 
 async def _encode_event_stream(events: EventBus[EventView]) -> AsyncIterator[bytes]:

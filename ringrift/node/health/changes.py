@@ -46,6 +46,10 @@ class StatusChangeDetector:
             return None
         return {f"p{p}": ordered[math.ceil(p * len(ordered) / 100) - 1] for p in PERCENTILES}
 
+    def confirm_leader(self, at: float) -> None:
+        """Record that the leader in the latest status was still the leader at Unix time `at`."""
+        self._leader_seen_at = at
+
     def detect(self, status: StatusView, active: Iterable[ProblemView]) -> list[AnyEvent]:
         """Return the events since the previous call. `active` is `ProblemTracker.active`."""
         events: list[AnyEvent] = []

@@ -33,18 +33,22 @@ class _Restart:
 
 
 class Reachability:
-    """Add `silent`, `unreachable` and `restarting` to observations made every `interval_s`."""
+    """Add `silent`, `unreachable` and `restarting` to periodic observations."""
 
-    def __init__(self, interval_s: float) -> None:
-        self._interval_s = interval_s
+    def __init__(self) -> None:
         self._updated_at = self._awake_since = -math.inf
         self._members: dict[str, Member] = {}
         self._timing_changed_ms: int | None = None
         self._restarts: dict[str, _Restart] = {}
 
-    def update(self, state: ClusterState, observed: Observation, now: float) -> Observation:
-        """Return `observed` with its reachability fields set. `now` is in monotonic seconds."""
-        if now - self._updated_at > self._interval_s + PAUSE_S:
+    def update(
+        self, state: ClusterState, observed: Observation, now: float, interval_s: float
+    ) -> Observation:
+        """Return `observed` with its reachability fields set.
+
+        `now` is in monotonic seconds. `interval_s` is the planned time since the previous call.
+        """
+        if now - self._updated_at > interval_s + PAUSE_S:
             self._awake_since = now
         self._updated_at = now
         silence = {

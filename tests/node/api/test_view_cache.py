@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import TypeVar
 
 import trio
+from cluster_support import Ledger, join_command
 from single_voter import open_single_voter
 from trio.testing import MockClock
 
@@ -120,4 +121,35 @@ async def test_leader_change_triggers_immediate_rebuild(autojump_clock: MockCloc
             await trio.sleep(2 * POLL_INTERVAL_S)
             assert views.status is not None
             assert views.status.leader_id == leader
+        nursery.cancel_scope.cancel()
+
+
+async def test_large_cluster_is_rebuilt_rarely_but_clients_get_a_current_status(autojump_clock):
+    clock = VirtualClock()
+    ledger = Ledger.bootstrap()
+    for number in range(50):
+        ledger.do(join_command(f"worker-{number}"))
+    replica = SimpleNamespace(state=ledger.state, leader_id="a")
+    observed_at = []
+
+    def observe() -> Observation:
+        observed_at.append(clock.now())
+        return Observation(
+            me="n", now_ms=clock.wall_ms(), uptime_s=0.0, leader_id=replica.leader_id, term=1,
+            commit_index=1, applied_index=1, applied_age_s=None, loops=(), local=SoftState(),
+            progress={}, history=FakeHistory(),
+        )  # fmt: skip
+
+    ratings = RatingTracker(replica, dict, clock, run_inline, 0.5)
+    views = ViewCache(replica, PROCESS, observe, clock, 0.5, ratings, lambda _: None)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(views.run, LoopReporter(LoopRecord(), clock, lambda: None))
+        await trio.sleep(11)
+        assert len(observed_at) == 4
+        await views.refresh()
+        assert observed_at[-1] == clock.now()
+        await trio.sleep(2.5)
+        replica.leader_id = "b"
+        await trio.sleep(1)
+        assert views.status.election_s <= 2 * POLL_INTERVAL_S
         nursery.cancel_scope.cancel()

@@ -53,6 +53,9 @@ class FakeViewCache:
         at=1.0, anchor="heuristic-2", anchor_elo=1200.0, models=(), baselines={"hex8_2p": {}}
     )
 
+    async def refresh(self) -> None:
+        pass
+
     async def watch(self) -> None:
         pass
 

@@ -36,7 +36,7 @@ class Monitor:
         self.ledger = cluster("a", "b")
         self.kinds, self.levels = set[str](), set[str | None]()
         self._heard_at: dict[str, float] = {}
-        self._reachability, self._problems = Reachability(STEP_S), ProblemTracker()
+        self._reachability, self._problems = Reachability(), ProblemTracker()
         for node in NODES:
             self.describe(node, data=data_of(node), port_offset=100)
 
@@ -75,7 +75,7 @@ class Monitor:
             self._heard_at |= {node: self.now for node in linked if node not in silent}
             heard_s = {node: self.now - at for node, at in self._heard_at.items()}
             seen = replace(base, heard_s=heard_s, uptime_s=self.now, **fields)
-            seen = self._reachability.update(state, seen, self.now)
+            seen = self._reachability.update(state, seen, self.now, STEP_S)
             problems = self._problems.update(state, seen, self.now)
             status = build_status_view(state, models, who, seen, problems)
             self.kinds.update(problem.kind for problem in problems)
