@@ -21,8 +21,10 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.processes import PYTHON, existing_cwd
 from ringrift.wire.redaction import REDACTOR
 
-POLL_INTERVAL_S = 3.0
-"""An installation is tested once it has not changed for one interval."""
+POLL_INTERVAL_S = 10.0
+"""Time between checks of an unchanged installation. It is also checked before every job."""
+SETTLE_S = 3.0
+"""A changed installation is tested once it has stayed the same for this long."""
 RETEST_INTERVAL_S = 30.0
 TEST_TIMEOUT_S = 300.0
 SELF_TEST = "ringrift.node.lifecycle.self_test"
@@ -35,7 +37,7 @@ class Fingerprint:
 
     def __init__(self, package: Path, site_packages: Path) -> None:
         self._package, self._site_packages = package, site_packages
-        self._hashes: dict[Path, tuple[tuple[int, ...], bytes]] = {}
+        self._hashes: dict[str, tuple[tuple[int, ...], bytes]] = {}
 
     @staticmethod
     def from_current_process() -> "Fingerprint":
@@ -53,18 +55,19 @@ class Fingerprint:
             for name in sorted(names):
                 if name.endswith(".py") and not name.startswith("."):
                     with suppress(OSError):
-                        digest.update(self._hash(Path(directory, name)))
+                        digest.update(self._hash(f"{directory}{os.sep}{name}"))
         with suppress(OSError), os.scandir(self._site_packages) as entries:
             for name in sorted(entry.name for entry in entries):
                 if name.startswith(LIBRARIES):
                     digest.update(os.fsencode(name))
         return digest.hexdigest()
 
-    def _hash(self, path: Path) -> bytes:
-        status = path.stat()
+    def _hash(self, path: str) -> bytes:
+        status = os.stat(path)  # noqa: PTH116 - creating a Path costs more than the system call
         version = (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         if path not in self._hashes or self._hashes[path][0] != version:
-            self._hashes[path] = version, hashlib.sha256(bytes(path) + path.read_bytes()).digest()
+            contents = os.fsencode(path) + Path(path).read_bytes()
+            self._hashes[path] = version, hashlib.sha256(contents).digest()
         return self._hashes[path][1]
 
 
@@ -156,13 +159,13 @@ class InstallationMonitor:
                     reporter.report(reason="unchanged")
                 else:
                     fault.report(reporter)
-                await self._clock.sleep(POLL_INTERVAL_S)
+                await self._clock.sleep(POLL_INTERVAL_S if fault is None else SETTLE_S)
 
     async def _test_changes(self) -> None:
         retest_at = 0.0
         while True:
             candidate = self._installed
-            await self._clock.sleep(POLL_INTERVAL_S)
+            await self._clock.sleep(SETTLE_S)
             if self.fault is None or self.upgrade_ready:
                 continue
             await self.check()
