@@ -170,7 +170,8 @@ class LogService:
                 if level == "debug" and event.node == self._me:
                     level = "info"  # This node's own work is not routine in its log.
                 number = logging.getLevelNamesMapping()[level.upper()]
-                event_log.log(number, event.text, type=event.name)
+                if event_log.isEnabledFor(number):  # Most events of a large cluster are not.
+                    event_log.log(number, event.text, type=event.name)
                 reporter.report({"dropped": events.dropped})
 
 

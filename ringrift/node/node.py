@@ -427,7 +427,7 @@ class Node:
             decide=lambda: controller.decide(self.local.build_control_context()),
             propose=self.propose,
             is_leader=self.local.is_leader,
-            wakeup=self.runner.subscribe() if controller.reactive else Wakeup(),
+            wakeup=self.runner.subscribe(self.local.is_leader) if controller.reactive else Wakeup(),
             clock=self.clock,
             circuits=self.base.circuits,
             interval_s=controller.interval_s,

@@ -1,5 +1,6 @@
 """Run the Raft replica, and wake the loops that wait for state changes."""
 
+from collections.abc import Callable
 from contextlib import suppress
 
 import structlog
@@ -37,17 +38,18 @@ class ReplicaRunner:
 
     def __init__(self, replica: Voter | Observer, clock: Clock, exit_request: ExitRequest) -> None:
         self._replica, self._clock, self._exit = replica, clock, exit_request
-        self._subscribers: list[Wakeup] = []
+        self._subscribers: list[tuple[Wakeup, Callable[[], bool]]] = []
         self.applied_at: float | None = None
         self.loops = [
             Loop("replica", self._run_replica, REPORT_INTERVAL_S, essential=True),
             Loop("feed", self._follow_log),
         ]
 
-    def subscribe(self) -> Wakeup:
-        """Return a signal that is set after every state change."""
-        self._subscribers.append(Wakeup())
-        return self._subscribers[-1]
+    def subscribe(self, only_if: Callable[[], bool] = lambda: True) -> Wakeup:
+        """Return a signal that is set after every state change, while `only_if()` holds."""
+        wakeup = Wakeup()
+        self._subscribers.append((wakeup, only_if))
+        return wakeup
 
     async def _run_replica(self, reporter: LoopReporter) -> None:
         try:
@@ -90,18 +92,21 @@ class ReplicaRunner:
 
     async def _follow_log(self, reporter: LoopReporter) -> None:
         reporter.ready("following the log")
+        cursor = self._replica.feed(self._replica.applied_index)
         while True:
             try:
-                async for applied in self._replica.feed(self._replica.applied_index):
-                    self._notify(reporter, applied.index)
-                    for event in applied.events:
-                        if isinstance(event, StateRepaired):
-                            log.warning(event.summary())
+                batch = await cursor.next_batch()
             except FeedBehindError:  # The state was replaced by a snapshot.
-                self._notify(reporter, self._replica.applied_index)
+                cursor = self._replica.feed(self._replica.applied_index)
+                batch = []
+            self._notify(reporter, cursor.index)
+            for event in (event for applied in batch for event in applied.events):
+                if isinstance(event, StateRepaired):
+                    log.warning(event.summary())
 
     def _notify(self, reporter: LoopReporter, index: int) -> None:
         self.applied_at = self._clock.now()
-        for wakeup in self._subscribers:
-            wakeup.notify()
+        for wakeup, only_if in self._subscribers:
+            if only_if():
+                wakeup.notify()
         reporter.report({"index": index})

@@ -7,7 +7,7 @@ background loop, are stored without an index.
 
 import sqlite3
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -19,7 +19,7 @@ import structlog
 import trio
 
 from ringrift.node.data import attempts
-from ringrift.node.raft.replica import FeedBehindError, Replica
+from ringrift.node.raft.replica import EntryCursor, FeedBehindError, Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.reporting import EventBus
@@ -465,32 +465,39 @@ class Recorder:
             await self.execute(lambda: self.history.backfill(shards, oldest))
             await self._follow(self.replica.feed(oldest), reporter)
 
-    async def _follow(self, feed: AsyncIterator[Applied], reporter: LoopReporter) -> None:
-        async for applied in feed:
-            await self._record(applied)
+    async def _follow(self, feed: EntryCursor, reporter: LoopReporter) -> None:
+        while True:
+            batch = await feed.next_batch()
+            # An index is saved with the next event. Replaying an entry without events is harmless.
+            if eventful := [applied for applied in batch if applied.events]:
+                await self._record(eventful)
             reporter.report(
                 {
-                    "index": applied.index,
+                    "index": batch[-1].index,
                     "events": self.recorded.published,
                     "watchers": self.recorded.readers,
                     "dropped": self.recorded.dropped,
                 }
             )
 
-    async def _record(self, applied: Applied) -> None:
-        if not applied.events:
-            return  # The index is saved with the next event. Replaying this entry is harmless.
+    async def _record(self, batch: list[Applied]) -> None:
+        """Store the events of several entries in one transaction, and publish them."""
+        times_ms = {applied.index: applied.at_ms for applied in batch}
         async with self._publish_lock:
-            events = await self.execute(lambda: self.history.record([applied]))
-            is_new = applied.index > self._published
-            self._published = max(self._published, applied.index if events else 0)
-            for event in events:
-                if is_new:
+            published = self._published
+            for event in await self.execute(lambda: self.history.record(batch)):
+                assert event.index is not None, event
+                if event.index > published:
+                    self._published = event.index
                     self.recorded.publish(event)
                 for config in (event.config, None):
-                    self._last_at_ms[event.name, config] = applied.at_ms
+                    self._last_at_ms[event.name, config] = times_ms[event.index]
                 if event.name == PROMOTED:
-                    self._count_promotion(str(event.fields["model"]), applied.at_ms)
+                    self._count_promotion(str(event.fields["model"]), times_ms[event.index])
+        for applied in batch:
+            self._update_statistics(applied)
+
+    def _update_statistics(self, applied: Applied) -> None:
         for event in applied.events:
             if isinstance(event, ShardRegistered):
                 self._count_games(event.config, applied.at_ms, event.games)

@@ -1,6 +1,6 @@
 """Stream committed entries to observers, and keep an observer subscribed to a source.
 
-Subscribers share the cost of encoding. They wake on a common tick, at least 1 ms per subscriber
+Subscribers share the cost of encoding. They wake on a common tick, at least 1 ms per node
 apart, so most are at the same index and receive the same frame. They also share one encoded
 snapshot. A slow observer retains only its position in the log.
 """
@@ -30,7 +30,11 @@ MAX_BATCH_BYTES = 256 * 1024
 HEARTBEAT_INTERVAL_S = 1.0
 """The longest interval between messages to an observer."""
 TICK_INTERVAL_PER_OBSERVER_S = 0.001
-"""Scaling the tick interval keeps the total message rate independent of the observer count."""
+"""Scaling the tick interval keeps the cluster's message rate independent of its size.
+
+The observers of every voter count, because a larger cluster also commits more entries, and an
+observer spends more on receiving a message than on applying an entry.
+"""
 SNAPSHOT_IDLE_TIMEOUT_S = 30.0
 """Discard a shared snapshot that has not been read for this long."""
 
@@ -138,7 +142,12 @@ class LogStream:
             if header != previous or self.replica.applied_index != index:
                 previous, index = header, self.replica.applied_index
                 self._tick.unpark_all()
-                await self._clock.sleep(TICK_INTERVAL_PER_OBSERVER_S * len(self._subscribers))
+                await self._clock.sleep(TICK_INTERVAL_PER_OBSERVER_S * self._count_observers())
+
+    def _count_observers(self) -> int:
+        state = self.replica.state
+        nodes = sum(1 for _ in state.members.nodes())
+        return max(len(self._subscribers), nodes - len(state.voters))
 
     # State shared by subscribers.
 

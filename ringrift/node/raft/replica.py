@@ -237,6 +237,10 @@ class EntryWindow:
             raise ReplicaStoppedError("The log stream ended because the replica has stopped.")
 
 
+MAX_BATCH_ENTRIES = 32
+"""Entries that `next_batch` returns at most, so that their events fit a subscriber's buffer."""
+
+
 class EntryCursor:
     """An async iterator over applied entries, in log order."""
 
@@ -252,6 +256,12 @@ class EntryCursor:
         await trio.lowlevel.checkpoint()
         await self._window.wait_for_entries(self.index)
         return self.read(1, 1)[0]
+
+    async def next_batch(self) -> list[Applied]:
+        """Wait for an entry, and return it with those that follow it. Raises as iteration does."""
+        await trio.lowlevel.checkpoint()
+        await self._window.wait_for_entries(self.index)
+        return self.read(MAX_BATCH_ENTRIES, MAX_WINDOW_BYTES)
 
     async def wait_for_entries(self) -> None:
         """Wait for an unread entry without advancing the cursor. Raises ReplicaStoppedError."""

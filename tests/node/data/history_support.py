@@ -1,6 +1,7 @@
 """A fake Raft log feed for history tests."""
 
 from collections.abc import AsyncIterator, Callable
+from types import SimpleNamespace
 from typing import TypeVar
 
 import trio
@@ -19,14 +20,26 @@ async def run_inline(function: Callable[[], T]) -> T:
     return function()
 
 
-class ShardFeed:
+class FakeLog:
+    """A replica whose cursors return the entries of `entries` one at a time."""
+
+    def feed(self, after_index):
+        entries = self.entries(after_index)
+
+        async def next_batch():
+            return [await anext(entries)]
+
+        return SimpleNamespace(next_batch=next_batch)
+
+
+class ShardFeed(FakeLog):
     """A log feed that registers a shard of 32 games at each of the given times."""
 
     def __init__(self, clock: VirtualClock, *seconds: float) -> None:
         self._clock = clock
         self._seconds = seconds
 
-    async def feed(self, after_index: int) -> AsyncIterator[Applied]:
+    async def entries(self, after_index: int) -> AsyncIterator[Applied]:
         for index, second in enumerate(self._seconds, start=1):
             if index <= after_index:
                 continue

@@ -3,6 +3,7 @@
 import sqlite3
 from collections.abc import AsyncIterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,12 +11,13 @@ import trio
 from trio.testing import MockClock
 
 from ringrift.node.data.history import MIN_RATE_SPAN_MS, History, Recorder, open_history
+from ringrift.node.raft.replica import EntryCursor, EntryWindow
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.results import Applied, Done
 from ringrift.wire.events import ModelPromoted
 from ringrift.wire.raft import Entry
-from tests.node.data.history_support import CONFIG, ShardFeed, run_inline
+from tests.node.data.history_support import CONFIG, FakeLog, ShardFeed, run_inline
 from tests.node.virtual_clock import VirtualClock
 
 
@@ -102,8 +104,8 @@ async def test_promotion_times_are_recorded(autojump_clock: MockClock, tmp_path:
     """The times stay the same after a restart that replays the last entries."""
     clock, path = VirtualClock(), tmp_path / "history.sqlite"
 
-    class Log:
-        async def feed(self, after_index: int) -> AsyncIterator[Applied]:
+    class Log(FakeLog):
+        async def entries(self, after_index: int) -> AsyncIterator[Applied]:
             for index, model in enumerate("aba", start=1):
                 event = ModelPromoted(config=CONFIG, model=model, reason="it won")
                 yield Applied(
@@ -118,3 +120,24 @@ async def test_promotion_times_are_recorded(autojump_clock: MockClock, tmp_path:
             await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
         assert recorder.promoted == {"a": (100, 300), "b": (200,)}
         recorder.history.close()
+
+
+async def test_pending_entries_are_recorded_together_and_published_once(autojump_clock, tmp_path):
+    clock = VirtualClock()
+    window = EntryWindow(0)
+    for index in range(1, 11):
+        events = [ModelPromoted(config=CONFIG, model=f"{index}{it}", reason="won") for it in "ab"]
+        entry = Entry(index, 1, 100 * index, 1, index, b"")
+        window.add(Applied(entry, index, Done(""), tuple(events[: index % 3])))
+    log = SimpleNamespace(feed=lambda after_index: EntryCursor(window, after_index))
+    history = History(tmp_path / "history.sqlite")
+    transactions = []
+    record = history.record
+    history.record = lambda entries: transactions.append(entries) or record(entries)
+    recorder = Recorder(history, log, EventBus(1), EventBus(99), run_inline, clock)
+    with trio.move_on_after(1):
+        await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
+    history.close()
+    assert len(transactions) == 1
+    assert recorder.recorded.published == len(recorder.promoted) == 10
+    assert recorder.promoted["5b"] == (500,)
