@@ -131,7 +131,10 @@ class ReplicaScan:
         members = {row.id for row in self.state.members.nodes()}
         durable = self.placement.durable - self.unreachable
         min_replicas = max(MIN_REPLICAS, self.placement.replication_factor)
-        for sha256, kind, holders in files:
+        for file in files:
+            sha256 = file.sha256
+            kind = file.kind
+            holders = file.holders
             self.files[kind] += 1
             # Nearly every file is fully replicated and changes nothing below, so skip it quickly.
             if (

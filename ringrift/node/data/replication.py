@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import islice
 
 import trio
 
@@ -24,12 +25,14 @@ from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.commands import Command, ReportFiles
-from ringrift.node.state.files import NeededFile
 from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import Advice, FixStep, MetricValue, ReplicasView
 
-MIN_SCAN_INTERVAL_S, MAX_SCAN_INTERVAL_S = 5.0, 30.0
+MIN_SCAN_INTERVAL_S = 5.0
+MAX_SCAN_INTERVAL_S = 30.0
+SCAN_INTERVAL_S_PER_FILE = 0.0005
+"""Time between scans that find nothing to transfer. It limits them to about 1% of a core."""
 FILES_PER_CHECKPOINT = 250
 """The number of files to scan before yielding to the event loop."""
 MAX_TRANSFERS_PER_ROUND = 32
@@ -80,7 +83,7 @@ class Replication:
     bytes_per_s: float
     wakeup: Wakeup
     unconfirmed: Callable[[], Mapping[str, float]] = dict[str, float]
-    needed: frozenset[str] = frozenset()
+    needed: AbstractSet[str] = frozenset()
     obsolete: frozenset[str] = frozenset()
     sole_copies: dict[str, int] = field(default_factory=dict[str, int])
     drained: frozenset[str] | None = None
@@ -94,7 +97,7 @@ class Replication:
 
     def retention_policy(self, in_use: Iterable[str], spare_bytes: int) -> RetentionPolicy:
         """Return a policy that keeps needed and `in_use` files, plus `spare_bytes` of extras."""
-        return RetentionPolicy(self.needed.union(in_use), self.obsolete, spare_bytes)
+        return RetentionPolicy(self.needed | set(in_use), self.obsolete, spare_bytes)
 
     async def run(self, reporter: LoopReporter) -> None:
         """Scan for missing replicas, transfer files and report local changes until cancelled."""
@@ -116,8 +119,11 @@ class Replication:
                 self._error = ""
                 await self._push(scan)
                 await self._report_files(await self._fetch(scan.fetch), [])
-            await self.clock.sleep(MIN_SCAN_INTERVAL_S)
-            if not self._waiting_since and not unconfirmed:
+            is_waiting = bool(self._waiting_since or unconfirmed)
+            is_busy = is_waiting or bool(scan.fetch or scan.push)
+            idle_s = 0.0 if is_busy else scan.files.total() * SCAN_INTERVAL_S_PER_FILE
+            await self.clock.sleep(max(MIN_SCAN_INTERVAL_S, idle_s))
+            if not is_waiting:
                 await self.wakeup.wait(MAX_SCAN_INTERVAL_S)
 
     async def _scan(self) -> ReplicaScan:
@@ -130,20 +136,23 @@ class Replication:
         ]
         # Read optimizer states before the scan, so that any added during it are not obsolete.
         optimizer_states = {model.provenance.state for model in state.models.rows.values()}
-        # List files after finding the idle nodes, so that their last results are included.
-        files: list[NeededFile] = []
-        for file in state.needed_files():
-            files.append(file)
-            if len(files) % FILES_PER_CHECKPOINT == 0:
-                await trio.lowlevel.checkpoint()
         local = await self.blocking(self.store.hashes)
         placement = ReplicaPlacement.from_state(state, unreachable, self.full())
         scan = ReplicaScan(state, self.me, local, unreachable, placement)
-        for start in range(0, len(files), FILES_PER_CHECKPOINT):
-            scan.add_files(files[start : start + FILES_PER_CHECKPOINT])
+        # Unlike a set, a dict of strings is not visited by the garbage collector.
+        needed: dict[str, None] = {}
+        stored: list[str] = []
+        # List files after finding the idle nodes, so that their last results are included.
+        files = state.needed_files()
+        while batch := list(islice(files, FILES_PER_CHECKPOINT)):
+            scan.add_files(batch)
+            needed |= dict.fromkeys(file.sha256 for file in batch)
+            stored += [file.sha256 for file in batch if file.sha256 in local]
             await trio.lowlevel.checkpoint()
-        self.needed = frozenset(file.sha256 for file in files)
-        self.obsolete = frozenset(filter(None, optimizer_states)) - self.needed
+        self.needed = needed.keys()
+        self.obsolete = frozenset(
+            sha256 for sha256 in optimizer_states if sha256 and sha256 not in needed
+        )
         if state.charter.current.format >= REPLICA_TRACKING:
             self.sole_copies = dict(scan.sole_copies)
             self.drained = frozenset(
@@ -151,7 +160,7 @@ class Replication:
                 for node in idle
                 if not scan.sole_copies[node] or not placement.eligible.keys() - {node}
             )
-        await self._verify_next_file([file.sha256 for file in files if file.sha256 in local])
+        await self._verify_next_file(stored)
         return scan
 
     async def _verify_next_file(self, files: list[str]) -> None:

@@ -1,6 +1,7 @@
 """Report configurations that have plateaued or whose games are of low quality. Performs no I/O."""
 
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import Final
 
 import msgspec
@@ -33,14 +34,15 @@ def _detect_plateau(
     champion = state.models.rows.get(state.configs.rows[config].champion or "")
     if champion is None:
         return
+    newest = state.models.newest_with_verdict(config, "rejected")
     rejected = [
         model
-        for model in state.models.with_verdict(config, "rejected")
+        for model in takewhile(lambda model: model.generation > champion.generation, newest)
         if model.verdict is not None
         and model.verdict.against == champion.sha256
         and find_track(state, model) == find_track(state, champion)
     ]
-    age_s = observed.age_s(rejected[0].at_ms) if rejected else None
+    age_s = observed.age_s(rejected[-1].at_ms) if rejected else None
     if age_s is not None and age_s >= PLATEAU_S and len(rejected) >= PLATEAU_REJECTIONS:
         step, remedy = _suggest_plateau_fix(observed.shares, config)
         yield ProblemView(

@@ -7,7 +7,7 @@ longer. This module collects the inputs for the formula in `train.feedback.share
 import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -40,6 +40,10 @@ MAX_FRESH_CLAIMS: Final = 1_000
 
 So many items take milliseconds to visit, and each one hardly changes the sum.
 """
+MAX_FRESH_MODELS: Final = 1_000
+"""With more models, architectures are summarized one call after the shares are refreshed."""
+MAX_TIMED_ITEMS: Final = 500
+"""Finished items per configuration from which the time per game is estimated."""
 MAX_RECENT_SHARDS: Final = 1_000
 """Recent shards per configuration beyond which those with nearly the same time are merged."""
 MAX_SHARDS_PER_UPDATE: Final = 100
@@ -83,6 +87,7 @@ class ShareAllocator:
         self._played, self._effects = RecentGames(), EffectTracker()
         self._computed_ms, self._shares = -REFRESH_INTERVAL_MS, NO_SHARES
         self._rated_at = -math.inf
+        self._are_architectures_due = False
 
     def compute(
         self,
@@ -108,13 +113,22 @@ class ShareAllocator:
             or set(self._shares.views) != set(active)
             or (rated is not None and rated.at - self._rated_at > STALE_RATINGS_S)
         )
-        # In a large cluster, doing both steps in one call would block the event loop.
-        if not is_due or state.work.live_count <= MAX_FRESH_CLAIMS:
+        # In a large cluster, doing several of these steps in one call would block the event loop.
+        is_small = (
+            state.work.live_count <= MAX_FRESH_CLAIMS and len(state.models.rows) <= MAX_FRESH_MODELS
+        )
+        if is_small or not (is_due or self._are_architectures_due):
             self._played.update(state, active, now_ms, self._shares.seconds_per_game)
         if is_due:
             self._computed_ms = now_ms
             self._rated_at = -math.inf if rated is None else rated.at
             self._shares = self._refresh(state, settings, active, rated, now_ms)
+            self._are_architectures_due = True
+        if self._are_architectures_due and (is_small or not is_due):
+            seconds = self._shares.seconds_per_game
+            summary = summarize_architectures(state, active, _index_ratings(rated), seconds)
+            self._shares = replace(self._shares, architectures=summary)
+            self._are_architectures_due = False
         return self._shares
 
     def _refresh(
@@ -126,7 +140,7 @@ class ShareAllocator:
         now_ms: int,
     ) -> Shares:
         models = rated.models if rated else ()
-        ratings = {model.sha256: model.rating for model in models}
+        ratings = _index_ratings(rated)
         seconds = _estimate_seconds_per_game(state, active)
         required = {
             config: compute_required_new_samples(state, config, settings) for config in active
@@ -155,11 +169,15 @@ class ShareAllocator:
             seconds_per_game=seconds,
             loops=self._effects.add_durations(loops, now_ms),
             failed_games=_count_failed_games(state, active, now_ms - HOUR_MS),
-            architectures=summarize_architectures(state, active, ratings, seconds),
+            architectures=self._shares.architectures,
             required_samples=required,
             quality=quality,
             settings=settings,
         )
+
+
+def _index_ratings(rated: ModelsView | None) -> dict[str, RatingView]:
+    return {} if rated is None else {model.sha256: model.rating for model in rated.models}
 
 
 class _ShardGroup(NamedTuple):
@@ -280,13 +298,15 @@ def _count_failed_games(
 def _estimate_seconds_per_game(state: ClusterState, configs: Iterable[str]) -> dict[str, float]:
     """Estimate the slot time per game from the completed self-play items in the state.
 
-    Only items since the last change of search budget count.
+    Only recent items with the latest search budget count.
     """
     estimates: dict[str, float] = {}
     for config in configs:
+        finished = islice(state.work.finished("selfplay", config), MAX_TIMED_ITEMS)
+        completed = [item for item in finished if item.state == "completed"]
         milliseconds = games = 0
         newest = None
-        for item in state.work.select("completed", "selfplay", config):
+        for item in sorted(completed, key=lambda item: item.id):
             if item.outcome is not None and item.claim is not None and item.ended_at_ms is not None:
                 work = item.payload
                 assert isinstance(work, SelfplayWork), work

@@ -63,10 +63,11 @@ class TimeoutTracker(dict[Key, float]):
 
         New keys start their timer at `now`. Keys missing from `timeouts_s` are discarded.
         """
-        seen = {key: self.get(key, now) for key in timeouts_s}
-        self.clear()
-        self.update(seen)
-        return [key for key, since in seen.items() if now - since >= timeouts_s[key]]
+        for key in self.keys() - timeouts_s.keys():
+            del self[key]
+        return [
+            key for key, limit in timeouts_s.items() if now - self.setdefault(key, now) >= limit
+        ]
 
 
 MAX_CLAIMS_PER_SCAN = 2_000

@@ -11,6 +11,7 @@ Long before a model is removed, its row is compacted: see `evidence.py`.
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice, takewhile
 
 from msgspec import UNSET
 
@@ -26,6 +27,7 @@ from ringrift.node.state.commands import (
     ScheduleRetirement,
 )
 from ringrift.node.state.formats import REPLICA_TRACKING, SAFE_OPERATIONS
+from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork
 
@@ -91,28 +93,30 @@ def _retire_shards(
     state: ClusterState, config: str, settings: PipelineSettings, cutoff_ms: int
 ) -> list[Command]:
     """Retire shards whose grace period began by `cutoff_ms`, and keep the schedule current."""
-    rows = state.shards.rows
-    indexed = state.shards.by_age(config, archive=False)
     samples = int(RESERVE * compute_training_window(state, config, settings))
     window = state.shards.newest(config, samples, archive=False)
-    outside = indexed[: len(indexed) - len(window)]
+    outside = state.shards.count(config, archive=False) - len(window)
+
+    def iter_outside() -> Iterator[Shard]:
+        return islice(state.shards.oldest_first(config, archive=False), outside)
 
     scheduled = state.configs.rows[config].retirement
     through = 0 if scheduled is UNSET else scheduled.through
     window_grew = bool(window) and window[0].index <= through
-    finished = not outside or rows[outside[0]].index > through
+    finished = not outside or next(iter_outside()).index > through
     if (window_grew or finished) and state.charter.current.format >= SAFE_OPERATIONS:
-        wanted = rows[outside[-1]].index if len(outside) >= MIN_RETIRED_SHARDS else 0
+        before_window = islice(state.shards.newest_first(config, archive=False), len(window), None)
+        wanted = next(before_window).index if outside >= MIN_RETIRED_SHARDS else 0
         if wanted != through:
             return [ScheduleRetirement(config=config, through=wanted)]
 
-    excess = len(rows) - MAX_INDEXED_SHARDS
+    excess = len(state.shards.rows) - MAX_INDEXED_SHARDS
     if scheduled is not UNSET and scheduled.since_ms <= cutoff_ms:
-        due = [sha256 for sha256 in outside if rows[sha256].index <= through]
+        due = takewhile(lambda shard: shard.index <= through, iter_outside())
     elif state.full:
-        due = outside[:MAX_SHARDS_PER_COMMAND]
-    elif min(excess, len(outside)) >= MIN_RETIRED_SHARDS:
-        due = outside[:excess]
+        due = islice(iter_outside(), MAX_SHARDS_PER_COMMAND)
+    elif min(excess, outside) >= MIN_RETIRED_SHARDS:
+        due = islice(iter_outside(), excess)
     else:
         return []
     in_use = {
@@ -121,7 +125,7 @@ def _retire_shards(
         if isinstance(item.payload, TrainingWork)
         for sha256 in item.payload.shards
     }
-    unused = [sha256 for sha256 in due if sha256 not in in_use]
+    unused = [shard.facts.sha256 for shard in due if shard.facts.sha256 not in in_use]
     return [
         RetireShards(config=config, shards=batch)
         for batch in batch_hashes(unused, MAX_RETIRED_SHARDS)
@@ -135,9 +139,12 @@ def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
     Transferred models are kept, because they record where their descendants came from. So are
     their sources, with which `seeding` compares newer champions.
     """
-    models, share = state.models.for_config(config), MAX_KEPT_MODELS // len(state.configs.rows)
     # Adding a configuration lowers every model quota, but that alone must not delete models.
-    if len(models) <= share or len(state.models.rows) <= MAX_KEPT_MODELS:
+    if len(state.models.rows) <= MAX_KEPT_MODELS:
+        return []
+    models = state.models.for_config(config)
+    share = MAX_KEPT_MODELS // len(state.configs.rows)
+    if len(models) <= share:
         return []
     older = [
         model

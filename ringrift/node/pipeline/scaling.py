@@ -23,8 +23,12 @@ MAX_SCALE: Final = 64
 MAX_WINDOW_START: Final = 250_000
 """KataGo's initial window, which was tuned for dozens of GPUs."""
 SCALE_PER_SEARCH_DOUBLING: Final = 8
-MIN_SPAN_S, MAX_SPAN_S, MAX_SHARDS = 60, 600, 1_000
-"""The recent shards from which throughput is measured."""
+MIN_SPAN_S: Final = 60
+MAX_SPAN_S: Final = 600
+"""The period over which throughput is measured."""
+MAX_SAMPLED_SHARDS: Final = 128
+"""Shards of that period that are read. More would not change a result that is a power of two."""
+MAX_SKIPPED_IMPORTS: Final = 1_000
 _WIDTHS: Final[dict[Preset | None, int]] = {
     "v2": 96,
     "v3": 192,
@@ -44,15 +48,18 @@ def measure_scale(state: ClusterState, config: str, settings: PipelineSettings) 
     """Return the throughput as a multiple of the base rate, rounded down to a power of two."""
     if not _is_enabled(state, settings):
         return 1
-    newest_ms, span_s, simulations, latest = None, 0.0, 0.0, 0.0
-    for shard in islice(state.shards.newest_first(config, archive=False), MAX_SHARDS):
+    recent = islice(state.shards.newest_first(config, archive=False), MAX_SKIPPED_IMPORTS)
+    newest = next((shard for shard in recent if shard.item), None)
+    if newest is None:
+        return 1
+    sample, step = state.shards.sample_before(newest, 1000 * MAX_SPAN_S, MAX_SAMPLED_SHARDS)
+    span_s = simulations = latest = 0.0
+    for shard in sample:
         if not shard.item:
             continue  # imported
-        newest_ms = shard.at_ms if newest_ms is None else newest_ms
         # A shard's games were played before it was registered, so the oldest shard does not count.
-        span_s, simulations = (newest_ms - shard.at_ms) / 1000, simulations + latest
-        if span_s >= MAX_SPAN_S:
-            break
+        span_s = (newest.at_ms - shard.at_ms) / 1000
+        simulations += step * latest
         quality = shard.facts.quality
         latest = shard.facts.full_rows * (0 if quality is UNSET else quality.simulations or 0)
     if span_s < MIN_SPAN_S:

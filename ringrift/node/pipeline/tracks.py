@@ -7,6 +7,7 @@
 All tracks compete for the same champion title. Before state format 13 there is only the main track.
 """
 
+import heapq
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from typing import Final
@@ -55,9 +56,13 @@ def find_track(state: ClusterState, model: Model) -> str:
 
 def iter_track(state: ClusterState, config: str, track: str) -> Iterator[Model]:
     """Iterate lazily over a track's models, newest first."""
-    if not any(find_track(state, model) == track for model in state.models.list_examples(config)):
-        return iter(())  # A new track need not search through all models.
-    models = state.models.newest_first(config)
+    examples = state.models.list_examples(config)
+    recorded = {model.track for model in examples if find_track(state, model) == track}
+    models = heapq.merge(
+        *(state.models.newest_of_track(config, name) for name in recorded),
+        key=lambda model: (model.generation, model.sha256),
+        reverse=True,
+    )
     return (model for model in models if find_track(state, model) == track)
 
 

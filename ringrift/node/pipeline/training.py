@@ -68,10 +68,8 @@ MIN_GPU_STEPS = 1_000
 With few new samples, a GPU has time to spare, and a model learns more from many small steps.
 """
 MAX_JOBS_PER_ROUND = 3
-"""Maximum number of training jobs queued per scheduling round.
-
-Each job lists up to 1,500 shards, so the limit keeps the event loop responsive.
-"""
+MAX_SHARDS_PER_ROUND = 500
+"""A round ends once its jobs list this many shards. Planning takes about 15 ms per 1,000."""
 
 
 def schedule_training(
@@ -103,7 +101,15 @@ def schedule_training(
             track=track,
         )
     )
-    return list(islice(due, MAX_JOBS_PER_ROUND))
+    jobs: list[Command] = []
+    shards = 0
+    for job in islice(due, MAX_JOBS_PER_ROUND):
+        assert isinstance(job.payload, TrainingWork), job
+        jobs.append(job)
+        shards += len(job.payload.shards)
+        if shards >= MAX_SHARDS_PER_ROUND:
+            break
+    return jobs
 
 
 def count_required_slots(kind: Kind, slots: int) -> int:
@@ -322,9 +328,11 @@ def _select_window(
     that is short of memory leaves them out before any self-play game. A job that fine-tunes `seed`
     skips the games of earlier models, unless there are no others.
     """
+    reachable = {row.id for row in state.members.nodes()} - unreachable
 
     def is_reachable(shard: Shard) -> bool:
-        return state.has_reachable_holder(shard.holders, unreachable)
+        holders = shard.holders
+        return not reachable.isdisjoint(holders) or state.has_reachable_holder(holders, unreachable)
 
     samples = compute_training_window(state, config, settings)
     selfplay = state.shards.newest(config, samples, is_reachable, archive=False)

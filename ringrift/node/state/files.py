@@ -4,10 +4,11 @@ These are the indexed shards, the models used for self-play, matches or rollback
 states that training may resume from, and the evidence files. All other files can be deleted.
 """
 
-from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
-from typing import Literal, NamedTuple
+from typing import Literal
+
+import msgspec
 
 from ringrift.node.state.formats import GPU_MODELS, LEARNING_CONTROLS
 from ringrift.node.state.models import ConfigRow, Model, is_trusted
@@ -21,7 +22,7 @@ RATING_OPPONENTS = 8
 """Former champions kept per configuration for rating matches, unless their files are gone."""
 
 
-class NeededFile(NamedTuple):
+class NeededFile(msgspec.Struct, frozen=True, gc=False):
     """A required file and the nodes that have reported holding it."""
 
     sha256: str
@@ -39,7 +40,7 @@ def iter_needed_files(tables: Tables) -> Iterator[NeededFile]:
             yield NeededFile(model.provenance.state, "optimiser", model.state_holders)
     for file in list(tables.models.evidence_files.values()):
         yield NeededFile(file.sha256, "evidence", file.copies)
-    for shard in list(tables.shards.rows.values()):
+    for shard in tuple(tables.shards.rows.values()):
         yield NeededFile(shard.facts.sha256, "shard", shard.holders)
 
 
@@ -48,7 +49,8 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
     weights: dict[str, None] = {}
     resumable: dict[str, None] = {}
     for name, row in tables.configs.rows.items():
-        champions = tables.models.with_verdict(name, "promoted")
+        promoted = tables.models.newest_with_verdict(name, "promoted")
+        champions = list(islice(promoted, 1 + RATING_OPPONENTS))[::-1]
         undecided = tables.models.with_verdict(name, None)
         spare = _list_spare_parents(tables, row) or tables.models.for_config(name)[-SPARE_PARENTS:]
         kept = [*undecided, *spare, *champions[-1:]]
@@ -82,14 +84,15 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
 
 def _list_spare_parents(tables: Tables, row: ConfigRow) -> list[Model]:
     """Return the newest trusted models of each track, so that a paused track can continue."""
-    newest = (m for m in tables.models.newest_first(row.name) if is_trusted(m, row.champion))
+
+    def take_trusted(newest: Iterator[Model]) -> list[Model]:
+        return list(islice((m for m in newest if is_trusted(m, row.champion)), SPARE_PARENTS))
+
     if tables.charter.current.format < GPU_MODELS:
-        return list(islice(newest, SPARE_PARENTS))
-    tracks, spare, counts = len(tables.models.list_tracks(row.name)), list[Model](), Counter[str]()
-    for model in newest:
-        counts[model.track] += 1
-        if counts[model.track] <= SPARE_PARENTS:
-            spare.append(model)
-            if len(spare) == tracks * SPARE_PARENTS:
-                break
-    return spare
+        return take_trusted(tables.models.newest_first(row.name))
+    spare = [
+        model
+        for track in tables.models.list_tracks(row.name)
+        for model in take_trusted(tables.models.newest_of_track(row.name, track))
+    ]
+    return sorted(spare, key=lambda model: (model.generation, model.sha256), reverse=True)

@@ -274,12 +274,12 @@ class Models:
         self._by_verdict: dict[tuple[str, Decision | None], list[tuple[int, str]]] = {}
         self._imported: dict[str, list[tuple[int, str]]] = {}
         self._by_optimizer_state: dict[str, str] = {}
-        self._tracks: dict[str, set[str]] = {}
+        self._by_track: dict[str, dict[str, list[tuple[int, str]]]] = {}
         self._examples: dict[str, dict[tuple[str, str | None, int], Model]] = {}
 
     def list_tracks(self, config: str) -> AbstractSet[str]:
         """Return the tracks of a configuration's models, and possibly of removed models."""
-        return self._tracks.get(config, frozenset())
+        return self._by_track.get(config, {}).keys()
 
     def list_examples(self, config: str) -> list[Model]:
         """Return one model, possibly removed, of each track, architecture and file size."""
@@ -292,6 +292,16 @@ class Models:
     def newest_first(self, config: str) -> Iterator[Model]:
         """Iterate lazily over a configuration's models, newest first."""
         return (self.rows[sha256] for _, sha256 in reversed(self._by_config.get(config, [])))
+
+    def newest_of_track(self, config: str, track: str) -> Iterator[Model]:
+        """Iterate lazily over the models that a track has recorded as its own, newest first."""
+        order = self._by_track.get(config, {}).get(track, [])
+        return (self.rows[sha256] for _, sha256 in reversed(order))
+
+    def newest_with_verdict(self, config: str, decision: Decision) -> Iterator[Model]:
+        """Iterate lazily over the models with the given verdict, newest first."""
+        order = self._by_verdict.get((config, decision), [])
+        return (self.rows[sha256] for _, sha256 in reversed(order))
 
     def with_verdict(self, config: str, decision: Decision | None) -> list[Model]:
         """Return the models with the given verdict (None for no verdict yet), oldest first."""
@@ -350,7 +360,6 @@ class Models:
             insort(order, (model.generation, model.sha256))
         if model.imported is not UNSET:
             insort(self._imported.setdefault(model.config, []), (model.generation, model.sha256))
-        self._tracks.setdefault(model.config, set()).add(model.track)
         shape = model.track, model.provenance.architecture or None, model.provenance.bytes
         self._examples.setdefault(model.config, {})[shape] = model
         if model.provenance.state is not None:
@@ -424,12 +433,13 @@ class Models:
         insort(self._indexes_for(decided)[1], (model.generation, sha256))
         return decided
 
-    def _indexes_for(self, model: Model) -> tuple[list[tuple[int, str]], list[tuple[int, str]]]:
-        """Return the model's two indexes: by configuration and by verdict."""
+    def _indexes_for(self, model: Model) -> tuple[list[tuple[int, str]], ...]:
+        """Return the model's indexes: by configuration, by verdict and by track."""
         decision = None if model.verdict is None else model.verdict.decision
         return (
             self._by_config.setdefault(model.config, []),
             self._by_verdict.setdefault((model.config, decision), []),
+            self._by_track.setdefault(model.config, {}).setdefault(model.track, []),
         )
 
 

@@ -10,6 +10,7 @@ A shard that an operator dropped keeps its row and its file until the grace peri
 excluded from the totals and from every listing by age.
 """
 
+import math
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import reduce
@@ -174,10 +175,33 @@ class Shards:
         """Return the hashes of a configuration's indexed shards, oldest first."""
         return [sha256 for _, sha256 in self._get_order(config, archive=archive)]
 
+    def count(self, config: str, *, archive: bool = True) -> int:
+        """Return the number of a configuration's indexed shards."""
+        return len(self._get_order(config, archive=archive))
+
+    def oldest_first(self, config: str, *, archive: bool = True) -> Iterator[Shard]:
+        """Iterate lazily over a configuration's indexed shards, oldest first."""
+        return (self.rows[sha256] for _, sha256 in self._get_order(config, archive=archive))
+
     def newest_first(self, config: str, *, archive: bool = True) -> Iterator[Shard]:
         """Iterate lazily over a configuration's indexed shards, newest first."""
         order = self._get_order(config, archive=archive)
         return (self.rows[sha256] for _, sha256 in reversed(order))
+
+    def sample_before(self, newest: Shard, span_ms: int, limit: int) -> tuple[list[Shard], int]:
+        """Sample the self-play shards from `newest` back to the first that is `span_ms` older.
+
+        Returns:
+            At most `limit` evenly spaced shards, newest first, and the step between them.
+        """
+        order = self._get_order(newest.facts.config, archive=False)
+        end = bisect_right(order, (newest.index, newest.facts.sha256))
+        older = bisect_right(
+            order, newest.at_ms - span_ms, hi=end, key=lambda entry: self.rows[entry[1]].at_ms
+        )
+        positions = range(end - 1, max(older - 2, -1), -1)
+        step = math.ceil(len(positions) / limit)
+        return [self.rows[order[position][1]] for position in positions[::step]], step
 
     def _get_order(self, config: str, *, archive: bool) -> list[tuple[int, str]]:
         """Return the index by age, with or without archive shards."""
