@@ -65,6 +65,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             continue
         if _is_coroutine(item) and not item.get_closest_marker("trio"):
             item.add_marker(pytest.mark.trio)
+        if "autojump_clock" in set(item.fixturenames) - set(inspect.signature(item.obj).parameters):
+            # pytest-trio ignores a clock that only a fixture requests, and sleeps in real time.
+            raise pytest.UsageError(f"{item.nodeid} must request autojump_clock itself.")
     items.sort(key=_needs_kernels)
 
 

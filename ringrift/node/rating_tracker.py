@@ -41,6 +41,9 @@ BUILD_INTERVAL_S_PER_MODEL = 0.001
 Their cost grows with the number of models, so a small cluster is not delayed at all.
 """
 
+SAVE_INTERVAL_S_PER_MODEL = 0.02
+"""The same for saving the list of models, unless a champion has changed."""
+
 log: structlog.stdlib.BoundLogger = structlog.get_logger("ratings")
 
 
@@ -75,6 +78,8 @@ class RatingTracker:
     _fitted_champions: list[str | None] = field(default_factory=list[str | None])
     _fitted_at: float = -math.inf
     _saved_statuses: object = None
+    _saved_champions: object = None
+    _saved_at: float = -math.inf
     _read_until: float = -math.inf
     _wakeup: Wakeup = field(default_factory=Wakeup)
     _caught_up: trio.Event | None = None
@@ -159,9 +164,14 @@ class RatingTracker:
         if save is None or not state.models.rows:
             return
         statuses = _summarize_statuses(state)
-        if statuses == self._saved_statuses:
+        champions = _summarize_champions(state)
+        age_s = self.clock.now() - self._saved_at
+        is_due = age_s >= len(state.models.rows) * SAVE_INTERVAL_S_PER_MODEL
+        if champions == self._saved_champions and not (is_due and statuses != self._saved_statuses):
             return
         self._saved_statuses = statuses
+        self._saved_champions = champions
+        self._saved_at = self.clock.now()
         registry = snapshot_registry(state, self.promotion_times())
         now_ms = self.clock.wall_ms()
         try:
@@ -177,16 +187,21 @@ def _is_endorsed(state: ClusterState, sha256: str | None) -> bool:
     return bool(model and model.verdict and model.verdict.endorsement)
 
 
+def _summarize_champions(state: ClusterState) -> object:
+    """Return a value that changes when a champion is replaced or endorsed."""
+    return [
+        (row.champion, _is_endorsed(state, row.champion)) for row in state.configs.rows.values()
+    ]
+
+
 def _summarize_statuses(state: ClusterState) -> object:
-    """Return a value that changes when a model is added, removed or endorsed, or changes status."""
+    """Return a value that changes when a model is added or removed, or changes status."""
     return len(state.models.rows), [
         (
             row.generation,
-            row.champion,
             row.generator,
             row.cpu_generator,
             len(state.models.with_verdict(row.name, None)),
-            _is_endorsed(state, row.champion),
         )
         for row in state.configs.rows.values()
     ]

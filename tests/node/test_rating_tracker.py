@@ -72,11 +72,11 @@ class Site:
 
 
 @pytest.fixture
-def site(monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock) -> Site:
+def site(monkeypatch: pytest.MonkeyPatch) -> Site:
     return Site(monkeypatch)
 
 
-async def test_worker_fits_only_while_a_client_reads(site: Site) -> None:
+async def test_worker_fits_only_while_a_client_reads(autojump_clock: MockClock, site: Site) -> None:
     async with site.running():
         for _ in range(3):
             site.add_rated_model()
@@ -93,7 +93,9 @@ async def test_worker_fits_only_while_a_client_reads(site: Site) -> None:
         assert len(site.list_elos()) == 4 and all(site.list_elos())
 
 
-async def test_new_leader_gets_ratings_without_a_client(site: Site) -> None:
+async def test_new_leader_gets_ratings_without_a_client(
+    autojump_clock: MockClock, site: Site
+) -> None:
     site.add_rated_model()
     async with site.running():
         await trio.sleep(100)
@@ -103,7 +105,7 @@ async def test_new_leader_gets_ratings_without_a_client(site: Site) -> None:
 
 
 async def test_fits_are_rate_limited_except_for_a_new_champion(
-    site: Site, monkeypatch: pytest.MonkeyPatch
+    autojump_clock: MockClock, site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rating_tracker, "FIT_INTERVAL_S_PER_MODEL", 10.0)
     site.leads = True
@@ -121,7 +123,7 @@ async def test_fits_are_rate_limited_except_for_a_new_champion(
         assert site.solved == 3 and all(site.list_elos())
 
 
-async def test_reused_descriptions_equal_fresh_ones(site: Site) -> None:
+async def test_reused_descriptions_equal_fresh_ones(autojump_clock: MockClock, site: Site) -> None:
     site.leads = True
     async with site.running():
         for _ in range(3):
@@ -132,7 +134,9 @@ async def test_reused_descriptions_equal_fresh_ones(site: Site) -> None:
             assert site.tracker.models == site.build_expected_view(site.tracker.models.at)
 
 
-async def test_saved_list_is_rated_by_its_reader(site: Site, tmp_path: Path) -> None:
+async def test_saved_list_is_rated_by_its_reader(
+    autojump_clock: MockClock, site: Site, tmp_path: Path
+) -> None:
     paths = NodePaths(tmp_path)
     site.tracker.save = partial(save_model_list, paths)
     site.add_rated_model()
@@ -144,3 +148,21 @@ async def test_saved_list_is_rated_by_its_reader(site: Site, tmp_path: Path) -> 
     loaded = load_model_list(paths, 0)
     assert loaded.models[0].rating.warm_start == HEURISTIC
     assert loaded == site.build_expected_view(loaded.at)
+
+
+async def test_saves_are_rate_limited_except_for_a_new_champion(autojump_clock, site, monkeypatch):
+    monkeypatch.setattr(rating_tracker, "SAVE_INTERVAL_S_PER_MODEL", 10.0)
+    saved = []
+    site.tracker.save = lambda listed: saved.append(len(listed.models))
+    site.add_rated_model()
+    async with site.running():
+        await trio.sleep(1)
+        second = site.add_rated_model()
+        await trio.sleep(2)
+        assert saved == [1]
+        site.ledger.do(c.SetChampion(config=CONFIG, model=second, reason="test", by="n"))
+        await trio.sleep(2)
+        assert saved == [1, 2]
+        site.add_rated_model()
+        await trio.sleep(100)
+        assert saved == [1, 2, 3]
