@@ -387,11 +387,11 @@ def _insert_result(w: TurnSearch, found: int, end: Row, move: int, value: float)
     while k > 0 and w.end_values[k - 1] < value:
         w.end_values[k] = w.end_values[k - 1]
         w.end_moves[k] = w.end_moves[k - 1]
-        w.ends[k] = w.ends[k - 1]
+        copy(w.ends[k - 1], w.ends[k])
         k -= 1
     w.end_values[k] = value
     w.end_moves[k] = move
-    w.ends[k] = end
+    copy(end, w.ends[k])
     return found
 
 

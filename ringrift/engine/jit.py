@@ -25,6 +25,7 @@ from numpy.typing import NDArray
 from ringrift.engine.by_address import register_by_address
 from ringrift.engine.caches import CacheError, can_write, kernel_directories
 from ringrift.engine.kernel_cache import KernelFiles
+from ringrift.engine.linking import Kernel, Routine, load_objects
 
 ENGINE_FOLDER = Path(__file__).parent
 
@@ -156,7 +157,17 @@ class _DigestCacheLocator(cast(Any, caching)._CacheLocator):
 
 
 class _CacheImpl(cast(Any, caching).CompileResultCacheImpl):
+    """The cache entry of a kernel that Python calls, which includes the routines that it needs."""
+
     _locator_classes = (_DigestCacheLocator,)
+
+    def reduce(self, cres: Any) -> Any:
+        return cres.library.objects, cres._reduce()
+
+    def rebuild(self, target_context: Any, payload: Any) -> Any:
+        objects, result = payload
+        load_objects(target_context.codegen(), objects)
+        return super().rebuild(target_context, result)  # pyright: ignore
 
 
 class _SharedCache(cast(Any, caching).FunctionCache):
@@ -174,11 +185,22 @@ class _SharedCache(cast(Any, caching).FunctionCache):
         ]
         self._cache_file = self._sources[0]
 
+    def load_routine(self, kinds: tuple[Any, ...], target: Any) -> Routine | None:
+        """Return the cached routine for these argument types, or None."""
+        return self._load(self._index_key(("routine", kinds), target))
+
+    def save_routine(self, kinds: tuple[Any, ...], target: Any, routine: Routine) -> None:
+        """Add the routine for these argument types to the cache."""
+        self._cache_file.save(self._index_key(("routine", kinds), target), routine)
+
     def _load_overload(self, sig: Any, target_context: Any) -> Any:
-        key = self._index_key(sig, target_context.codegen())
+        code = self._load(self._index_key(sig, target_context.codegen()))
+        return None if code is None else self._impl.rebuild(target_context, code)
+
+    def _load(self, key: Any) -> Any:
         for source in self._sources:
             if (code := source.load(key)) is not None:
-                return self._impl.rebuild(target_context, code)
+                return code
         return None
 
 
@@ -190,10 +212,9 @@ def kernel(function: Callable[P, R]) -> Callable[P, R]:
             f"{function.__qualname__} cannot return an array: "
             "it may borrow memory from a NamedTuple argument"
         )
-    compiled = cast(Any, numba).njit(nogil=True, no_cfunc_wrapper=True)(function)
-    if compiled is not function:  # njit returns the function itself if JIT is disabled
-        compiled._cache = _SharedCache(function)
-    return cast(Callable[P, R], compiled)
+    if cast(Any, numba_config).DISABLE_JIT:
+        return function
+    return cast(Callable[P, R], Kernel(function, _SharedCache(function)))
 
 
 @kernel

@@ -277,7 +277,10 @@ def _to_exact_symmetry(y: Symmetries, k: int) -> int:
     """Return `k` if it is an exact symmetry, or else map it evenly onto the exact symmetries."""
     if y.exact[k]:
         return k
-    skip = k % int64(y.exact.sum())
+    exact = 0
+    for other in range(y.exact.shape[0]):  # `sum` would take a second to compile
+        exact += y.exact[other]
+    skip = k % exact
     for other in range(y.exact.shape[0]):
         if y.exact[other]:
             if skip == 0:
