@@ -3,7 +3,8 @@
 numba flattens a tuple argument into its scalar members on every call between kernels. For board
 tables or search trees, that is hundreds of values. This extension builds one descriptor struct when
 Python calls a kernel, and nested calls pass only its address. Tree traversal is more than twice as
-fast as a result, and there is less code to compile.
+fast as a result, and there is less code to compile. `pin` builds the descriptor in advance, for a
+tuple that Python passes to kernels many times.
 
 The arrays are borrowed, not reference-counted, so a kernel must not return one to Python.
 `jit.kernel` rejects kernels whose annotations indicate that they might return a borrowed array.
@@ -11,13 +12,14 @@ The arrays are borrowed, not reference-counted, so a kernel must not return one 
 
 import zlib
 from collections.abc import Callable
-from typing import Any, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 import llvmlite.ir
 import numba.core.cgutils
 import numba.core.types
 import numba.core.typing.templates
 import numba.extending
+import numpy as np
 
 # These modules have no type stubs.
 ir, cgutils = cast(Any, llvmlite.ir), cast(Any, numba.core.cgutils)
@@ -27,6 +29,8 @@ extending = cast(Any, numba.extending)
 _ADDRESS = ir.IntType(8).as_pointer()
 _OWNERSHIP_MEMBERS = 2
 """Number of leading ownership members in numba's array struct. Borrowed arrays leave them null."""
+
+_Tuple = TypeVar("_Tuple", bound=NamedTuple)
 
 
 class _TupleRefType(types.Type):
@@ -123,8 +127,8 @@ def _select_writer(field: Any) -> Callable[[Any, Any, Any], None] | None:
     return {types.int64: _write_integer, types.float64: _write_float}.get(field)
 
 
-def _unbox_tuple(tuple_type: _TupleRefType, py_tuple: Any, c: Any) -> Any:
-    """Emit code that builds the descriptor when Python calls a kernel.
+def _build_descriptor(tuple_type: _TupleRefType, py_tuple: Any, c: Any) -> Any:
+    """Emit code that builds a tuple's descriptor on the stack, and return its address.
 
     Looping over the fields of each type generates a tenth of the code that unrolling would.
     """
@@ -155,10 +159,27 @@ def _unbox_tuple(tuple_type: _TupleRefType, py_tuple: Any, c: Any) -> Any:
             row = builder.load(cgutils.gep_inbounds(builder, table, 0, loop.index))
             value = builder.call(item, [py_tuple, builder.extract_value(row, 0)])
             write(c, value, builder.gep(start, [builder.extract_value(row, 1)]))
+    return start
+
+
+def _unbox_tuple(tuple_type: _TupleRefType, py_object: Any, c: Any) -> Any:
+    """Emit code that finds or builds the descriptor when Python calls a kernel."""
+    builder, result = c.builder, cgutils.alloca_once(c.builder, _ADDRESS)
+    check = cgutils.get_or_insert_function(
+        builder.module, ir.FunctionType(ir.IntType(32), [c.pyapi.pyobj]), "PySequence_Check"
+    )
+    is_tuple = cgutils.is_not_null(builder, builder.call(check, [py_object]))
+    with builder.if_else(is_tuple) as (plain, pinned):
+        with plain:
+            builder.store(_build_descriptor(tuple_type, py_object, c), result)
+        with pinned:
+            number = c.pyapi.object_getattr_string(py_object, "_address")
+            _write_integer(c, number, result)
+            c.pyapi.decref(number)
     # Optimization barrier: loads from the descriptor are marked invariant, so LLVM must not see
     # that this address was just written to.
     barrier_type = ir.FunctionType(_ADDRESS, [_ADDRESS])
-    address = builder.asm(barrier_type, "", "=r,0,~{memory}", [start], True)
+    address = builder.asm(barrier_type, "", "=r,0,~{memory}", [builder.load(result)], True)
     return extending.NativeValue(
         address, is_error=cgutils.is_not_null(builder, c.pyapi.err_occurred())
     )
@@ -197,3 +218,49 @@ def register_by_address(kind: object) -> bool:
 
     extending.typeof_impl.register(kind)(typeof)
     return True
+
+
+class _Pinned:
+    """A NamedTuple's fields, together with its numba type and its descriptor."""
+
+    def __init__(self, value: Any) -> None:
+        vars(self).update(value._asdict())
+        self._value = value
+        self._numba_type_ = numba.typeof(value)  # pyright: ignore[reportUnknownMemberType]
+        self._nested: list[_Pinned] = []
+        words = [word for field in value for word in self._describe(field)]
+        self._descriptor = np.array(words, np.int64)
+        self._address = self._descriptor.ctypes.data
+
+    def _describe(self, field: Any) -> list[int]:
+        """Return the 64-bit words that a field occupies in the descriptor."""
+        if isinstance(field, np.ndarray):
+            array = cast(Any, field)
+            header = [0] * _OWNERSHIP_MEMBERS + [array.size, array.itemsize, array.ctypes.data]
+            return [*header, *array.shape, *array.strides]
+        if isinstance(field, tuple | _Pinned):
+            self._nested.append(field if isinstance(field, _Pinned) else _Pinned(field))
+            return [self._nested[-1]._address]
+        number = np.array(field)
+        if number.dtype.name not in ("int64", "float64"):
+            raise TypeError(f"Cannot pin a {number.dtype} field: expected an int or a float.")
+        return [int(number.view(np.int64))]
+
+    def _replace(self, **changes: Any) -> "_Pinned":
+        return _Pinned(self._value._replace(**changes))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _Pinned, (self._value,)  # a copy of the descriptor would refer to the old arrays
+
+
+def pin(value: _Tuple) -> _Tuple:
+    """Return a stand-in for a NamedTuple that is cheap to pass to kernels.
+
+    Passing a plain tuple costs about a microsecond for each of its arrays, in every call. The
+    stand-in has the same fields and `_replace`, but no other tuple methods. Its arrays may be
+    modified, but not reassigned or reshaped in place.
+    """
+    if isinstance(value, _Pinned):
+        return value
+    register_by_address(type(value))
+    return cast(_Tuple, _Pinned(value))

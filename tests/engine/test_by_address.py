@@ -1,5 +1,7 @@
 """Passing NamedTuples to kernels by pointer."""
 
+import copy
+import gc
 import sys
 from typing import NamedTuple
 
@@ -7,6 +9,7 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
+from ringrift.engine.by_address import pin
 from ringrift.engine.jit import kernel
 
 
@@ -48,6 +51,32 @@ def test_fields_are_readable_and_arrays_are_modified_in_place(rows: int) -> None
     assert sum_marked_rows(argument) == 8
     marked = argument.table.sum(axis=1) * argument.inner.marks / 2
     assert argument.out.tolist() == marked.tolist()
+
+
+@pytest.mark.parametrize("nested", [False, True])
+def test_pinned_tuple_works_like_the_plain_tuple(nested: bool) -> None:
+    plain, other = make_outer(6), make_outer(6)
+    pinned = pin(other._replace(inner=pin(other.inner)) if nested else other)
+    del other
+    gc.collect()
+    assert sum_marked_rows(plain) == 8
+    specializations = len(sum_marked_rows.signatures)  # pyright: ignore
+    assert sum_marked_rows(pinned) == 8
+    assert pinned.out.tolist() == plain.out.tolist()
+    assert len(sum_marked_rows.signatures) == specializations  # pyright: ignore
+
+
+def test_copies_of_a_pinned_tuple_use_their_own_arrays() -> None:
+    pinned = pin(make_outer(2))
+    for other in (copy.deepcopy(pinned), pinned._replace(out=np.zeros(2))):
+        sum_marked_rows(other)
+        assert other.out.tolist() == [0, 6]
+    assert not pinned.out.any()
+
+
+def test_narrow_numbers_cannot_be_pinned() -> None:
+    with pytest.raises(TypeError, match="float32"):
+        pin(Inner(np.float32(1), np.zeros(1, np.bool_)))  # pyright: ignore
 
 
 def test_calls_do_not_leak_references() -> None:

@@ -9,7 +9,7 @@ from replacing import ObjectPatcher
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
 from ringrift.train.inference.evaluator import Evaluator, utilities
-from ringrift.train.network import Outputs, architecture_for
+from ringrift.train.network import architecture_for
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.network.layers import build_board
@@ -72,9 +72,9 @@ def test_single_threaded_evaluator_uses_the_fused_network(
     used: list[int] = []
 
     class RecordingNetwork(FusedNetwork):
-        def __call__(self, planes: torch.Tensor, wanted=None) -> Outputs:
+        def evaluate(self, planes, wanted, win_share):
             used.append(len(planes))
-            return super().__call__(planes, wanted)
+            return super().evaluate(planes, wanted, win_share)
 
     instead(FusedNetwork, RecordingNetwork)
     monkeypatch.setattr(torch, "get_num_threads", lambda: 1)

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from ringrift.engine.by_address import pin
 from ringrift.engine.kernels import (
     INCOMPLETE,
     apply_move,
@@ -32,7 +33,8 @@ class Referee:
 
     def __init__(self, tables: Tables) -> None:
         self.tables = tables
-        self._scratch = new_scratch(tables)
+        self._tables = pin(tables)
+        self._scratch = pin(new_scratch(tables))
         self._legal = np.zeros(tables.max_moves, dtype=np.int64)
 
     def apply_forced_moves(self, state: Row) -> tuple[Moves, list[int]]:
@@ -43,24 +45,24 @@ class Referee:
         steps: list[int] = []
         scratch, legal = self._scratch, 1
         while legal == 1:
-            legal, forced = settle(self.tables, state, self._legal, scratch.log, scratch)
+            legal, forced = settle(self._tables, state, self._legal, scratch.log, scratch)
             steps.extend(scratch.log[:forced].tolist())
         return self._legal[:legal].copy(), steps
 
     def play(self, state: Row, choice: int) -> tuple[Moves, list[int]]:
         """Apply a choice and any forced moves in place. Return (next choices, moves played)."""
-        move = choose(self.tables, state, choice, self._scratch)
+        move = choose(self._tables, state, choice, self._scratch)
         legal, forced = self.apply_forced_moves(state)
         return legal, forced if move == INCOMPLETE else [move, *forced]
 
     def legal_moves(self, state: Row) -> Moves:
         """Return the legal moves. `state` must not contain a partly chosen move."""
-        return self._legal[: legal_moves(self.tables, state, self._legal, self._scratch)].copy()
+        return self._legal[: legal_moves(self._tables, state, self._legal, self._scratch)].copy()
 
     def ranking(self, final: Row) -> tuple[int, ...]:
         """Return each seat's 1-based rank in a finished game."""
         ranks = np.zeros(self.tables.players, dtype=np.int64)
-        ranking(self.tables, final, ranks)
+        ranking(self._tables, final, ranks)
         return tuple(ranks.tolist())
 
     def format_moves(self, start: Row, moves: list[int]) -> tuple[tuple[str, ...], Row]:
@@ -68,8 +70,8 @@ class Referee:
         state = start.copy()
         texts: list[str] = []
         for move in moves:
-            texts.append(format_move(self.tables, state, move))
-            apply_move(self.tables, state, move, self._scratch)
+            texts.append(format_move(self._tables, state, move, self._scratch))
+            apply_move(self._tables, state, move, self._scratch)
         return tuple(texts), state
 
 
@@ -108,8 +110,8 @@ class Replayer:
     """Game record replayer for one configuration, with reusable scratch arrays."""
 
     def __init__(self, tables: Tables) -> None:
-        self._tables = tables
-        self._scratch = new_scratch(tables)
+        self._tables = pin(tables)
+        self._scratch = pin(new_scratch(tables))
         self._legal = np.zeros(tables.max_moves, dtype=np.int64)
         self._notation_cache: dict[int, str] = {}
 

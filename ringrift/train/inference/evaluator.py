@@ -215,8 +215,7 @@ class Evaluator:
         # Do not bypass a subclass's `evaluate` override.
         if not isinstance(self._backend, _FusedBackend) or type(self) is not Evaluator:
             return self.evaluate(planes)
-        logits, values = self._backend(torch.as_tensor(planes), wanted)
-        return logits.numpy(), values.numpy()
+        return self._backend.evaluate(planes, wanted)
 
     def start(self, given: Sequence[Tensor], wanted: Tensor) -> Callable[[], tuple[Tensor, Tensor]]:
         """Start evaluating several inputs as one batch. This is asynchronous only on CUDA.
@@ -328,8 +327,14 @@ class _FusedBackend:
     ) -> tuple[Tensor, Tensor]:
         if planes.dim() == 2:  # The kernels compute their own features from the packed planes.
             planes = planes[:, : math.prod(self._shape)].reshape(-1, *self._shape)
-        outputs = self._network(planes, wanted)
-        return outputs.policy, utilities(outputs)
+        logits, values = self.evaluate(planes.numpy(), wanted)
+        return torch.as_tensor(logits), torch.as_tensor(values)
+
+    def evaluate(
+        self, planes: NDArray[np.float32], wanted: NDArray[np.int64] | None
+    ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
+        """Evaluate planes without converting them to tensors."""
+        return self._network.evaluate(planes, wanted, WIN_SHARE)
 
     def on_device(self, inputs: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
         """Evaluate the concatenated inputs on the CPU."""

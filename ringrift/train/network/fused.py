@@ -5,6 +5,7 @@ kernels run a few positions through the whole network at a time, so activations 
 cache. See docs/reference/networks.md.
 """
 
+import math
 from collections.abc import Sequence
 from threading import Lock
 from typing import NamedTuple, cast
@@ -14,7 +15,8 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
 
-from ringrift.engine.jit import copy, kernel
+from ringrift.engine.by_address import pin
+from ringrift.engine.jit import kernel
 from ringrift.train.network.architecture import Architecture
 from ringrift.train.network.features import (
     compute_features,
@@ -36,7 +38,7 @@ from ringrift.train.network.tile import (
     split_into_strips,
     sum_rows,
 )
-from ringrift.train.network.vectors import Floats, Integers, Tile
+from ringrift.train.network.vectors import Array, Emitter, Floats, Integers, Tile, simd_intrinsic
 from ringrift.train.network.winograd import (
     POINTS,
     build_patches,
@@ -101,6 +103,7 @@ class _Workspace(NamedTuple):
     value: Floats
     patches: Integers
     at_points: Floats
+    vectors: Floats  # [3, width] inputs and outputs of the linear layers
 
 
 def can_fuse(a: Architecture) -> bool:
@@ -125,39 +128,56 @@ class FusedNetwork:
             np.arange(folded.cells) if folded.places is None else folded.places.numpy()
         )
         patches = build_patches(folded.board.xy.numpy(), folded.board.hexagonal)
-        self._layers = layers = _convert_layers(folded, self._tile, patches.shape[1])
-        self._policy = _convert_policy_head(folded, layers.stem.bias.size)
+        self._layers = layers = pin(_convert_layers(folded, self._tile, patches.shape[1]))
+        self._policy = pin(_convert_policy_head(folded, layers.stem.bias.size))
         self._lookahead = (
-            None if folded.outlook is None else new_lookahead_scratch(folded.outlook.config)
+            None if folded.outlook is None else pin(new_lookahead_scratch(folded.outlook.config))
         )
         self._sparse_stem = None
         if self._lookahead is not None and a.stem == 1:
             weight = _extract_weights(folded.trunk.stem)[0][0, 0]
-            self._sparse_stem = build_sparse_stem(
-                self._lookahead.tables, weight, layers.stem.bias, self._tile
+            self._sparse_stem = pin(
+                build_sparse_stem(self._lookahead.tables, weight, layers.stem.bias, self._tile)
             )
         self._lock = Lock()
-        self._workspace = _allocate_workspace(layers, self._tile, patches, folded.cells)
+        self._workspace = pin(_allocate_workspace(layers, self._tile, patches, folded.cells))
 
     def __call__(self, planes: Tensor, wanted: Integers | None = None) -> Outputs:
         """Run inference. The outputs match the PyTorch network up to rounding.
 
         If `wanted` lists indices into the flattened policy, all other logits are undefined.
         """
+        logits, seats = self._run(planes.numpy(), wanted)
+        n = self._architecture.players
+        ranks = torch.as_tensor(seats[:, n:].reshape(-1, n, n)) if n > 2 else None
+        return Outputs(torch.as_tensor(logits), torch.as_tensor(seats[:, :n]), ranks)
+
+    def evaluate(
+        self, planes: Floats, wanted: Integers | None, win_share: float
+    ) -> tuple[Floats, Floats]:
+        """Return policy logits and utilities. This avoids PyTorch's overhead on small batches.
+
+        With more than two players, `win_share` weights the win probability against the rank.
+        """
+        logits, seats = self._run(planes, wanted)
+        utilities = np.empty((len(planes), self._architecture.players), np.float32)
+        _write_utilities(seats, win_share, utilities)
+        return logits, utilities
+
+    def _run(self, planes: Floats, wanted: Integers | None) -> tuple[Floats, Floats]:
+        """Return the policy logits, and the win logits followed by any rank logits."""
         a, layers, batch = self._architecture, self._layers, len(planes)
         assert planes.shape[1:] == (a.planes, a.height, a.width), planes.shape
         x = aligned_empty(batch, len(self._grid_indices) + 1, layers.stem.bias.size)
         x[:, -1] = 0
         seats = np.empty((batch, len(layers.seats.bias)), np.float32)
         with self._lock:
-            self._apply_stem(np.ascontiguousarray(planes.numpy()), x)
+            self._apply_stem(np.ascontiguousarray(planes), x)
             _forward(layers, self._tile, self._workspace, x, seats)
         logits = np.empty((batch, len(self._policy.terms)), np.float32)
         wanted = np.arange(logits.size) if wanted is None else wanted
         _compute_logits(self._policy, self._tile, x, wanted, logits)
-        n = a.players
-        ranks = torch.as_tensor(seats[:, n:].reshape(-1, n, n)) if n > 2 else None
-        return Outputs(torch.as_tensor(logits), torch.as_tensor(seats[:, :n]), ranks)
+        return logits, seats
 
     def _apply_stem(self, planes: Floats, x: Floats) -> None:
         """Compute the input features and write the stem's activations to `x`."""
@@ -230,10 +250,10 @@ def _forward(
                 tile, workspace, inner, blocks.weight[conv2], inner, blocks.bias[conv2], _LINEAR
             )
             for position in range(len(x)):
-                _add_residual(layers, tile, block, inner[position], x[position])
+                _add_residual(layers, tile, workspace, block, inner[position], x[position])
         _convolve(tile, workspace, x, value.weight, workspace.value, value.bias, _RELU)
         for position in range(len(x)):
-            _compute_value(layers, workspace.value[position], seats[first + position])
+            _compute_value(layers, tile, workspace, position, seats[first + position])
 
 
 @kernel
@@ -256,46 +276,85 @@ def _convolve(
 
 
 @kernel
-def _add_residual(layers: _Layers, tile: Tile, block: int, branch: Floats, x: Floats) -> None:
+def _add_residual(
+    layers: _Layers, tile: Tile, workspace: _Workspace, block: int, branch: Floats, x: Floats
+) -> None:
     """Add a block's output to `x`, scaled by squeeze-and-excitation if the block uses it."""
-    down, up, channels = layers.down, layers.up, layers.up.bias.shape[1]
-    scale = np.ones(x.shape[1], np.float32)
+    down, up = layers.down, layers.up
+    mean, squeezed, scale = workspace.vectors[0], workspace.vectors[1], workspace.vectors[2]
+    scale[:] = 1
     if down.bias.shape[1] > 0:
-        mean = np.empty_like(scale)
         sum_rows(tile, branch, 1 / (len(x) - 1), mean)
-        squeezed = _linear(mean[:channels], down.weight[block], down.bias[block], _RELU)
-        excited = _linear(squeezed, up.weight[block], up.bias[block], _LINEAR)
-        for channel in range(channels):
-            scale[channel] = np.float32(1 / (1 + np.exp(-excited[channel])))
+        _linear(mean, down.weight[block], down.bias[block], squeezed, _RELU)
+        _linear(squeezed, up.weight[block], up.bias[block], scale, _LINEAR)
+        for channel in range(up.bias.shape[1]):
+            scale[channel] = 1 / (1 + math.exp(-scale[channel]))
     add_scaled(tile, branch[:-1], scale, x)
 
 
 @kernel
-def _compute_value(layers: _Layers, value: Floats, seats: Floats) -> None:
+def _compute_value(
+    layers: _Layers, tile: Tile, workspace: _Workspace, position: int, seats: Floats
+) -> None:
     """Compute one position's value logits from its mean- and max-pooled channels."""
-    cells, channels = len(value) - 1, len(layers.hidden.weight) // 2
-    pooled = np.zeros(2 * channels, np.float32)  # 0 is a valid initial maximum after ReLU
-    maxima = pooled[channels:]
-    for cell in range(cells):
-        for channel in range(channels):
-            pooled[channel] += value[cell, channel]
-            maxima[channel] = max(maxima[channel], value[cell, channel])
-    for channel in range(channels):
-        pooled[channel] *= np.float32(1 / cells)
-    hidden = _linear(pooled, layers.hidden.weight, layers.hidden.bias, _RELU)
-    copy(_linear(hidden, layers.seats.weight, layers.seats.bias, _LINEAR), seats)
+    value, pooled, hidden = workspace.value[position], workspace.vectors[0], workspace.vectors[1]
+    sum_rows(tile, value, 1 / (len(value) - 1), pooled)
+    # The maxima overwrite the padding of the means.
+    _max_rows(tile, value, pooled[len(layers.hidden.weight) // 2 :])
+    _linear(pooled, layers.hidden.weight, layers.hidden.bias, hidden, _RELU)
+    _linear(hidden, layers.seats.weight, layers.seats.bias, seats, _LINEAR)
+
+
+@simd_intrinsic
+def _max_rows(code: Emitter, x: Array, out: Array) -> None:
+    """Write out = x.max(axis=0)."""
+    with code.loop(x.shape[1], code.lanes) as left:
+        out[left].store(x[0][left].vector())
+    with code.loop(x.shape[0]) as row, code.loop(x.shape[1], code.lanes) as left:
+        out[left].store(x[row][left].vector().clamp_min(out[left].vector()))
 
 
 @kernel
-def _linear(x: Floats, weight: Floats, bias: Floats, floor: float) -> Floats:
-    """Return max(x @ weight + bias, floor)."""
-    out = bias.copy()
-    for i in range(len(x)):
-        for j in range(len(out)):
-            out[j] += x[i] * weight[i, j]
-    for j in range(len(out)):
+def _linear(x: Floats, weight: Floats, bias: Floats, out: Floats, floor: float) -> None:
+    """Write max(x @ weight + bias, floor) to `out`. `x` and `out` may be longer than needed."""
+    outputs = len(bias)
+    for j in range(outputs):
+        out[j] = bias[j]
+    for i in range(len(weight)):
+        factor = x[i]
+        for j in range(outputs):
+            out[j] += factor * weight[i, j]
+    for j in range(outputs):
         out[j] = max(out[j], np.float32(floor))
-    return out
+
+
+@kernel
+def _write_utilities(seats: Floats, win_share: float, out: Floats) -> None:
+    """Convert value logits, which are overwritten, to utilities as `evaluator.utilities` does."""
+    n = out.shape[1]
+    for position in range(len(out)):
+        row = seats[position]
+        for first in range(0, len(row), n):
+            _softmax(row[first : first + n])
+        for seat in range(n):
+            out[position, seat] = row[seat]
+            if n > 2:
+                place = 0.0
+                for rank in range(n):
+                    place += row[n + seat * n + rank] * (1 - rank / (n - 1))
+                out[position, seat] = win_share * row[seat] + (1 - win_share) * place
+
+
+@kernel
+def _softmax(x: Floats) -> None:
+    top, total = x[0], 0.0
+    for i in range(len(x)):
+        top = max(top, x[i])
+    for i in range(len(x)):
+        x[i] = math.exp(x[i] - top)
+        total += x[i]
+    for i in range(len(x)):
+        x[i] /= total
 
 
 # One-time conversion of a folded network's weights.
@@ -310,7 +369,8 @@ def _allocate_workspace(layers: _Layers, tile: Tile, patches: Integers, cells: i
     points, _, planes, _ = layers.stem.weight.shape
     widest = max(channels, planes + -planes % MAX_LANES) if points > 1 else channels
     at_points = aligned_copy(np.zeros((positions * len(patches), patches[0].size + 1, widest)))
-    return _Workspace(inner, value, patches, at_points)
+    longest = max(channels, 2 * layers.value.bias.size, layers.hidden.bias.size)
+    return _Workspace(inner, value, patches, at_points, aligned_copy(np.zeros((3, longest))))
 
 
 def _convert_layers(network: Network, tile: Tile, side: int) -> _Layers:

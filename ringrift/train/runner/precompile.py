@@ -58,7 +58,7 @@ from ringrift.train.network.fused_training import FusedTraining
 from ringrift.train.search import kernels
 from ringrift.train.search.kernels import build_leaf_symmetries
 from ringrift.train.search.search import Budget
-from ringrift.train.search.tree import new_forest, new_search_scratch
+from ringrift.train.search.tree import WIN_SHARE, new_forest, new_search_scratch
 from ringrift.train.training.fused_losses import compute_fused_losses
 from ringrift.train.training.learner import WEIGHTS
 from ringrift.wire.job import COMPILING, EvaluationJob, JobSpec, Progress, SelfplayJob, TrainingJob
@@ -226,7 +226,8 @@ def _compile_forced_moves(t: Tables) -> None:
 def _compile_network(t: Tables, preset: str = "tiny") -> None:
     planes = np.zeros((1, t.planes, t.height, t.width), dtype=np.float32)
     write_planes(t, new_state(t), planes[0], new_scratch(t))
-    FusedNetwork(fold_batch_norm(initial_network(_CONFIG, 0, preset)))(torch.as_tensor(planes))
+    network = FusedNetwork(fold_batch_norm(initial_network(_CONFIG, 0, preset)))
+    network.evaluate(planes, None, WIN_SHARE)
 
 
 def _compile_large_lookahead(_small: Tables) -> None:

@@ -52,6 +52,8 @@ from ringrift.train.search.tree import (
     reuse_subtree,
 )
 
+_MIN_PROBABILITY = 1e-6  # lower clamp in the KL divergence
+
 
 class LeafSymmetries(NamedTuple):
     """The board symmetries available for leaf evaluation."""
@@ -279,6 +281,16 @@ def apply_evaluations(
         f.judged[g, node] = True
         back_up(f, g, node)
         f.status[g] = DONE if f.spent[g] >= f.budget[g] else SEARCHING
+
+
+@kernel
+def measure_surprise(f: Forest, g: int, policy: NDArray[np.float64]) -> float:
+    """Return KL(policy || the root's prior) in nats, clamping probabilities away from zero."""
+    total = 0.0
+    for e in range(policy.shape[0]):
+        p = max(policy[e], _MIN_PROBABILITY)
+        total += p * math.log(p / max(np.float64(f.prior[g, e]), _MIN_PROBABILITY))
+    return max(0.0, total)
 
 
 @kernel

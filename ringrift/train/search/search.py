@@ -8,6 +8,7 @@ from typing import Protocol, TypeVar, cast, runtime_checkable
 import numpy as np
 from numpy.typing import NDArray
 
+from ringrift.engine.by_address import pin
 from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import SWAP, Row, Tables
 from ringrift.train.search import kernels
@@ -28,7 +29,6 @@ from ringrift.train.search.tree import (
 # and 0.3 scored 0.583 against 0.1. All 95% intervals are ±0.085.
 C_SCALE = 1.0
 
-_MIN_PROBABILITY = 1e-6  # lower clamp in the KL divergence
 _SALT_MASK = 0xFFFF_FFFF_FFFF_FFFF
 
 R = TypeVar("R")
@@ -196,7 +196,7 @@ class Search:
         symmetric: bool = False,
         threads: int = 1,
     ) -> None:
-        self._tables = tables
+        self._tables = pin(tables)
         pipelined = isinstance(evaluator, PipelinedEvaluator)
         self._evaluator = evaluator if pipelined else _SynchronousAdapter(evaluator, tables, slots)
         buffers = self._evaluator.desks
@@ -205,9 +205,11 @@ class Search:
             raise ValueError(f"The evaluator's input buffers are too small for {slots} slots.")
         self._next_group = 0
         self._pending: dict[int, NDArray[np.int64]] = {}  # slots awaiting inference, by group
-        self._forest = new_forest(tables, slots=slots, simulations=simulations, c_scale=c_scale)
-        self._symmetries = build_leaf_symmetries(tables, symmetric)
-        self._scratches = [new_search_scratch(tables, simulations) for _ in range(threads)]
+        self._forest = pin(
+            new_forest(tables, slots=slots, simulations=simulations, c_scale=c_scale)
+        )
+        self._symmetries = pin(build_leaf_symmetries(tables, symmetric))
+        self._scratches = [pin(new_search_scratch(tables, simulations)) for _ in range(threads)]
         self._pool = ThreadPoolExecutor(threads) if threads > 1 else None
         self._reusable = np.zeros(slots, dtype=np.bool_)  # slots that have searched before
         self._no_rng = seed_rng(0)
@@ -280,13 +282,14 @@ class Search:
         self._next_group = (group + 1) % len(self._evaluator.desks)
         low, high = self._group_bounds[group : group + 2]
         self._select_leaves(low, high)
-        slots = low + np.flatnonzero(self._forest.status[low:high] == WAITING)
-        if len(slots) > 0:
-            self._submit_leaves(group, slots)
+        # For so few slots, lists are faster than NumPy.
+        status = self._forest.status.tolist()
+        if slots := [slot for slot in range(low, high) if status[slot] == WAITING]:
+            self._submit_leaves(group, np.array(slots, np.int64))
             self.evaluations += len(slots)
         if self._next_group in self._pending:
             self._apply_evaluations(self._next_group, self._pending.pop(self._next_group))
-        return np.flatnonzero(self._forest.status == DONE).tolist()
+        return [slot for slot, each in enumerate(self._forest.status.tolist()) if each == DONE]
 
     def _select_leaves(self, low: int, high: int) -> None:
         def task(w: SearchScratch, start: int, end: int) -> int:
@@ -313,9 +316,10 @@ class Search:
         f, t, m = self._forest, self._tables, self._symmetries
         outputs = self._evaluator.answer(group)
         logits, values = (np.ascontiguousarray(a, dtype=np.float32) for a in outputs)
-        abandoned = f.status[slots] != WAITING  # `begin` replaced these searches
-        if abandoned.any():
-            slots, logits, values = slots[~abandoned], logits[~abandoned], values[~abandoned]
+        if len(self._evaluator.desks) > 1:  # `begin` may have replaced some searches meanwhile
+            kept = f.status[slots] == WAITING
+            if not kept.all():
+                slots, logits, values = slots[kept], logits[kept], values[kept]
         self._run_parallel(
             len(slots),
             lambda w, low, high: kernels.apply_evaluations(
@@ -360,12 +364,6 @@ class Search:
             winner=int(winner),
             root_value=value,
             raw_value=f.own[slot, 0].copy(),
-            surprise=_kl_divergence(policy, f.prior[slot, :n]),
+            surprise=kernels.measure_surprise(f, slot, policy),
             simulations=int(f.budget[slot]),
         )
-
-
-def _kl_divergence(improved: NDArray[np.float64], prior: NDArray[np.float32]) -> float:
-    """Return KL(improved || prior) in nats, clamping probabilities away from zero."""
-    p, q = (np.maximum(x.astype(np.float64), _MIN_PROBABILITY) for x in (improved, prior))
-    return max(0.0, float((p * np.log(p / q)).sum()))
