@@ -276,6 +276,9 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "object_of": "get_object",
         "steps_of": "get_steps",
     },
+    "train.base.artifacts": {
+        "fsync_descriptor": "base.writing:fsync_descriptor",
+    },
     "train.base.context": {
         "INTERVAL_S": "PROGRESS_INTERVAL_S",
         "Pace": "ProgressReporter",

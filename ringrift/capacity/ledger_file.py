@@ -9,12 +9,12 @@ from typing import Final
 
 import msgspec
 
+from ringrift.base.writing import create_directory
 from ringrift.bounded import MIB, read_bounded
 from ringrift.capacity.ledger import Ledger, create_ledger
 from ringrift.capacity.pool import Pool
 from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.lock import DirectoryLock, LockError, LockHeldError
-from ringrift.train.base.artifacts import create_directory
 from ringrift.wire.decoding import json_decoder
 
 LEDGER_NAME: Final = "ledger.json"

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ringrift.base.writing import create_directory, write_private_file
 from ringrift.capacity.api_keys import KEY_VARIABLES
 from ringrift.capacity.backend import (
     BackendError,
@@ -19,8 +20,6 @@ from ringrift.capacity.backend import (
     WorkerSpec,
 )
 from ringrift.capacity.pool import SlurmSettings
-from ringrift.node.net.credentials import write_private_file
-from ringrift.train.base.artifacts import create_directory
 
 COMMAND_TIMEOUT_S: Final = 60
 OVERHEAD_S: Final = 600

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, BinaryIO
 
 from cyclopts import Parameter
 
+from ringrift.base.writing import PRIVATE, atomic_write
 from ringrift.cli.target import (
     LOCAL_NODE,
     AsJson,
@@ -83,16 +84,11 @@ def _connect(target: Target) -> "Client":
 
 @contextmanager
 def _create_private_file(path: Path) -> Generator[BinaryIO]:
-    """Create a new file with mode 0600, and delete it if the block fails."""
+    """Yield a file with mode 0600 that becomes `path` only if the block succeeds."""
+    exit_code = 2
     try:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    except OSError as error:
-        fail(f"Cannot create {path}: {error.strerror}. Choose another path with --output", 2)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
+        with atomic_write(path, mode=PRIVATE, exclusive=True) as file:
+            exit_code = 1
             yield file
-    except BaseException as error:
-        path.unlink(missing_ok=True)
-        if isinstance(error, OSError):
-            fail(f"Cannot write {path}: {error.strerror}. Choose another path with --output", 1)
-        raise
+    except OSError as error:
+        fail(f"Cannot write {path}: {error.strerror}. Choose another path with --output", exit_code)

@@ -1,14 +1,12 @@
 """Write an exported file atomically, without overwriting another file by accident."""
 
 import os
-import secrets
-import signal
-import sys
 from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, BinaryIO
 
+from ringrift.base.writing import atomic_write, remove_abandoned
 from ringrift.cli.target import fail, flag
 
 Force = Annotated[bool, flag("Replace the output file if it exists.")]
@@ -30,28 +28,13 @@ def check_output_path(path: Path, *, force: bool) -> None:
 @contextmanager
 def create_output_file(path: Path, *, force: bool) -> Generator[BinaryIO]:
     """Yield a temporary file that becomes `path` only if the block succeeds. Exits on failure."""
-    from ringrift.train.base.artifacts import fsync_descriptor, fsync_path
-
     check_output_path(path, force=force)
-    partial = path.with_name(f".ringrift-{secrets.token_hex(6)}.partial")
+    remove_abandoned(path.parent)
+    # A destination that cannot be created is the user's mistake. A failure after that is not.
+    exit_code = 2
     try:
-        file = partial.open("xb")
-    except OSError as error:
-        fail(f"Cannot write {path} ({error.strerror})", 2)
-    # By default, SIGTERM would skip the cleanup and leave a large hidden file.
-    previous = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    try:
-        with file:
+        with atomic_write(path, exclusive=not force) as file:
+            exit_code = 1
             yield file
-            file.flush()
-            fsync_descriptor(file.fileno())
-        if not force:
-            path.touch(exist_ok=False)  # Fails if the name was taken during the export.
-        partial.replace(path)
-        fsync_path(path.absolute().parent)
     except OSError as error:
-        fail(f"Cannot write {path} ({error.strerror})", 1)
-    finally:
-        with suppress(OSError):
-            partial.unlink()
-        signal.signal(signal.SIGTERM, previous)
+        fail(f"Cannot write {path} ({error.strerror})", exit_code)

@@ -2,7 +2,6 @@
 
 import gzip
 import sys
-import tempfile
 import time
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing
@@ -10,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, cast
 
+from ringrift.base.writing import scratch_directory
 from ringrift.cli.export_file import check_output_path, create_output_file
 from ringrift.cli.game_report import NO_GAMES
 from ringrift.cli.submit import parse_config_name
@@ -69,9 +69,8 @@ def export_games(
     # The scratch files are next to the output, because /tmp may be small or held in memory.
     with (
         create_output_file(out, force=force) as file,
-        tempfile.TemporaryDirectory(prefix=".ringrift-", dir=out.parent) as directory,
+        scratch_directory(out.parent) as scratch,
     ):
-        scratch = Path(directory)
         games = _read_selected(registry, selected, scratch / "shard", result, skip_missing)
         try:
             with closing(_report_progress(games, result, selected)) as counted:

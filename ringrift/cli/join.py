@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
+from ringrift.base.writing import write_private_file
 from ringrift.cli.join_token import JoinFile, TokenSource
 from ringrift.cli.json_result import json_result
 from ringrift.cli.target import (
@@ -107,7 +108,6 @@ def _initialize_cluster(
 
 
 def _write_root_key(path: Path, pem: bytes) -> None:
-    from ringrift.node.net.credentials import write_private_file
 
     if os.path.lexists(path):
         fail(f"{path} exists; choose another file with --root", 2)

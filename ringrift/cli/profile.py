@@ -9,6 +9,7 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 
+from ringrift.base.writing import atomic_write
 from ringrift.cli.target import AsJson, Profile, fail, flag, print_json
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import printable
@@ -113,12 +114,13 @@ def new(
         if is_path(extends):  # The node may start in another working directory.
             extends = str(parent.resolve())
         quoted = json.dumps(extends, ensure_ascii=False)
-        with path.open("x", encoding="utf-8") as file:
-            file.write(
-                f"# Describe this profile here.\nextends = {quoted}\n\n"
-                "# See docs/reference/settings.md for all settings. For example:\n"
-                "# [worker]\n# slots = 4\n"
-            )
+        template = (
+            f"# Describe this profile here.\nextends = {quoted}\n\n"
+            "# See docs/reference/settings.md for all settings. For example:\n"
+            "# [worker]\n# slots = 4\n"
+        )
+        with atomic_write(path, exclusive=True) as file:
+            file.write(template.encode())
     except SettingsError as error:
         fail(str(error), 2)
     except FileExistsError:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, NoReturn
 
 from cyclopts import Parameter, Token, validators
 
+from ringrift.base.writing import write_private_file
 from ringrift.wire.text import printable_lines
 
 if TYPE_CHECKING:
@@ -413,7 +414,7 @@ def _renew_certificate(remote: "Remote") -> str:
         request = certificates.create_csr(current.key, current.subject.node).decode()
         reply = request_renewal(remote, endpoints, RenewRequest(request))
         new = current.with_chain(reply.chain.encode())
-        own.write_private_file(remote.tls / own.CHAIN, certificates.encode_certificates(*new.chain))
+        write_private_file(remote.tls / own.CHAIN, certificates.encode_certificates(*new.chain))
     except (ClientError, certificates.CertificateError, PathError, OSError) as error:
         return str(error)
     return ""

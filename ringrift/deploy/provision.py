@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
+from ringrift.base.writing import write_private_file
 from ringrift.bounded import MIB, read_bounded
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
@@ -19,7 +20,6 @@ from ringrift.deploy.provision_plan import (
 from ringrift.deploy.release import Release
 from ringrift.deploy.rollout import await_ready, restart_hosts
 from ringrift.deploy.staging import fetch_release, install_release
-from ringrift.node.net.credentials import write_private_file
 from ringrift.wire.actions import CreateToken
 
 TOKEN_LIFETIME_S: Final = 900

@@ -8,7 +8,6 @@ file replaced. A cache that cannot be written costs compile time but never fails
 import fcntl
 import hashlib
 import logging
-import os
 import pickle
 from collections.abc import Callable, Hashable
 from contextlib import suppress
@@ -16,6 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from ringrift.base.writing import atomic_write
 from ringrift.bounded import MIB, read_bounded
 
 MAX_FILE_BYTES = 256 * MIB
@@ -90,12 +90,9 @@ class KernelFiles:
 
     def _write(self, path: Path, kind: str, value: Any) -> None:
         payload = self._dumps(value)
-        temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
-        try:
-            temporary.write_bytes(payload + _compute_checksum(path, payload))
-            temporary.replace(path)
-        finally:
-            temporary.unlink(missing_ok=True)
+        # The checksum detects a file that a power loss has cut short.
+        with atomic_write(path, durable=False) as file:
+            file.write(payload + _compute_checksum(path, payload))
         self._trace("[cache] %s saved to %r", kind, str(path))
 
 

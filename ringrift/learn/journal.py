@@ -13,9 +13,9 @@ from pathlib import Path
 
 import msgspec
 
+from ringrift.base.writing import create_directory, fsync_descriptor, fsync_path
 from ringrift.bounded import GIB, read_bounded
 from ringrift.learn.events import Event
-from ringrift.train.base.artifacts import create_directory, fsync_path
 from ringrift.wire.decoding import json_decoder
 
 MAX_JOURNAL_BYTES = GIB
@@ -123,7 +123,7 @@ class Journal:
             written = 0
             while written < len(line):
                 written += os.write(self._file, line[written:])
-            os.fsync(self._file)
+            fsync_descriptor(self._file)
         except OSError:
             os.ftruncate(self._file, before)
             raise

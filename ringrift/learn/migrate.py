@@ -10,6 +10,7 @@ from itertools import accumulate
 from math import ceil
 from pathlib import Path
 
+from ringrift.base.writing import create_directory
 from ringrift.learn.events import (
     Event,
     PromotionDecided,
@@ -35,7 +36,6 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationOutcome, TrainingOutcome
 from ringrift.node.worker.kinds.selfplay import UNTRAINED
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
-from ringrift.train.base.artifacts import create_directory
 
 UNKNOWN_DATASET = "0" * 64
 """Placeholder dataset hash for migrated models. The journal does not record the real hash."""

@@ -10,6 +10,7 @@ import trio
 from msgspec.structs import replace
 from starlette.routing import Route
 
+from ringrift.base.writing import write_private_file
 from ringrift.bounded import MIB, read_bounded
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.health.alert_ledger import MAX_ALERTS, Alert
@@ -17,7 +18,6 @@ from ringrift.node.health.alert_message import encode_notification
 from ringrift.node.health.alert_notifier import MAX_FAILURES, AlertNotifier, Candidacy
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.net.access import RequestError
-from ringrift.node.net.credentials import write_private_file
 from ringrift.node.net.queries import TOO_OLD, NodeQueries
 from ringrift.node.net.webhook import Webhook, WebhookError
 from ringrift.node.runtime.clock import BlockingRunner, Clock, ThreadRunner

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.base.writing import PendingFile
 from ringrift.engine.caches import kernel_directories, temporary_cache_path
 from ringrift.engine.kernel_cache import KernelFiles
 
@@ -48,18 +49,17 @@ def test_cache_file_from_another_kernel_is_rejected(tmp_path):
 
 
 def test_full_disk_warns_once_and_keeps_existing_entries(tmp_path, monkeypatch, caplog):
-    def full(path, content):
-        path.touch()
+    def full(*_arguments, **_options):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     files = files_in(tmp_path / "digest" / "kernels")
     files.save("int", b"code")
-    monkeypatch.setattr(Path, "write_bytes", full)
+    monkeypatch.setattr(PendingFile, "commit", full)
     files.save("float", b"code")
     files.save("bool", b"code")
     assert (files.load("int"), files.load("float")) == (b"code", None)
     assert len(caplog.records) == 1
-    assert not list(tmp_path.rglob("*.tmp"))
+    assert not list(tmp_path.rglob("*.partial"))
 
 
 def test_unwritable_cache_falls_back_to_a_temporary_directory(tmp_path, monkeypatch):

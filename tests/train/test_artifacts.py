@@ -10,10 +10,10 @@ from typing import BinaryIO
 
 import pytest
 
+from ringrift.base.writing import fsync_path
 from ringrift.train.base.artifacts import (
     ArtifactError,
     check_artifact,
-    fsync_path,
     read_artifact,
     write_artifact,
 )

@@ -10,7 +10,6 @@ import errno
 import hashlib
 import os
 import re
-import secrets
 import shutil
 import stat
 from collections.abc import Iterable, Iterator
@@ -18,8 +17,8 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
+from ringrift.base.writing import atomic_write, create_directory, fsync_path
 from ringrift.node.data.placement import StoredFile
-from ringrift.train.base.artifacts import create_directory, fsync_path
 
 READ_BYTES = 1 << 20
 INCOMING = "incoming"
@@ -160,7 +159,8 @@ class BlobStore:
         except OSError as error:
             if error.errno != errno.EXDEV:  # On a union file system, one store can span disks.
                 raise
-            _copy_atomically(source, target)
+            with source.open("rb") as original, atomic_write(target) as copy:
+                shutil.copyfileobj(original, copy)
             source.unlink()
         fsync_path(target.parent)
         fsync_path(self._root)
@@ -198,16 +198,6 @@ class BlobStore:
         path = self.path(sha256)
         verify_file(path, sha256, None)
         return path
-
-
-def _copy_atomically(source: Path, target: Path) -> None:
-    part = target.with_name(f".{secrets.token_hex(8)}.part")
-    try:
-        shutil.copyfile(source, part)
-        fsync_path(part)
-        part.replace(target)
-    finally:
-        part.unlink(missing_ok=True)
 
 
 def verify_file(path: Path, sha256: str, size: int | None) -> None:

@@ -1,21 +1,19 @@
 """Save and load snapshot files: a sequence of state chunks, each with a 4-byte length prefix."""
 
-import os
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
 import msgspec
 
+from ringrift.base.writing import PRIVATE, atomic_write
 from ringrift.bounded import GIB, MIB, open_bounded
 from ringrift.node.data.backup.snapshots import Snapshot, decode_snapshot
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.state.formats import FormatError
 from ringrift.node.state.snapshot import SnapshotError
-from ringrift.train.base.artifacts import fsync_path
 from ringrift.wire.raft import Voters
 
-PARTIAL_SUFFIX = ".part"
 MAX_FILE_BYTES = 4 * GIB
 
 
@@ -77,23 +75,15 @@ def save(pieces: Iterable[bytes], path: Path) -> Snapshot:
     The file appears at `path` only after verification. Raises `RecoveryError` if the snapshot is
     invalid or empty, or if the file already exists.
     """
-    if path.exists():
-        raise RecoveryError(f"{path} already exists. Choose another file name.")
-    part = path.with_name(path.name + PARTIAL_SUFFIX)
     try:
-        descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-        with os.fdopen(descriptor, "wb") as file:
-            os.fchmod(descriptor, 0o600)
-            for piece in pieces:
-                file.write(piece)
+        with atomic_write(path, mode=PRIVATE, exclusive=True) as file:
+            file.writelines(pieces)
             file.flush()
-            os.fsync(descriptor)
-        saved = load(part)
-        if saved.state.index == 0:
-            raise RecoveryError("The node has not received the cluster state yet. Try again later.")
-        path.touch(0o600, exist_ok=False)  # fails if the name was taken meanwhile
-        part.replace(path)
-    finally:
-        part.unlink(missing_ok=True)
-    fsync_path(path.absolute().parent)
+            saved = load(Path(file.name))
+            if saved.state.index == 0:
+                raise RecoveryError(
+                    "The node has not received the cluster state yet. Try again later."
+                )
+    except FileExistsError:
+        raise RecoveryError(f"{path} already exists. Choose another file name.") from None
     return saved

@@ -18,6 +18,7 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
+from ringrift.base.writing import fsync_path
 from ringrift.node.lifecycle.creation_guard import build_missing_credentials_error, check_standalone
 from ringrift.node.lifecycle.recovery import (
     RecoveryError,
@@ -32,7 +33,6 @@ from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands
 from ringrift.node.state.results import Refused, SessionLost
-from ringrift.train.base.artifacts import fsync_path
 from ringrift.wire.join import Timing
 from ringrift.wire.raft import NO_SESSION, Entry
 

@@ -10,6 +10,7 @@ from contextlib import closing
 
 import msgspec
 
+from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.lifecycle.role_change import prepare_next_boot
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
@@ -17,7 +18,6 @@ from ringrift.node.raft import storage
 from ringrift.node.raft.storage import read_vote
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError, write_identity
 from ringrift.node.runtime.disk import RealDisk, write_atomically
-from ringrift.train.base.artifacts import create_directory
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import JoinReply, JoinRequest, Place, Timing, Token
 
@@ -110,7 +110,7 @@ def build_join_request(paths: NodePaths, token: Token, name: str) -> JoinRequest
     create_directory(paths.tls, 0o700)
     path = paths.tls / own.KEY
     if not path.exists():
-        own.write_private_file(path, certificates.encode_key(certificates.generate_key()))
+        write_private_file(path, certificates.encode_key(certificates.generate_key()))
     request = certificates.create_csr(certificates.read_key(path.read_bytes()), name).decode()
     return JoinRequest(token.secret.hex(), request, name)
 
@@ -135,7 +135,7 @@ def complete_join(paths: NodePaths, token: Token, reply: JoinReply) -> Identity:
     identity = Identity(reply.node, reply.incarnation, 0, reply.role == "voter", reply.timing)
     own.write(paths.tls, own.Credentials(root, key, chain))
     write_atomically(RealDisk(paths.data), paths.seeds.name, [msgspec.json.encode(reply.voters)])
-    own.write_private_file(paths.token_hash, _hash_token(token))
+    write_private_file(paths.token_hash, _hash_token(token))
     prepare_next_boot(paths, identity)
     return identity
 

@@ -9,8 +9,8 @@ import shlex
 from pathlib import Path
 from typing import Literal
 
+from ringrift.base.writing import fsync_path
 from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
-from ringrift.train.base.artifacts import fsync_path
 
 Operation = Literal["join", "restore"]
 

@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from ringrift.base.writing import write_private_file
 from ringrift.bounded import MIB, read_bounded
 from ringrift.node.runtime.directory import NodePaths, PathError
 from ringrift.wire.decoding import json_decoder
@@ -83,7 +84,6 @@ def list_candidate_urls(status: StatusView) -> list[str]:
 
 
 def _write_urls(data: Path, urls: Iterable[str]) -> None:
-    from ringrift.node.net.credentials import write_private_file
 
     write_private_file(data / FILE_NAME, msgspec.json.encode(_KnownNodes(tuple(urls))))
 

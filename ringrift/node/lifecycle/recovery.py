@@ -26,6 +26,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
+from ringrift.base.writing import fsync_path, write_private_file
 from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
@@ -48,7 +49,6 @@ from ringrift.node.state.repair import repair_state
 from ringrift.node.state.results import Refused, format_result_message
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.tables import LogPosition, Tables
-from ringrift.train.base.artifacts import fsync_path
 from ringrift.wire.join import Place, RejoinToken
 from ringrift.wire.raft import NO_SESSION, Entry
 
@@ -409,7 +409,7 @@ def renew_expired_certificate(
         now,
         server_auth=certificates.is_node_certificate(credentials.chain[0]),
     )
-    own.write_private_file(
+    write_private_file(
         paths.tls / own.CHAIN, certificates.encode_certificates(new, signer.certificate)
     )
     return True
@@ -440,10 +440,8 @@ def authorize_signer(
     signer = certificates.create_signer(root, identity.node_id, now)
     # A key without a certificate is ignored, so a crash cannot leave a mismatched pair.
     (paths.tls / own.SIGNER).unlink(missing_ok=True)
-    own.write_private_file(paths.tls / own.SIGNER_KEY, certificates.encode_key(signer.key))
-    own.write_private_file(
-        paths.tls / own.SIGNER, certificates.encode_certificates(signer.certificate)
-    )
+    write_private_file(paths.tls / own.SIGNER_KEY, certificates.encode_key(signer.key))
+    write_private_file(paths.tls / own.SIGNER, certificates.encode_certificates(signer.certificate))
     return True, signer.certificate.not_valid_after_utc
 
 

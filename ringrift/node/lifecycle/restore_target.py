@@ -8,13 +8,13 @@ from pathlib import Path
 
 import msgspec
 
+from ringrift.base.writing import create_directory, fsync_path
 from ringrift.bounded import MIB, read_bounded
 from ringrift.node.data.backup.receipt import RECEIPT_FILE
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.disk import RealDisk, write_atomically
-from ringrift.train.base.artifacts import create_directory, fsync_path
 from ringrift.wire.decoding import json_decoder
 
 JOURNAL_FILE = "restore.json"

@@ -8,7 +8,6 @@ tls/signer.*      a voter's intermediate key and certificate, used to sign membe
 
 import datetime as dt
 import math
-import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -21,6 +20,7 @@ import structlog
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
+from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net import certificates
 from ringrift.node.net.access import RENEW_PATH, RequestError, check_membership
@@ -31,7 +31,6 @@ from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.members import NODE_ROLES, Role
 from ringrift.node.state.state import ClusterState
-from ringrift.train.base.artifacts import create_directory, fsync_descriptor, fsync_path
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Place, RenewReply, RenewRequest
 from ringrift.wire.proxy import Proxy
@@ -186,18 +185,6 @@ def _read_signer(directory: Path) -> certificates.Authority | None:
     return certificates.Authority(
         key, certificates.read_certificates(_read_bytes(directory / SIGNER))[0]
     )
-
-
-def write_private_file(path: Path, data: bytes) -> None:
-    """Write a file atomically and durably, with mode 0600."""
-    temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(data)
-        file.flush()
-        fsync_descriptor(descriptor)
-    temporary.replace(path)
-    fsync_path(path.parent)
 
 
 def _read_bytes(path: Path) -> bytes:

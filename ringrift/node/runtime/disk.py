@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Protocol
 
-from ringrift.train.base.artifacts import create_directory, fsync_descriptor, fsync_path
+from ringrift.base.writing import create_directory, fsync_descriptor, fsync_path
 
 TEMP_SUFFIX = ".tmp"
 """The suffix of a file that is being written. At startup, such files are left over from a crash."""

@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from ringrift.base.writing import append_lines
+
 MAX_FILE_BYTES: Final = 512 * 1024
 """The size at which a job's log file is rotated. One older file is kept."""
 SUFFIXES: Final = (".jsonl", ".jsonl.1", ".failed")
@@ -63,9 +65,7 @@ class JobLogFiles:
             with suppress(FileNotFoundError):
                 if path.stat().st_size + len(records) > MAX_FILE_BYTES:
                     path.replace(f"{path}.1")
-            with path.open("a+b") as file:
-                if file.tell() and os.pread(file.fileno(), 1, file.tell() - 1) != b"\n":
-                    file.write(b"\n")  # A full disk cut off the previous record.
+            with append_lines(path) as file:
                 file.write(records)
 
     def mark_failed(self, item: int) -> None:

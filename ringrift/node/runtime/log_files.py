@@ -5,8 +5,10 @@ import logging.handlers
 import os
 import sys
 from contextlib import suppress
+from io import TextIOWrapper
 from pathlib import Path
 
+from ringrift.base.writing import append_lines
 from ringrift.node.runtime.lock import is_open_at
 
 FILE_BYTES = 5_000_000
@@ -19,6 +21,12 @@ class LogFileHandler(logging.handlers.RotatingFileHandler):
 
     def __init__(self, path: Path, max_bytes: int = FILE_BYTES) -> None:
         super().__init__(path, maxBytes=max_bytes, backupCount=FILES_KEPT, encoding="utf-8")
+
+    def _open(self) -> TextIOWrapper:
+        # A full disk must not keep the node from starting.
+        with suppress(OSError), append_lines(Path(self.baseFilename)):
+            pass
+        return super()._open()
 
     def emit(self, record: logging.LogRecord) -> None:
         # If the whole directory was moved, reopening fails and the record goes to the moved file.

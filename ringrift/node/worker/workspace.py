@@ -23,6 +23,7 @@ import psutil
 import structlog
 import trio
 
+from ringrift.base.writing import create_directory
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import BlockingRunner, Clock
@@ -40,7 +41,6 @@ from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.inference_server import InferenceServerLauncher
 from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds import HANDLERS
-from ringrift.train.base.artifacts import create_directory
 from ringrift.train.data.shards import RecordError, read_metrics, read_shard
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
 from ringrift.wire.job import JobLine

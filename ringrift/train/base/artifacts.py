@@ -5,20 +5,19 @@ games) also use a self-describing *sealed* format: an 8-byte magic number, the f
 (little-endian u16), the SHA-256 of version and body, and a body of zstandard-compressed msgpack.
 """
 
-import errno
-import fcntl
 import hashlib
+import io
 import os
 import re
 import struct
-import tempfile
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO, Final, Literal
+from typing import BinaryIO, Final, Literal, cast
 
 import zstandard
 
+from ringrift.base.writing import PRIVATE, atomic_write, create_directory, fsync_path, pending_file
 from ringrift.bounded import GIB, MIB, read_bounded
 from ringrift.train.base.header import remove_export_entry
 
@@ -46,34 +45,27 @@ def write_artifact(directory: Path, kind: str, write: Callable[[BinaryIO], objec
 
     The directory is created if necessary. On OSError, no partial file remains.
     """
-    return _write_atomically(directory, write, lambda sha256: f"{sha256}.{kind}")
+    create_directory(directory)
+    with pending_file(directory, PRIVATE) as pending:
+        sha256, size = _write_and_hash(pending.file, write)
+        path = directory / f"{sha256}.{kind}"
+        pending.commit(path)
+    return Artifact(path, sha256, size)
 
 
 def write_file(path: Path, write: Callable[[BinaryIO], object]) -> Artifact:
     """Atomically and durably create or replace `path`, using `write` to fill it."""
-    return _write_atomically(path.parent, write, lambda sha256: path.name)
-
-
-def _write_atomically(
-    directory: Path, write: Callable[[BinaryIO], object], name: Callable[[str], str]
-) -> Artifact:
-    create_directory(directory)
-    descriptor, draft = tempfile.mkstemp(dir=directory, prefix=".", suffix=".partial")
-    temporary = Path(draft)
-    try:
-        with os.fdopen(descriptor, "w+b") as file:
-            write(file)
-            file.flush()
-            fsync_descriptor(file.fileno())
-            size = file.seek(0, os.SEEK_END)
-            file.seek(0)
-            sha256 = hashlib.file_digest(file, "sha256").hexdigest()
-        path = temporary.replace(directory / name(sha256))
-    except BaseException:
-        temporary.unlink(missing_ok=True)
-        raise
-    fsync_path(directory)
+    create_directory(path.parent)
+    with atomic_write(path, mode=PRIVATE) as file:
+        sha256, size = _write_and_hash(file, write)
     return Artifact(path, sha256, size)
+
+
+def _write_and_hash(file: BinaryIO, write: Callable[[BinaryIO], object]) -> tuple[str, int]:
+    write(file)
+    size = file.seek(0, os.SEEK_END)
+    file.seek(0)
+    return hashlib.file_digest(cast(io.BufferedRandom, file), "sha256").hexdigest(), size
 
 
 def read_artifact(path: Path, sha256: str | None = None) -> bytes:
@@ -115,47 +107,12 @@ def check_artifact(path: Path, sha256: str) -> None:
         raise ArtifactError(f"{path} is damaged: expected SHA-256 {sha256}. Fetch it again.")
 
 
-def create_directory(directory: Path, mode: int = 0o777) -> None:
-    """Durably create a directory and its parents, unless they exist."""
-    if not directory.is_dir():
-        create_directory(directory.parent)
-        directory.mkdir(mode, exist_ok=True)
-        fsync_path(directory.parent)
-
-
 def sync_directory(directory: Path) -> None:
     """Flush a directory's entries to disk.
 
     Deprecated: use `fsync_path`.
     """
     fsync_path(directory)
-
-
-def fsync_path(path: Path) -> None:
-    """Flush a file's contents or a directory's entries to disk."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        fsync_descriptor(descriptor)
-    finally:
-        os.close(descriptor)
-
-
-def fsync_descriptor(descriptor: int) -> None:
-    """Flush an open file or directory to disk.
-
-    On macOS, `fsync` does not flush the drive's write cache, so F_FULLFSYNC is used if the file
-    system supports it.
-    """
-    full: int | None = getattr(fcntl, "F_FULLFSYNC", None)
-    if full is not None:
-        try:
-            fcntl.fcntl(descriptor, full)
-        except OSError as error:
-            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):
-                raise
-        else:
-            return
-    os.fsync(descriptor)
 
 
 Kind = Literal["shard", "carry"]

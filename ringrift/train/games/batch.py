@@ -27,6 +27,7 @@ import numpy as np
 from msgspec.structs import asdict
 from numpy.typing import NDArray
 
+from ringrift.base.writing import fsync_path
 from ringrift.bounded import read_bounded
 from ringrift.engine.rng import Rng, randbelow, seed_rng, uniform
 from ringrift.engine.state import (
@@ -40,14 +41,7 @@ from ringrift.engine.state import (
     Tables,
     new_state,
 )
-from ringrift.train.base.artifacts import (
-    MAX_SEALED_BYTES,
-    SealError,
-    fsync_path,
-    seal,
-    unseal,
-    write_file,
-)
+from ringrift.train.base.artifacts import MAX_SEALED_BYTES, SealError, seal, unseal, write_file
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, Replayer, winning_seat
 from ringrift.train.data.shards import (

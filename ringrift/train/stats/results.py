@@ -18,10 +18,10 @@ from typing import Annotated, Literal, cast
 
 import msgspec
 
+from ringrift.base.writing import atomic_write, create_directory, fsync_descriptor, fsync_path
 from ringrift.bounded import MIB, open_bounded
 from ringrift.engine.config import Config
 from ringrift.engine.terminal.textfile import json_lines, open_text
-from ringrift.train.base.artifacts import create_directory, fsync_path
 from ringrift.train.stats.rating import Match, Rating, fit_ratings, head_to_head_difference
 from ringrift.train.stats.scores import Score, build_histogram, check_diversity, confidence_interval
 from ringrift.wire.decoding import json_decoder
@@ -274,7 +274,7 @@ def append_raw(path: Path, match: RawMatch) -> None:
     with path.open("ab") as file:
         file.write(msgspec.json.encode(match) + b"\n")
         file.flush()
-        os.fsync(file.fileno())
+        fsync_descriptor(file.fileno())
     fsync_path(path.parent)
 
 
@@ -335,10 +335,8 @@ def read_summary(path: Path) -> Summary:
 
 def write_summary(path: Path, summary: Summary) -> None:
     """Atomically write a summary as indented JSON."""
-    partial = path.with_suffix(".partial")
-    partial.write_bytes(msgspec.json.format(msgspec.json.encode(summary), indent=1) + b"\n")
-    fsync_path(partial)
-    partial.replace(path)
+    with atomic_write(path) as file:
+        file.write(msgspec.json.format(msgspec.json.encode(summary), indent=1) + b"\n")
 
 
 def summarise(

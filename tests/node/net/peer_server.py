@@ -17,6 +17,7 @@ from cluster_support import join_command
 from msgspec.structs import replace
 from single_voter import open_single_voter
 
+from ringrift.base.writing import write_private_file
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.api.routes import build_actions_route, build_app, build_monitoring_routes
 from ringrift.node.data.blobs import BlobStore
@@ -88,9 +89,9 @@ class ClientIdentity:
         """Write the credentials to a data directory, as `ringrift join` does."""
         tls = data / "tls"
         tls.mkdir(parents=True)
-        own.write_private_file(tls / own.ROOT, self.root)
-        own.write_private_file(tls / own.KEY, certificates.encode_key(self.key))
-        own.write_private_file(tls / own.CHAIN, self.chain)
+        write_private_file(tls / own.ROOT, self.root)
+        write_private_file(tls / own.KEY, certificates.encode_key(self.key))
+        write_private_file(tls / own.CHAIN, self.chain)
         return data
 
 

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringrift.base.writing import write_private_file
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.wire.join import Place, Token, TokenFormatError, read_token, write_token
@@ -54,7 +55,7 @@ def test_damaged_credentials_error_explains_recovery(
 
 def test_mismatched_certificate_and_key_are_rejected(tmp_path: Path) -> None:
     own.write(tmp_path, own.create_cluster_credentials("v", NOW)[0])
-    own.write_private_file(tmp_path / own.KEY, certificates.encode_key(certificates.generate_key()))
+    write_private_file(tmp_path / own.KEY, certificates.encode_key(certificates.generate_key()))
     with pytest.raises(certificates.CertificateError, match="does not match"):
         own.read(tmp_path)
 

@@ -19,6 +19,14 @@ def test_log_is_rotated_and_recreated(tmp_path: Path) -> None:
     assert path.read_text() == "after\n"
 
 
+def test_first_record_does_not_join_a_torn_line(tmp_path):
+    path = tmp_path / "node.jsonl"
+    path.write_text('{"timestamp": "2026-')
+    with closing(LogFileHandler(path)) as handler:
+        handler.handle(logging.makeLogRecord({"msg": "started"}))
+    assert path.read_text().splitlines()[-1] == "started"
+
+
 def test_redirected_output_is_rotated_and_recreated(tmp_path: Path) -> None:
     path = tmp_path / "up.log"
     with path.open("ab") as file:

@@ -1,14 +1,13 @@
 """Store backup objects in a directory. Reading never writes, so read-only media work."""
 
-import errno
 import os
-import secrets
 import shutil
 import stat
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from ringrift.base.writing import atomic_write, fsync_directory
 from ringrift.node.data.backup.store import (
     BackupError,
     BackupUsageError,
@@ -17,7 +16,6 @@ from ringrift.node.data.backup.store import (
     ObjectMissingError,
 )
 from ringrift.node.data.blobs import read_blocks
-from ringrift.train.base.artifacts import fsync_descriptor, fsync_path
 
 MIN_FREE_BYTES = 1_000_000_000
 ABANDONED_UPLOAD_S = 86_400
@@ -70,16 +68,8 @@ class FolderStore:
             if shutil.disk_usage(self._root).free - size < MIN_FREE_BYTES:
                 raise BackupError(f"{self._root} has less than {MIN_FREE_BYTES / 1e9:.0f} GB free")
             self._create_directory(target.parent)
-            part = target.with_name(f".{secrets.token_hex(8)}.part")
-            try:
-                with part.open("wb") as file:
-                    file.writelines(blocks)
-                    file.flush()
-                    fsync_descriptor(file.fileno())
-                part.replace(target)
-            finally:
-                part.unlink(missing_ok=True)
-            _sync_directory(target.parent)
+            with atomic_write(target) as file:
+                file.writelines(blocks)
             _remove_abandoned_uploads(target.parent, now=target.stat().st_mtime)
 
     def delete(self, name: str) -> None:
@@ -90,7 +80,7 @@ class FolderStore:
         if directory != self._root and not directory.is_dir():
             self._create_directory(directory.parent)
             directory.mkdir(exist_ok=True)
-            _sync_directory(directory.parent)
+            fsync_directory(directory.parent)
 
     def _check_mounted(self) -> None:
         if not os.path.samestat(self._opened, self._root.stat()):
@@ -106,16 +96,8 @@ class FolderStore:
 
 
 def _remove_abandoned_uploads(directory: Path, now: float) -> None:
-    for part in directory.glob(".*.part"):
+    """Remove old temporary files by age, because locks may not be shared between machines."""
+    for part in directory.glob(".*.part*"):
         with suppress(OSError):
             if now - part.stat().st_mtime > ABANDONED_UPLOAD_S:
                 part.unlink()
-
-
-def _sync_directory(directory: Path) -> None:
-    try:
-        fsync_path(directory)
-    except OSError as error:
-        # Some network and FUSE file systems cannot sync directories.
-        if error.errno not in (errno.EINVAL, errno.ENOTSUP):
-            raise

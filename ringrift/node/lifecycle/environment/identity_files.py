@@ -6,13 +6,13 @@ from pathlib import Path
 
 import structlog
 
+from ringrift.base.writing import create_directory, write_private_file
 from ringrift.bounded import MIB, read_bounded
 from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.net import credentials
 from ringrift.node.net.certificates import CertificateError
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.node.runtime.faults import EnvironmentFault
-from ringrift.train.base.artifacts import create_directory
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("environment")
 
@@ -64,5 +64,5 @@ class IdentityFiles:
         for path in missing:
             if path.parent == self._paths.tls and self._paths.data.is_dir():
                 create_directory(path.parent, 0o700)
-            credentials.write_private_file(path, self._valid[path])
+            write_private_file(path, self._valid[path])
             log.warning("restored a deleted file", path=str(path))

@@ -3,12 +3,12 @@
 from contextlib import suppress
 from dataclasses import replace
 
+from ringrift.base.writing import fsync_path
 from ringrift.node.lifecycle import backup
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.lifecycle.restarts import EXIT_FAILED, EXIT_REFUSED
 from ringrift.node.runtime.faults import EnvironmentFault
-from ringrift.train.base.artifacts import fsync_path
 
 
 def rescue_state(base: Bootstrap, fault: EnvironmentFault) -> tuple[int, str]:
