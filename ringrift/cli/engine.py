@@ -210,7 +210,7 @@ def play(
         session = _create_session(trace, config, swap, seats, seed, simulations, target)
     except EngineError as error:
         fail(str(error), 2)
-    if load is not None and game is None and not from_shard:  # Saving would drop the other games.
+    if load is not None and not from_shard:
         session.own_files.add(load.resolve())
     _run_session(session)
 

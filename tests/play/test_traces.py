@@ -107,6 +107,28 @@ def test_save_does_not_overwrite_unrelated_files(tmp_path: Path) -> None:
     assert sorted(each.name for each in tmp_path.iterdir()) == ["a", "b"]
 
 
+@pytest.mark.parametrize("addition", ["another game", "another field"])
+def test_save_never_replaces_data_that_was_not_loaded(tmp_path, addition):
+    session = new_session("hex8_2p", "human", "human")
+    path = tmp_path / "game.jsonl"
+    session.run_command(f"s {path}")
+    saved = path.read_text()
+    content = 2 * saved if addition == "another game" else '{"models":[],' + saved[1:]
+    path.write_text(content)
+    session.run_command("0,0 1")
+    assert "Cannot save" in session.run_command(f"s {path}")[0]
+    assert path.read_text() == content
+    assert not session.is_saved
+
+
+def test_compressed_file_stays_compressed(tmp_path):
+    session = new_session("hex8_2p", "human", "human")
+    path = tmp_path / "game.jsonl.gz"
+    for _ in range(2):
+        assert session.run_command(f"s {path}") == [f"Saved to {path}"]
+    assert json.loads(gzip.decompress(path.read_bytes()))["steps"] == []
+
+
 def test_quit_offers_to_save(tmp_path: Path) -> None:
     session = new_session("hex8_2p", "human", "human")
     session.run_command("0,0 1")

@@ -1,6 +1,5 @@
 """An interactive game session: players, commands and move selection by text or by cell."""
 
-import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from itertools import groupby, takewhile
@@ -23,7 +22,7 @@ from ringrift.engine.terminal.advisors import (
     Question,
 )
 from ringrift.engine.terminal.textfile import normalize_input
-from ringrift.engine.terminal.trace import Start, build_record
+from ringrift.engine.terminal.trace import Start, build_record, save_record
 
 # For each move that has cells: its short label, and the indices of the words that the user selects
 # on the board, in order. Other fields, such as ring counts, are chosen from the list.
@@ -506,9 +505,7 @@ class Session:
             # Overwrite only files that this session loaded or saved, so a typo cannot destroy data.
             if path.exists() and path.resolve() not in self.own_files:
                 return f"Cannot save: {path} already exists. Choose another name."
-            part = path.with_name(path.name + ".part")
-            part.write_text(json.dumps(found, separators=(",", ":")) + "\n")
-            part.replace(path)
+            save_record(path, found)
         except (OSError, ValueError, RuntimeError) as error:
             return f"Cannot save: {getattr(error, 'strerror', None) or error}"
         self.own_files.add(path.resolve())

@@ -1,5 +1,6 @@
 """Convert games to and from the recorded-game format (docs/reference/records.md)."""
 
+import gzip
 import json
 import zlib
 from dataclasses import dataclass
@@ -7,6 +8,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, cast
 
+from ringrift.base.writing import atomic_write
 from ringrift.engine.config import EngineError
 from ringrift.engine.game import Game
 from ringrift.engine.notation import get_board_name
@@ -104,6 +106,37 @@ def build_record(
         "n_steps": len(steps),
         "steps": steps,
     }
+
+
+def save_record(path: Path, record: Record) -> None:
+    """Write a game as the only record of a file, compressed if its name ends in `.gz`.
+
+    Raises:
+        EngineError: The file exists and holds data that `record` would not replace.
+        OSError: The file cannot be written.
+    """
+    if path.exists() and (loss := _describe_loss(path, record)):
+        raise EngineError(f"{path} {loss}. Choose another name.")
+    line = (json.dumps(record, separators=(",", ":")) + "\n").encode()
+    with atomic_write(path) as file:
+        file.write(gzip.compress(line) if path.suffix.lower() == ".gz" else line)
+
+
+def _describe_loss(path: Path, record: Record) -> str | None:
+    """Return what replacing a file with `record` would lose, other than one game's moves."""
+    try:
+        with open_text(path) as file:
+            lines = [text for _, text in islice(json_lines(bounded_lines(file)), 2)]
+        if len(lines) > 1:
+            return "holds other games too"
+        stored: object = json.loads(lines[0]) if lines else {}
+    except (ValueError, EOFError, RecursionError, zlib.error):
+        stored = None
+    if not isinstance(stored, dict):
+        return "no longer holds a game"
+    if fields := sorted(cast(Record, stored).keys() - record.keys()):
+        return f"has fields that a saved game lacks ({', '.join(map(repr, fields))[:80]})"
+    return None
 
 
 def _read_record(path: Path, number: int) -> Record:
