@@ -28,6 +28,7 @@ MODULES: Final = {
     "engine.rules": "engine.state",
     "engine.scratch": "engine.state",
     "engine.symmetry": "engine.kernels.symmetry",
+    "engine.terminal.textfile": "base.text",
     "engine.text": "engine.notation",
     "engine.text.cells": "engine.notation",
     "engine.text.moves": "engine.notation",
@@ -121,6 +122,11 @@ MODULES: Final = {
 # Current module -> {old name: current name}. An old method is written `CurrentClass.old_method`.
 # A name that moved to another module is written `module:name`.
 NAMES: Final[dict[str, dict[str, str]]] = {
+    "base.text": {
+        "as_typed": "normalize_input",
+        "text_of": "decode_stream",
+        "typed_lines": "read_input_lines",
+    },
     "client": {
         "Remote.check": "check_certificate",
         "Remote.hung_up": "explain_disconnect",
@@ -259,11 +265,6 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "picks": "selection_steps",
         "step_text": "format_step",
         "turn_texts": "format_turns",
-    },
-    "engine.terminal.textfile": {
-        "as_typed": "normalize_input",
-        "text_of": "decode_stream",
-        "typed_lines": "read_input_lines",
     },
     "engine.terminal.trace": {
         "record": "build_record",

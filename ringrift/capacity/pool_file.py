@@ -9,9 +9,9 @@ from typing import Any, Final
 
 import msgspec
 
+from ringrift.base.text import open_text
 from ringrift.bounded import KIB
 from ringrift.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
-from ringrift.engine.terminal.textfile import open_text
 from ringrift.wire.decoding import convert
 
 MAX_FILE_BYTES: Final = 64 * KIB

@@ -127,12 +127,12 @@ def show(
     as_json: AsJson = False,
 ) -> None:
     """Render a position and show which seat is to move."""
+    from ringrift.base.text import normalize_input
     from ringrift.engine.config import EngineError
     from ringrift.engine.kernels import new_scratch
     from ringrift.engine.notation import format_legal_moves, parse_state
     from ringrift.engine.terminal.board import Position, render_position, to_ansi, to_plain_text
     from ringrift.engine.terminal.session import build_prompt
-    from ringrift.engine.terminal.textfile import normalize_input
 
     state = "".join(normalize_input(state).split())
     try:
@@ -261,10 +261,10 @@ def _create_session(
 
 
 def _run_session(session: "Session") -> None:
+    from ringrift.base.text import read_input_lines
     from ringrift.cli.play_setup import exit_without_cleanup
     from ringrift.engine.config import EngineError
     from ringrift.engine.terminal.screen import run_full_screen, run_line_mode
-    from ringrift.engine.terminal.textfile import read_input_lines
 
     try:
         if sys.stdin.isatty() and sys.stdout.isatty():

@@ -5,10 +5,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from ringrift.base.text import open_text
 from ringrift.bounded import MIB
 from ringrift.deploy.inventory import Inventory, InventoryError, build_inventory
 from ringrift.deploy.inventory_legacy import convert_legacy, rename_fields
-from ringrift.engine.terminal.textfile import open_text
 from ringrift.node.runtime.profile import parse_toml
 from ringrift.node.runtime.settings import SettingsError
 

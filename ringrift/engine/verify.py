@@ -10,12 +10,12 @@ from typing import Any, TypeVar, cast
 
 import numpy as np
 
+from ringrift.base.text import bounded_lines, json_lines, open_text
 from ringrift.engine import state
 from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.kernels import Scratch, apply_move, new_scratch, ranking
 from ringrift.engine.notation import format_legal_moves, format_state, parse_state
 from ringrift.engine.state import Row, Tables
-from ringrift.engine.terminal.textfile import bounded_lines, json_lines, open_text
 
 MAX_EXAMPLES = 20
 

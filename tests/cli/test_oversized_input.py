@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from ringrift import bounded
+from ringrift.base import text
 from ringrift.bounded import GIB, MIB, UnsuitableFileError, read_bounded
 from ringrift.cli.main import build_parser
-from ringrift.engine.terminal import textfile
 
 COMMANDS = [
     "profile check {file}",
@@ -25,7 +25,7 @@ COMMANDS = [
 @pytest.mark.parametrize("command", COMMANDS)
 def test_unsuitable_file_exits_2(tmp_path, monkeypatch, capsys, command, kind):
     monkeypatch.setattr(bounded, "PIPE_WRITER_TIMEOUT_S", 0.01)
-    monkeypatch.setattr(textfile, "MAX_RECORD_LINES", 1000)
+    monkeypatch.setattr(text, "MAX_RECORD_LINES", 1000)
     path = tmp_path / ("input.toml" if command.startswith("profile") else "matches.jsonl")
     if kind == "huge":
         path.touch()

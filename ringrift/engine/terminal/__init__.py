@@ -2,5 +2,4 @@
 
 `session` holds the game and handles commands, `trace` converts games to and from records, and
 `board` renders the position and scoreboard. `screen` handles keys and owns the terminal or pipe.
-`textfile` decodes user-supplied text, for this package and others.
 """

@@ -13,6 +13,7 @@ from functools import partial
 from itertools import zip_longest
 from typing import TextIO
 
+from ringrift.base.text import normalize_input
 from ringrift.engine.config import EngineError
 from ringrift.engine.terminal.advisors import Advice, BackgroundTask, Question
 from ringrift.engine.terminal.board import (
@@ -47,7 +48,6 @@ from ringrift.engine.terminal.session import (
     selectable_cells,
     selection_steps,
 )
-from ringrift.engine.terminal.textfile import normalize_input
 
 MIN_PANEL_WIDTH = 34  # columns
 MIN_SCREEN_SIZE = (60, 16)

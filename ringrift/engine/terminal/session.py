@@ -8,6 +8,7 @@ from typing import Literal
 
 import numpy as np
 
+from ringrift.base.text import normalize_input
 from ringrift.engine.baselines import BASELINES, RANDOM_NAME, find_baseline
 from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.game import Game
@@ -21,7 +22,6 @@ from ringrift.engine.terminal.advisors import (
     Advisor,
     Question,
 )
-from ringrift.engine.terminal.textfile import normalize_input
 from ringrift.engine.terminal.trace import Start, build_record, save_record
 
 # For each move that has cells: its short label, and the indices of the words that the user selects

@@ -8,11 +8,11 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, cast
 
+from ringrift.base.text import bounded_lines, json_lines, open_text
 from ringrift.base.writing import atomic_write
 from ringrift.engine.config import EngineError
 from ringrift.engine.game import Game
 from ringrift.engine.notation import get_board_name
-from ringrift.engine.terminal.textfile import bounded_lines, json_lines, open_text
 from ringrift.engine.verify import (
     Record,
     get_field,

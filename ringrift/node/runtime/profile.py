@@ -17,9 +17,9 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from ringrift.base.text import normalize_input, open_text
 from ringrift.bounded import MIB
 from ringrift.engine.config import CONFIGS
-from ringrift.engine.terminal.textfile import normalize_input, open_text
 from ringrift.node.runtime.settings import (
     SECTIONS,
     InvalidValueError,

@@ -13,9 +13,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from ringrift.base.text import MAX_RECORD_BYTES
 from ringrift.bounded import MIB
 from ringrift.engine.config import quote_truncated
-from ringrift.engine.terminal.textfile import MAX_RECORD_BYTES
 from ringrift.train.data.archive.entries import Entry, open_decompressed
 from ringrift.train.data.archive.errors import RejectedGameError, SourceError, UnrelatedFileError
 from ringrift.train.data.archive.records import (

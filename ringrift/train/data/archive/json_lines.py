@@ -5,7 +5,7 @@ from collections.abc import Generator
 from pathlib import Path
 from typing import Final
 
-from ringrift.engine.terminal.textfile import bounded_lines, decode_stream, json_lines
+from ringrift.base.text import bounded_lines, decode_stream, json_lines
 from ringrift.train.data.archive.entries import Entry, open_decompressed
 from ringrift.train.data.archive.errors import RejectedGameError, SourceError, UnrelatedFileError
 from ringrift.train.data.archive.records import Record, decode, parse_record

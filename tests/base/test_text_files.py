@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.engine.terminal.textfile import (
+from ringrift.base.text import (
     json_lines,
     normalize_input,
     open_text,
