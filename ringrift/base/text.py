@@ -1,13 +1,15 @@
 """Read user-supplied text regardless of the editor or keyboard that produced it.
 
-Profiles, recorded games, match results and typed moves are all read through this module. It handles
-byte-order marks, UTF-16, Windows line endings, full-width digits and typographic punctuation.
+Settings, keys, recorded games, match results and typed moves are all read through this module. It
+handles byte-order marks, UTF-16, Windows line endings, full-width digits and typographic
+punctuation.
 """
 
 import gzip
 import io
 import json
 import unicodedata
+import zlib
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -50,6 +52,24 @@ def open_text(path: Path, max_bytes: int | None = None) -> Generator[TextIO]:
                 raise too_large_error(max_bytes, path)
             source = io.BufferedReader(io.BytesIO(content))
         yield decode_stream(source)
+
+
+def read_text(path: Path, max_bytes: int) -> str:
+    """Return the text of a small file or pipe. See `open_text`.
+
+    Raises:
+        OSError: The file cannot be read, is too large or is truncated.
+    """
+    try:
+        with open_text(path, max_bytes) as file:
+            return file.read()
+    except (EOFError, UnicodeError, zlib.error, gzip.BadGzipFile) as error:
+        raise UnsuitableFileError("it is truncated or not a text file", path) from error
+
+
+def decode_text(content: bytes) -> str:
+    """Decode text that was not read from a file. Undecodable bytes are replaced."""
+    return content.decode(json.detect_encoding(content), errors="replace")
 
 
 def bounded_lines(text: TextIO) -> Iterator[str]:

@@ -1,12 +1,12 @@
 """Read API keys from the environment or from files."""
 
-import json
 import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from ringrift.bounded import KIB, read_bounded
+from ringrift.base.text import read_text
+from ringrift.bounded import KIB
 
 KEY_VARIABLES: Final = {
     "dstack": "DSTACK_TOKEN",
@@ -33,10 +33,9 @@ def read_api_key(service: str, env: Mapping[str, str]) -> str | None:
     if path:
         source = f"the file that {source}_FILE names"  # The variable may hold the key by mistake.
         try:
-            data = read_bounded(Path(path), MAX_KEY_BYTES)
+            key = read_text(Path(path), MAX_KEY_BYTES)
         except OSError as error:
             raise ApiKeyError(f"Cannot read {source}: {error.strerror}") from None
-        key = data.decode(json.detect_encoding(data), errors="replace")
     elif not key:
         return None
     if not re.fullmatch(r"[!-~]+", key.strip()):

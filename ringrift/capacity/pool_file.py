@@ -2,14 +2,13 @@
 
 import difflib
 import re
-import tomllib
-import zlib
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
-from ringrift.base.text import open_text
+from ringrift.base.text import read_text
+from ringrift.base.toml import TomlError, parse_toml
 from ringrift.bounded import KIB
 from ringrift.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
 from ringrift.wire.decoding import convert
@@ -52,12 +51,11 @@ def load_pool(path: Path) -> Pool:
         PoolError: The file is unreadable or invalid. The message names the field.
     """
     try:
-        with open_text(path, MAX_FILE_BYTES) as file:
-            table = tomllib.loads(file.read())
+        table = parse_toml(read_text(path, MAX_FILE_BYTES)).table
     except OSError as error:
         raise PoolError(f"Cannot read {path}: {error.strerror or error}") from error
-    except (ValueError, EOFError, RecursionError, zlib.error) as error:
-        raise PoolError(f"{path}: invalid TOML: {error}") from error
+    except TomlError as error:
+        raise PoolError(f"{path}: {error}") from error
     try:
         return _resolve_directories(parse_pool(table), path.absolute().parent)
     except PoolError as error:

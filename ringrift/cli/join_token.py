@@ -3,7 +3,6 @@
 Errors name the source of the token, never its contents.
 """
 
-import json
 import os
 import re
 import sys
@@ -13,7 +12,8 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from ringrift.bounded import KIB, read_bounded
+from ringrift.base.text import decode_text, read_text
+from ringrift.bounded import KIB
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, Token, TokenFormatError, read_token
 
 MAX_FILE_BYTES = 64 * KIB
@@ -79,9 +79,9 @@ def _read_token_file(name: str) -> Token:
     source = "standard input" if name == "-" else name
     try:
         if name == "-":
-            data = sys.stdin.buffer.read(MAX_FILE_BYTES)
+            text = decode_text(sys.stdin.buffer.read(MAX_FILE_BYTES))
         else:
-            data = read_bounded(Path(name), MAX_FILE_BYTES, pipes=True)
+            text = read_text(Path(name), MAX_FILE_BYTES)
     except OSError as error:
         if _TOKEN_LIKE.search(Path(name).name):
             raise TokenFormatError(
@@ -90,7 +90,7 @@ def _read_token_file(name: str) -> Token:
         raise TokenFormatError(
             f"Cannot read the join token from {source}: {error.strerror}."
         ) from error
-    return _parse_token(data.decode(json.detect_encoding(data), errors="replace"), source)
+    return _parse_token(text, source)
 
 
 def _parse_token(text: str, source: str) -> Token:

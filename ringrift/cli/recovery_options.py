@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
-from ringrift.bounded import MIB, read_bounded
+from ringrift.base.text import read_text
+from ringrift.bounded import MIB
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
     AsJson,
@@ -91,7 +92,7 @@ def load_root(path: Path) -> "Authority":
     from ringrift.node.lifecycle.recovery import read_root
 
     try:
-        return read_root(read_bounded(expand_home(path), MIB, pipes=True))
+        return read_root(read_text(expand_home(path), MIB).encode(errors="replace"))
     except OSError as error:
         fail(f"{path} cannot be used ({error.strerror})", 2)
 

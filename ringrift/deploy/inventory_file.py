@@ -1,15 +1,14 @@
 """Read an inventory from a TOML file, or from the previous system's YAML file."""
 
-import zlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from ringrift.base.text import open_text
+from ringrift.base.text import read_text
+from ringrift.base.toml import TomlError, parse_toml
 from ringrift.bounded import MIB
 from ringrift.deploy.inventory import Inventory, InventoryError, build_inventory
 from ringrift.deploy.inventory_legacy import convert_legacy, rename_fields
-from ringrift.node.runtime.profile import parse_toml
 from ringrift.node.runtime.settings import SettingsError
 
 MAX_INVENTORY_BYTES: Final = MIB
@@ -28,21 +27,20 @@ def load_inventory(path: Path, notify: Callable[[str], None]) -> Inventory:
     """
     is_legacy = path.suffix.lower() in LEGACY_SUFFIXES
     try:
-        with open_text(path, MAX_INVENTORY_BYTES) as file:
-            text = file.read()
+        text = read_text(path, MAX_INVENTORY_BYTES)
         if is_legacy:
             conversion = convert_legacy(text)
             document = conversion.document
             for note in conversion.notes:
                 notify(note)
         else:
-            _, document = parse_toml(path, text)
+            document = parse_toml(text).table
         return build_inventory(document, path.absolute().parent)
     except OSError as error:
         reason = error.strerror or error
         raise InventoryError(f"Cannot read the inventory {path}: {reason}") from None
-    except (EOFError, UnicodeError, zlib.error):
-        raise InventoryError(f"The inventory {path} is truncated or not a text file") from None
+    except TomlError as error:
+        raise InventoryError(f"{path}: {error}") from None
     except SettingsError as error:
         raise InventoryError(str(error)) from None
     except InventoryError as error:

@@ -1,5 +1,6 @@
 """Convert the previous system's `distributed_hosts.yaml` to an inventory."""
 
+import re
 from collections import defaultdict
 from dataclasses import dataclass
 from typing import Any, Final, cast
@@ -17,6 +18,7 @@ INSTANCE_FIELDS: Final = {
 INACTIVE_STATUSES: Final = ("retired", "terminated", "disabled", "proxy_only")
 ROLES_WITHOUT_JOBS: Final = ("coordinator",)
 SELFPLAY_ROLES: Final = ("gpu_selfplay", "cpu_selfplay")
+_TEXT_TAG: Final = "tag:yaml.org,2002:str"
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,17 +30,39 @@ class Conversion:
 
 
 class _Loader(yaml.SafeLoader):
-    """A loader that rejects repeated keys, of which PyYAML would keep only the last."""
+    """A loader that keeps names and numbers as written, and rejects repeated keys.
+
+    PyYAML would read the host `010` as 8 and the host `no` as False, and keep only the last of two
+    equal keys.
+    """
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
         seen = set[str]()
-        for key, _ in node.value:
+        for key, value in node.value:
             if isinstance(key, yaml.ScalarNode) and key.value != "<<":
                 if key.value in seen:
                     line = key.start_mark.line + 1
                     raise InventoryError(f"line {line}: {quote(key.value)} is listed twice")
                 seen.add(key.value)
+                key.tag = _TEXT_TAG
+                if key.value == "p2p_voters" and isinstance(value, yaml.SequenceNode):
+                    _mark_as_text(value)
         return super().construct_mapping(node, deep)
+
+    def construct_number(self, node: yaml.ScalarNode) -> int | str:
+        """Convert only plain decimal integers. YAML 1.1 reads `022` as octal and `1:30` as 90."""
+        text = str(node.value)
+        return int(text) if re.fullmatch("0|[1-9][0-9]{0,18}", text) else text
+
+
+_Loader.add_constructor("tag:yaml.org,2002:int", _Loader.construct_number)
+_Loader.add_constructor("tag:yaml.org,2002:float", _Loader.construct_number)
+
+
+def _mark_as_text(names: yaml.SequenceNode) -> None:
+    for name in names.value:
+        if isinstance(name, yaml.ScalarNode):
+            name.tag = _TEXT_TAG
 
 
 def convert_legacy(text: str) -> Conversion:
@@ -85,7 +109,7 @@ def _read_voters(value: object) -> list[str]:
     if not isinstance(value, list | None):
         raise InventoryError(f"field p2p_voters: expected a list of hosts, got {quote(value)}")
     names = cast("list[object]", value or [])
-    return [str(name) if isinstance(name, str | int) else quote(name) for name in names]
+    return [name if isinstance(name, str) else quote(name) for name in names]
 
 
 def _pop_skip_reason(name: str, fields: Table) -> str | None:

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
+from ringrift.base.text import decode_text
 from ringrift.base.writing import write_private_file
 from ringrift.bounded import MIB, read_bounded
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
@@ -166,7 +167,7 @@ class Deployment:
     def _read_root_key(self) -> str:
         path = self._inventory.root_key
         try:
-            return read_bounded(path, MIB).decode(errors="replace")
+            return decode_text(read_bounded(path, MIB))
         except OSError as error:
             raise HostError(f"cannot read the root key {path}: {error.strerror}") from None
 

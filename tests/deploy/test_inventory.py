@@ -136,3 +136,13 @@ def test_legacy_inventory_is_converted_and_ignored_fields_are_listed() -> None:
 def test_legacy_error_names_the_legacy_field(tmp_path: Path, old, new, expected) -> None:
     with pytest.raises(InventoryError, match=expected):
         load(tmp_path, LEGACY.read_text().replace(old, new), "hosts.yaml")
+
+
+def test_legacy_names_and_numbers_are_kept_as_written(tmp_path):
+    names = ["007", "8", "010", "no", "1_0"]
+    hosts = [f"  {name}: {{ssh_host: 192.0.2.{n}, ssh_port: 022}}" for n, name in enumerate(names)]
+    path = tmp_path / "hosts.yaml"
+    path.write_text("\n".join(["p2p_voters: [010]", "hosts:", *hosts]))
+    inventory = load_inventory(path, pytest.fail)
+    assert [(host.name, host.port) for host in inventory.hosts] == [(name, 22) for name in names]
+    assert [host.name for host in inventory.hosts if host.role == "voter"] == ["010"]

@@ -8,6 +8,7 @@ could not decode.
 from dataclasses import dataclass
 from pathlib import Path
 
+from ringrift.base.text import decode_text
 from ringrift.bounded import read_bounded
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
@@ -31,8 +32,8 @@ def _read_hold_file(path: Path) -> _HoldFile | None:
     except FileNotFoundError:
         return None
     try:
-        words = read_bounded(path, MAX_FILE_BYTES).decode("utf-8-sig").split()
-    except (OSError, ValueError):
+        words = decode_text(read_bounded(path, MAX_FILE_BYTES)).split()
+    except OSError:
         words = []
     return _HoldFile(modified_at, shorten(words[0]) if words else None)
 

@@ -6,10 +6,8 @@ byte order marks and typographic quotes, are tolerated.
 
 import difflib
 import re
-import tomllib
 import typing
 import unicodedata
-import zlib
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
@@ -17,7 +15,8 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from ringrift.base.text import normalize_input, open_text
+from ringrift.base.text import normalize_input, read_text
+from ringrift.base.toml import TomlError, parse_toml
 from ringrift.bounded import MIB
 from ringrift.engine.config import CONFIGS
 from ringrift.node.runtime.settings import (
@@ -35,20 +34,8 @@ from ringrift.wire.job import ConfigName
 from ringrift.wire.setting_names import display_field, stored_field
 
 MAX_PROFILE_BYTES = MIB
-MAX_KEY_PARTS = 8
-"""tomllib needs quadratic time and memory in the parts of a dotted key. Valid keys have two."""
 MAX_ECHOED_CHARS = 80
 EXTENDS = "extends"
-
-# Closing quotes are optional so that matching stays linear in an invalid document.
-_STRING_OR_COMMENT = re.compile(
-    r'"{3}(?:[^"\\]|\\.|"(?!""))*+"{0,5}|"(?:[^"\\\n]|\\.)*+"?'
-    r"|'{3}(?:[^']|'(?!''))*+'{0,5}|'[^'\n]*+'?"
-    r"|#[^\n]*",
-    re.DOTALL,
-)
-_DEEP_KEY = re.compile(rf"(?:\.[\w \t-]++){{{MAX_KEY_PARTS}}}")
-_BOOLEAN_VALUE = re.compile(r"= *(?:true|false)\b", re.IGNORECASE)
 
 
 def profile_directories() -> tuple[Path, ...]:
@@ -148,15 +135,13 @@ def _read_profile(path: Path, descendants: tuple[Path, ...] = ()) -> dict[str, _
     `descendants` lists the profiles that extend this one, for cycle detection.
     """
     try:
-        with open_text(path, MAX_PROFILE_BYTES) as file:
-            text = file.read()
+        text, table = parse_toml(read_text(path, MAX_PROFILE_BYTES))
     except OSError as error:
         raise SettingsError(
             f"the profile {path} cannot be read: {error.strerror or error}"
         ) from error
-    except (EOFError, UnicodeDecodeError, zlib.error) as error:
-        raise SettingsError(f"the profile {path} is truncated or not a text file") from error
-    text, table = parse_toml(path, text)
+    except TomlError as error:
+        raise SettingsError(f"{path}: {error}") from error
     own = {name: fields for name, fields in table.items() if name.lower() != EXTENDS}
     sections = _collect_sections(path, text, own)
     for name in table.keys() - own.keys():
@@ -180,35 +165,6 @@ def _resolve_base(path: Path, where: str, reference: object) -> Path:
         return resolve_profile_path(reference)
     except SettingsError as error:
         raise SettingsError(f"{where}: {EXTENDS}: {error}") from error
-
-
-def parse_toml(path: Path, text: str) -> tuple[str, dict[str, object]]:
-    """Return the parsed text and its table, retrying with word-processor substitutions undone."""
-    try:
-        return text, _load_bounded_toml(path, text)
-    except tomllib.TOMLDecodeError as error:
-        normalized = _BOOLEAN_VALUE.sub(lambda match: match[0].lower(), normalize_input(text))
-        try:
-            return normalized, _load_bounded_toml(path, normalized)
-        except tomllib.TOMLDecodeError:
-            raise SettingsError(
-                f"{path}: invalid TOML: {error}; expected [section] headers, field = value lines "
-                "and # comments"
-            ) from error
-
-
-def _load_bounded_toml(path: Path, text: str) -> dict[str, object]:
-    """Parse TOML, raising `SettingsError` for input that would exhaust the parser."""
-    if _DEEP_KEY.search(_STRING_OR_COMMENT.sub("_", text)):
-        raise SettingsError(f"{path}: a dotted key is nested too deeply; expected section.field")
-    try:
-        return tomllib.loads(text)
-    except tomllib.TOMLDecodeError:
-        raise
-    except RecursionError as error:
-        raise SettingsError(f"{path}: a value is nested too deeply") from error
-    except ValueError as error:
-        raise SettingsError(f"{path}: a number has too many digits") from error
 
 
 def _find_origin(

@@ -1,0 +1,58 @@
+"""Every kind of TOML file has the same tolerance and the same limits."""
+
+import gzip
+
+import pytest
+
+from ringrift.capacity.pool_file import PoolError, load_pool
+from ringrift.deploy.inventory import InventoryError
+from ringrift.deploy.inventory_file import load_inventory
+from ringrift.node.runtime.profile import load_settings
+from ringrift.node.runtime.settings import SettingsError
+
+READERS = {
+    "profile": (
+        lambda path: load_settings(str(path), {}).node,
+        SettingsError,
+        '[node]\nname = "a"\nephemeral = true\n',
+    ),
+    "inventory": (
+        lambda path: load_inventory(path, print),
+        InventoryError,
+        '[hosts.a]\naddress = "192.0.2.1"\nrole = "voter"\n',
+    ),
+    "pool": (load_pool, PoolError, 'name = "cpu"\ntarget = 1\n[slurm]\ndirectory = "jobs"\n'),
+}
+EDITS = {
+    "no-break space": lambda text: text.replace(" =", "\u00a0=").encode(),
+    "typographic quotes": lambda text: text.replace('= "', "= “").replace('"\n', "”\n").encode(),
+    "UTF-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+}
+HOSTILE = {
+    "deep key": b"a" + b".a" * 30_000 + b" = 1\n",
+    "deep value": b"a = " + b"[" * 20_000,
+    "decimal": b"[hosts.a]\nport = " + b"9" * 5_000,
+    "hexadecimal": b"[hosts.a]\nport = [0x" + b"f" * 5_000 + b"]",
+    "truncated": gzip.compress(b"a = 1\n" * 100)[:-9],
+}
+
+
+@pytest.mark.parametrize("edit", EDITS)
+@pytest.mark.parametrize("kind", READERS)
+def test_edited_file_means_the_same(tmp_path, kind, edit):
+    read, _, text = READERS[kind]
+    path = tmp_path / "file.toml"
+    path.write_text(text)
+    expected = read(path)
+    path.write_bytes(EDITS[edit](text))
+    assert read(path) == expected
+
+
+@pytest.mark.parametrize("content", HOSTILE)
+@pytest.mark.parametrize("kind", READERS)
+def test_file_that_would_exhaust_the_parser_is_named_in_one_line(tmp_path, kind, content):
+    read, error, _ = READERS[kind]
+    path = tmp_path / "file.toml"
+    path.write_bytes(HOSTILE[content])
+    with pytest.raises(error, match=r"^[^\n]*file\.toml[^\n]{1,200}$"):
+        read(path)
