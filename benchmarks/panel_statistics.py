@@ -12,7 +12,12 @@ import sys
 from pathlib import Path
 from statistics import mean
 
-from ringrift.train.stats.promotion import expected_win_rate, promotion_test, run_sequential_test
+from ringrift.train.stats.promotion import (
+    SMALL_GAIN_TEST,
+    expected_win_rate,
+    promotion_test,
+    run_sequential_test,
+)
 from ringrift.train.stats.scores import build_histogram
 from ringrift.wire.panels import count_tolerated_faults
 
@@ -27,7 +32,7 @@ JOB_OVERHEAD_GAMES = 3.5
 
 def count_uncertified_games(seed: int, elo: float, seats: int, nodes: int) -> int:
     """Count the games of a test without a panel, whose chunks run on `nodes` nodes."""
-    rng, test, blocks = random.Random(seed), promotion_test(1), list[int]()
+    rng, test, blocks = random.Random(seed), promotion_test(1, SMALL_GAIN_TEST), list[int]()
     rate = expected_win_rate(elo, seats)
     while True:
         end = len(blocks)

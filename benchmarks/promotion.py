@@ -13,18 +13,21 @@ games in a block share an opening, whose effect is modelled in several ways:
   correlation P  In a fraction P of blocks, all games have the same result.
   adversarial    The worst of 20 random score distributions for an equally strong challenger.
 
-`variance` is the block score variance relative to independent games. In every model, a "+50 Elo"
-challenger has the expected score of a +50 Elo player, averaged over openings.
+`variance` is the block score variance relative to independent games. In every model, a "+30 Elo"
+challenger has the expected score of a +30 Elo player, averaged over openings.
+
+`promotion_run.py` adds the evaluation budget and the choice of candidates.
 """
 
 import argparse
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringrift.train.stats.promotion import (
+    SMALL_GAIN_TEST,
     SequentialTest,
     expected_win_rate,
     is_significantly_worse,
@@ -44,7 +47,10 @@ MODELS: dict[str, dict[str, float]] = {
     "correlation .5": {"correlation": 0.5},
     "correlation 1": {"correlation": 1.0},
 }
-ATTEMPTS = 20
+ATTEMPTS = 300
+SIMULATED_ATTEMPTS = 10
+GAINS = (0, 20, 30, 50, 100)
+MIN_CHUNK_BLOCKS = 10
 GATE_BLOCKS = 20
 
 
@@ -117,58 +123,50 @@ def adversarial_distributions(seats: int, count: int) -> Iterator[Vector]:
             yield (1 - share) * low + share * high
 
 
+def build_test(attempt: int) -> SequentialTest:
+    """Return a node's test for an attempt, analysed as often as its smallest chunks allow."""
+    return replace(promotion_test(attempt, SMALL_GAIN_TEST), every=MIN_CHUNK_BLOCKS)
+
+
 def simulate_tests(
-    rng: np.random.Generator, distribution: Vector, tests: Sequence[SequentialTest], count: int
+    rng: np.random.Generator,
+    distribution: Vector,
+    tests: Sequence[SequentialTest],
+    count: int,
+    *,
+    is_outdated: bool = False,
 ) -> list[Outcome]:
-    """Run each test on the same `count` simulated challengers."""
-    seats, blocks = len(distribution) - 1, [0]
-    while (due := tests[0].next_analysis(blocks[-1], seats)) > blocks[-1]:
-        blocks.append(due)
-    steps = [rng.multinomial(n, distribution, size=count) for n in np.diff(blocks)]
-    ratios = log_likelihood_ratios(np.cumsum(np.stack(steps, axis=1), axis=1), tests[0].elo)
-    games = np.array(blocks[1:]) * seats
-    outcomes: list[Outcome] = []
-    for test in tests:
-        accepted = ratios >= test.accepts_at
-        ended = accepted | (ratios <= test.rejects_at)
-        ended[:, -1] = True
-        first = ended.argmax(axis=1)
-        lengths = games[first]
-        outcomes.append(
-            Outcome(
-                float(accepted[np.arange(count), first].mean()),
-                float(lengths.mean()),
-                float(np.quantile(lengths, 0.95)),
-            )
-        )
-    return outcomes
+    """Run tests that differ only in their error rate on the same `count` simulated challengers.
 
-
-def simulate_preempted_tests(
-    rng: np.random.Generator, distribution: Vector, test: SequentialTest, count: int
-) -> Outcome:
-    """Simulate tests while a newer candidate is always waiting, as in `ringrift learn`.
-
-    After every `GATE_BLOCKS` blocks, a test is abandoned unless its log-likelihood ratio is
-    positive.
+    If `is_outdated`, a newer candidate ends a test whenever its ratio is not positive.
     """
     seats = len(distribution) - 1
-    last = test.max_blocks(seats)
-    blocks = np.arange(test.first_look, last + 1, test.every)
-    steps = np.diff(blocks, prepend=0)
-    drawn = np.stack([rng.multinomial(n, distribution, size=count) for n in steps], axis=1)
-    ratios = log_likelihood_ratios(np.cumsum(drawn, axis=1), test.elo)
-    accepted = ratios >= test.accepts_at
-    preempted = (ratios <= 0) & (blocks % GATE_BLOCKS == 0)
-    ended = accepted | preempted | (ratios <= test.rejects_at)
-    ended[:, -1] = True
-    first = ended.argmax(axis=1)
-    lengths = blocks[first] * seats
-    return Outcome(
-        float(accepted[np.arange(count), first].mean()),
-        float(lengths.mean()),
-        float(np.quantile(lengths, 0.95)),
-    )
+    schedule = tests[0]
+    accepts_at = np.array([test.accepts_at for test in tests])
+    rejects_at = np.array([0.0 if is_outdated else test.rejects_at for test in tests])
+    histograms = np.zeros((count, seats + 1), dtype=np.int64)
+    running = np.ones((count, len(tests)), dtype=np.bool_)
+    accepted = np.zeros_like(running)
+    games = np.zeros(running.shape, dtype=np.int64)
+    blocks = 0
+    while (due := schedule.next_analysis(blocks, seats)) > blocks and running.any():
+        rows = np.flatnonzero(running.any(axis=1))
+        histograms[rows] += rng.multinomial(due - blocks, distribution, size=len(rows))
+        ratios = compute_ratios(histograms[rows], schedule)[:, None]
+        games[rows] += running[rows] * (due - blocks) * seats
+        accepted[rows] |= running[rows] & (ratios >= accepts_at)
+        running[rows] &= (rejects_at < ratios) & (ratios < accepts_at)
+        blocks = due
+    return [
+        Outcome(float(passed.mean()), float(lengths.mean()), float(np.quantile(lengths, 0.95)))
+        for passed, lengths in zip(accepted.T, games.T, strict=True)
+    ]
+
+
+def compute_ratios(histograms: Counts, test: SequentialTest) -> Vector:
+    """Vectorize `SequentialTest.compute_ratio` over histograms of shape [..., seats + 1]."""
+    ratios = [log_likelihood_ratios(histograms, elo) for elo in test.alternatives]
+    return np.logaddexp.reduce(ratios) - np.log(len(ratios))
 
 
 def log_likelihood_ratios(histograms: Counts, elo: float) -> Vector:
@@ -191,12 +189,13 @@ def familywise_error_rate(
 ) -> float:
     """Return the probability that any of `length` consecutive equal challengers is promoted.
 
-    Attempts are independent, and each attempt's rate is estimated from `count` challengers.
+    Attempts are independent. The rates of the first `SIMULATED_ATTEMPTS` are estimated from `count`
+    challengers. The others are too small to estimate, and count with their whole error budget.
     """
-    outcomes = simulate_tests(
-        rng, distribution, [promotion_test(k) for k in range(1, length + 1)], count
-    )
-    return 1 - float(np.prod([1 - outcome.accepted for outcome in outcomes]))
+    tests = [build_test(attempt) for attempt in range(1, length + 1)]
+    outcomes = simulate_tests(rng, distribution, tests[:SIMULATED_ATTEMPTS], count)
+    rates = [it.accepted for it in outcomes] + [it.error for it in tests[SIMULATED_ATTEMPTS:]]
+    return 1 - float(np.prod(1 - np.array(rates)))
 
 
 def exclusion_rate(rng: np.random.Generator, distribution: Vector, count: int) -> float:
@@ -207,31 +206,28 @@ def exclusion_rate(rng: np.random.Generator, distribution: Vector, count: int) -
 
 def _report_promotion(challengers: int) -> None:
     rng = np.random.default_rng(1)
-    first, fifth = promotion_test(1), promotion_test(5)
+    first = build_test(1)
     print(
         f"Promotion test, {challengers} challengers per result. Error budget: {first.error:.3f} "
-        f"for the first attempt, {fifth.error:.5f} for the fifth. "
-        f"any: at least one of {ATTEMPTS} equal challengers is promoted."
+        f"for the first attempt. any: at least one of {ATTEMPTS} equal challengers is promoted."
     )
     print(
         f"{'seats':5} {'model':14} {'variance':>8} | {'equal, first':>12} {'games':>5} "
-        f"{'any':>6} | {'+50, first':>10} {'games':>5} {'p95':>5} | {'+100, fifth':>11} games"
+        f"{'any':>6} | {'+30, first':>10} {'games':>5} {'p95':>5}"
     )
     for seats in (2, 3, 4):
         for name, model in MODELS.items():
-            equal, better, strong = (
+            equal, better = (
                 distribution_with_score(seats, expected_win_rate(elo, seats), **model)
-                for elo in (0, 50, 100)
+                for elo in (0, 30)
             )
             false_positive = simulate_tests(rng, equal, [first], challengers)[0]
             familywise = familywise_error_rate(rng, equal, challengers)
             power = simulate_tests(rng, better, [first], challengers)[0]
-            fifth_power = simulate_tests(rng, strong, [fifth], challengers)[0]
             print(
                 f"{seats:5} {name:14} {variance_ratio(equal):8.2f} | "
                 f"{false_positive.accepted:12.1%} {false_positive.games:5.0f} {familywise:6.1%} | "
-                f"{power.accepted:10.1%} {power.games:5.0f} {power.games_95:5.0f} | "
-                f"{fifth_power.accepted:11.1%} {fifth_power.games:5.0f}",
+                f"{power.accepted:10.1%} {power.games:5.0f} {power.games_95:5.0f}",
                 flush=True,
             )
         rates = [
@@ -241,18 +237,24 @@ def _report_promotion(challengers: int) -> None:
         print(f"{seats:5} adversarial: at most {max(rates):.1%}", flush=True)
 
 
-def _report_preemption(challengers: int) -> None:
+def _report_gains(challengers: int) -> None:
     rng = np.random.default_rng(3)
-    print("\nWith a newer candidate waiting (2 seats, independent): acceptance rate, mean games")
-    for attempt in (1, 2, 5, 10):
-        outcomes = [
-            simulate_preempted_tests(
-                rng, block_distribution(2, float(elo)), promotion_test(attempt), challengers
-            )
-            for elo in (0, 50, 100, 200)
-        ]
-        cells = "  ".join(f"{o.accepted:6.2%} {o.games:4.0f}" for o in outcomes)
-        print(f"attempt {attempt:2}, equal, +50, +100, +200 Elo: {cells}")
+    print(f"\nAcceptance rate and mean games (2 seats, independent) at {GAINS} Elo")
+    for name, build, is_outdated in (
+        ("current", build_test, False),
+        ("outdated", build_test, True),
+        ("format 14", promotion_test, False),
+    ):
+        for attempt in (1, 20, ATTEMPTS):
+            tests = [build(attempt)]
+            outcomes = [
+                simulate_tests(
+                    rng, block_distribution(2, elo), tests, challengers, is_outdated=is_outdated
+                )[0]
+                for elo in GAINS
+            ]
+            cells = "  ".join(f"{o.accepted:6.1%} {o.games:5.0f}" for o in outcomes)
+            print(f"{name:9} attempt {attempt:3}: {cells}", flush=True)
 
 
 def _report_gate(challengers: int) -> None:
@@ -276,7 +278,7 @@ def main() -> None:
     parser.add_argument("--challengers", type=int, default=10_000)
     options = parser.parse_args()
     _report_promotion(options.challengers)
-    _report_preemption(options.challengers)
+    _report_gains(options.challengers)
     _report_gate(min(options.challengers, 1000))
 
 

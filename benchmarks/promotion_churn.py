@@ -93,7 +93,10 @@ def build_cluster(seed: int, row: Row, mode: str, *, has_liar: bool) -> Cluster:
     )
     settings = Settings(
         profile="simulated",
-        pipeline=PipelineSettings(evaluation_share=1.0, rating_precision=0),
+        # The test does not reduce 8 simulations, so every game takes `row.game_s`.
+        pipeline=PipelineSettings(
+            evaluation_share=1.0, rating_precision=0, evaluation_simulations=8
+        ),
         promotion=PromotionSettings(consensus=mode),
     )
     log = Log(events, trace, counts)

@@ -147,7 +147,7 @@ def _format_result(
     verification: "Verification",
     members: Path | None,
 ) -> list[str]:
-    from ringrift.train.stats.panel.verdict import assess_evidence
+    from ringrift.train.stats.panel.promotion import assess_certificate
     from ringrift.tui.certification import describe_approvals
     from ringrift.wire.text import printable
 
@@ -157,7 +157,7 @@ def _format_result(
         ("Configuration", terms.config),
         ("Replaced", terms.champion or "no champion, so it only had to beat a baseline"),
         ("Certificate", f"valid, signed by {describe_approvals(certificate)}"),
-        ("Evidence", assess_evidence(certificate.evidence).summarize()),
+        ("Evidence", assess_certificate(certificate).summarize()),
         ("Endorsement", _describe_endorsement(endorsement, verification)),
         ("Guarantee", GUARANTEES[verification.guarantee]),
         ("Revocations", _describe_revocations(verification, members)),

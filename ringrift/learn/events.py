@@ -47,7 +47,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     full_fraction: Annotated[float, msgspec.Meta(gt=0, le=1)] = 1.0
     random_openings: Share = 0.5
     opening_turns: Turns = 3
-    evaluation_share: Annotated[float, msgspec.Meta(ge=0, le=0.5)] = 0.1
+    evaluation_share: Annotated[float, msgspec.Meta(ge=0, le=0.5)] = 0.07
     evaluation_simulations: Simulations = 32
     gate_openings: Annotated[int, msgspec.Meta(ge=20)] = 20
 

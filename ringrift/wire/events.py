@@ -489,6 +489,15 @@ class PromotionRejected(Event, frozen=True, tag="PROMOTION_REJECTED"):
     reason: str
 
 
+class CandidateSkipped(Event, frozen=True, tag="CANDIDATE_SKIPPED"):
+    """A candidate was superseded by a newer one, or its test could not finish."""
+
+    says: ClassVar = "{config} candidate {model:.8} skipped: {reason}"
+    config: str
+    model: str
+    reason: str
+
+
 class LoopFailed(Event, frozen=True, tag="LOOP_FAILED"):
     """A background loop failed on this node."""
 
@@ -626,6 +635,7 @@ AnyEvent = (
     | ModelPromoted
     | ChampionLost
     | PromotionRejected
+    | CandidateSkipped
     | LoopFailed
     | EventLoopBlocked
     | LeaderElected

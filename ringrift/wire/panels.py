@@ -88,7 +88,7 @@ class Terms(_Document, frozen=True, kw_only=True):
         members: The members, in a fixed order.
         attempt: The number of tests that this candidate has started against this champion.
         error: The allowed probability of promoting a candidate that equals the champion.
-        simulations: Simulations per move.
+        simulations: Simulations per move. Nodes may use more against the baselines.
         openings: The length of a baseline match.
         champion_baseline: The champion's histogram against the heuristic baseline, if known.
         minimum_games: The `promotion.minimum_games` setting.

@@ -10,7 +10,7 @@ NODE_NAMES = {
     "rows_share": "fit_rows_share",
     "gate_openings": "evaluation_openings",
 }
-INTENDED_DIFFERENCES = {"games_per_shard", "evaluation_share"}
+INTENDED_DIFFERENCES = {"games_per_shard"}
 
 
 def test_shared_settings_have_the_same_defaults():

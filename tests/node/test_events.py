@@ -88,6 +88,7 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     for strength in (0.2, 0.8):
         panels.evaluate(panels.publish(strength))
     panels.do(c.ReleaseNode(node="n3", by="n"))
+    panels.publish(0.8)
     model = panels.publish(0.8)
     panels.lead()
     for node in ("n1", "n2"):

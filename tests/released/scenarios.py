@@ -619,6 +619,21 @@ def refills_fallback_and_frozen_matches(log: Transcript) -> None:
     log.do(c.ResetCircuits(node="o", by="n"))
 
 
+@since(15)
+def baseline_simulations_of_a_panel(log: Transcript) -> None:
+    keys = {node: SigningKey(node.encode()) for node in ("n", "m", "o")}
+    for node, key in keys.items():
+        log.join(node, panel_key=key.public_key)
+    members = tuple(PanelMember(node=node, key=key.public_key) for node, key in keys.items())
+    terms = Terms(config=CONFIG, candidate=A, champion=None, seed="5" * 32, members=members)
+    tasks = (Task(0, "heuristic-2", openings=1),)
+    publish(log, A)
+    log.do(c.OpenPanel(terms=terms, baseline_simulations=64))
+    log.do(c.StartStage(candidate=A, number=0, kind="match", tasks=tasks))
+    work = EvaluationWork.for_task(terms, log.state.index, 0, tasks)
+    log.add(replace(work, simulations=64), target="n")
+
+
 @since(1)
 def repeated_format_and_revoked_id(log: Transcript) -> None:
     log.do(c.RaiseFormat(format=log.format, by="n"))

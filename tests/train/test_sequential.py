@@ -9,6 +9,8 @@ from hypothesis import strategies as st
 from promotion import (
     adversarial_distributions,
     block_distribution,
+    build_test,
+    compute_ratios,
     distribution_with_score,
     familywise_error_rate,
     log_likelihood_ratios,
@@ -165,6 +167,9 @@ def acceptance_rate(distribution, challengers: int, seed: int) -> float:
 def test_simulated_ratio_matches_implementation(histogram: tuple[int, ...]):
     many = log_likelihood_ratios(np.array([histogram]), 50)
     assert many[0] == pytest.approx(log_likelihood_ratio(histogram, 50))
+    test = build_test(1)
+    mixed = compute_ratios(np.array([histogram]), test)
+    assert mixed[0] == pytest.approx(test.compute_ratio(histogram), abs=1e-9)
 
 
 def test_simulated_acceptance_matches_implementation():
@@ -176,9 +181,7 @@ def test_simulated_acceptance_matches_implementation():
 @pytest.mark.parametrize(("seats", "model"), EQUAL)
 def test_candidates_equal_to_champion_are_rarely_accepted(seats: int, model: dict[str, float]):
     distribution = distribution_with_score(seats, 1 / seats, **model)
-    (outcome,) = simulate_tests(
-        np.random.default_rng(seats), distribution, [promotion_test(1)], 1000
-    )
+    (outcome,) = simulate_tests(np.random.default_rng(seats), distribution, [build_test(1)], 1000)
     assert outcome.accepted <= 0.05
 
 
@@ -190,7 +193,7 @@ def test_error_rate_holds_for_adversarial_distributions():
 
 
 @pytest.mark.parametrize("model", [{}, {"bias": 200.0}, {"affinity": 200.0}, {"correlation": 1.0}])
-def test_error_rate_holds_over_twenty_equal_candidates(model: dict[str, float]):
+def test_error_rate_holds_over_hundreds_of_equal_candidates(model: dict[str, float]):
     distribution = distribution_with_score(2, 0.5, **model)
     assert (
         familywise_error_rate(np.random.default_rng(4), distribution, 2000) <= 0.055
@@ -202,6 +205,12 @@ def test_candidate_50_elo_stronger_is_accepted_within_300_games():
     (outcome,) = simulate_tests(np.random.default_rng(5), distribution, [promotion_test(1)], 2000)
     assert outcome.accepted >= 0.9
     assert outcome.games <= 300
+
+
+def test_candidate_20_elo_stronger_is_usually_accepted_in_the_300th_test():
+    rng = np.random.default_rng(6)
+    (outcome,) = simulate_tests(rng, block_distribution(2, 20), [build_test(300)], 500)
+    assert outcome.accepted >= 0.85
 
 
 def test_negated_log_likelihood_ratio_is_detected(instead: ObjectPatcher):

@@ -4,14 +4,13 @@
         └───────────┴──────> undecided: superseded, or its test could not finish
 
 Each track tests one candidate at a time. Its evidence comes from a panel (`panels`) or from
-ordinary matches (`uncertified`). A newer candidate supersedes one that is waiting or has started
-weakly, so that evaluation keeps up with training. Consecutive replacements are limited so that
-tests still finish.
+ordinary matches (`uncertified`). A newer candidate supersedes one that is waiting. It ends a test
+only if the test has started weakly and training has advanced substantially since, because small
+gains show only in long tests and every new test uses part of the error budget.
 """
 
 import random
 from collections.abc import Iterator
-from itertools import takewhile
 from typing import NamedTuple, Protocol
 
 from msgspec import UNSET
@@ -27,10 +26,11 @@ from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_PENDING
 from ringrift.train.stats.panel.evidence import collect_evidence
-from ringrift.train.stats.promotion import MAX_SUPERSEDED
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
 NAME = "evaluation"
+SUPERSEDING_GROWTH = 1.25
+"""The factor in training samples by which a test is outdated. It is worth about 25 Elo."""
 
 
 class EvidenceSource(Protocol):
@@ -133,22 +133,21 @@ class Candidates:
                 current = newest
                 superseded: list[tuple[Model, str]] = []
                 for model in older:
-                    if (when := self._check_superseded(model)) is not None:
+                    if (when := self._check_superseded(model, newest)) is not None:
                         reason = f"superseded by generation {newest.generation} {when}"
                         superseded.append((model, reason))
                     elif current is newest:
                         current = model
                 yield _Track(self._choose_source(current), superseded)
 
-    def _check_superseded(self, model: Model) -> str | None:
+    def _check_superseded(self, model: Model, newest: Model) -> str | None:
         """Return the point at which a newer candidate ends a test, or None if it continues."""
         if not self._has_started(model):
             # Training keeps producing candidates, but an imported model gets only one chance.
             return "before evaluation" if model.imported is UNSET else None
-        when = self._choose_source(model).describe_weak_start()
-        if when is None or _count_superseded(self._state, model) >= MAX_SUPERSEDED:
+        if not _is_outdated(self._state, model, newest):
             return None
-        return when
+        return self._choose_source(model).describe_weak_start()
 
     def _has_started(self, model: Model) -> bool:
         state = self._state
@@ -206,14 +205,13 @@ def group_candidates(state: ClusterState, config: str) -> list[list[Model]]:
     return list(tracks.values())
 
 
-def _count_superseded(state: ClusterState, model: Model) -> int:
-    """Count the consecutive earlier candidates whose test against the champion was abandoned."""
-    champion = state.configs.rows[model.config].champion
-    tested = (
-        other.verdict is not None and other.verdict.decision == "undecided"
-        for other in state.models.newest_first(model.config)
-        if other.generation < model.generation
-        and champion in other.matches
-        and other.track == model.track
+def _is_outdated(state: ClusterState, model: Model, newest: Model) -> bool:
+    """Return whether the newest candidate may be much stronger than the one under test."""
+    if newest.imported is not UNSET:
+        return True
+    # An imported model has no sample count, so it ages like the model that was trained before it.
+    earlier = (
+        m for m in state.models.newest_first(model.config) if m.generation <= model.generation
     )
-    return sum(takewhile(bool, tested))
+    samples = next((m.rows_seen for m in earlier if m.imported is UNSET), 0)
+    return newest.rows_seen >= SUPERSEDING_GROWTH * samples

@@ -7,7 +7,7 @@ the reasons for every verdict remain available.
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, truncate_reason
-from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.formats import LEARNING_CONTROLS, SMALL_GAINS
 from ringrift.node.state.models import Check, Model, Verdict
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EVALUATION_PRIORITY, EvaluationWork
@@ -15,8 +15,15 @@ from ringrift.train.base.boards import is_large_board
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.promotion import SequentialTest, promotion_test
 
-LARGE_BOARD_SIMULATION_DIVISOR, MIN_LARGE_BOARD_SIMULATIONS = 4, 8
-"""Matches on large boards use fewer simulations, because their games cost over ten times more."""
+SIMULATION_DIVISOR = 4
+MIN_REDUCED_SIMULATIONS = 8
+"""The reduced search budget is close to that of self-play."""
+
+
+def choose_test(state: ClusterState) -> SequentialTest:
+    """Return the most sensitive promotion test that every node supports."""
+    is_supported = state.charter.current.format >= SMALL_GAINS
+    return rules.SMALL_GAIN_TEST if is_supported else rules.LARGE_GAIN_TEST
 
 
 def build_champion_test(state: ClusterState, model: Model, restarts: int = 0) -> SequentialTest:
@@ -29,7 +36,8 @@ def build_champion_test(state: ClusterState, model: Model, restarts: int = 0) ->
     abandoned = state.panels.rows.get(model.sha256)
     restarts += 0 if abandoned is None else abandoned.terms.attempt
     restarts += state.panels.count_spent_tests(model.config, champion)
-    return promotion_test(1 + restarts + sum(_count_tests(m, champion) for m in earlier))
+    attempt = 1 + restarts + sum(_count_tests(m, champion) for m in earlier)
+    return promotion_test(attempt, choose_test(state))
 
 
 def _count_tests(model: Model, champion: str | None) -> int:
@@ -40,12 +48,27 @@ def _count_tests(model: Model, champion: str | None) -> int:
 
 
 def choose_match_simulations(state: ClusterState, config: str, settings: PipelineSettings) -> int:
-    """Return the simulations per move for all of a configuration's matches."""
-    simulations = settings.evaluation_simulations
+    """Return the simulations per move for a configuration's baseline and rating matches.
+
+    Large boards use fewer, because their games cost over ten times more.
+    """
     if not is_large_board(config) or state.charter.current.format < LEARNING_CONTROLS:
-        return simulations
-    reduced = max(MIN_LARGE_BOARD_SIMULATIONS, simulations // LARGE_BOARD_SIMULATION_DIVISOR)
-    return min(simulations, reduced)
+        return settings.evaluation_simulations
+    return _reduce_simulations(settings.evaluation_simulations)
+
+
+def choose_test_simulations(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+    """Return the simulations per move for both players of the sequential test.
+
+    Small gains show only in many games, so the test plays more games with a shallower search.
+    """
+    if state.charter.current.format < SMALL_GAINS:
+        return choose_match_simulations(state, config, settings)
+    return _reduce_simulations(settings.evaluation_simulations)
+
+
+def _reduce_simulations(simulations: int) -> int:
+    return min(simulations, max(MIN_REDUCED_SIMULATIONS, simulations // SIMULATION_DIVISOR))
 
 
 def build_evaluation_item(

@@ -8,6 +8,7 @@ from msgspec import UNSET
 
 from ringrift.node.pipeline.deadlines import compute_evaluation_deadline_s
 from ringrift.node.pipeline.devices import has_gpu_node
+from ringrift.node.pipeline.evaluation import count_evaluation_nodes
 from ringrift.node.pipeline.tracks import is_gpu_model
 from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings
@@ -21,6 +22,10 @@ from ringrift.wire.work_kinds import WORK_KINDS
 
 DEADLINE_FRACTION = 0.5
 """Fraction of the evaluation deadline after which a match starts regardless of the budget."""
+FIRST_CHAMPION_FACTOR = 4
+"""Multiple of the share that applies until the first promotion, which users are waiting for."""
+RATING_FRACTION = 0.25
+"""The part of the share that rating matches may use. A long test would otherwise leave nothing."""
 
 
 def may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
@@ -30,28 +35,44 @@ def may_start_match(state: ClusterState, model: Model, settings: PipelineSetting
     configuration has spent hardly any time on self-play. It also does not separate the two baseline
     matches of a candidate.
     """
+    has_champion = state.configs.rows[model.config].champion is not None
     if state.charter.current.format >= LEARNING_CONTROLS:
-        is_seed = model.imported is not UNSET and state.configs.rows[model.config].champion is None
+        is_seed = model.imported is not UNSET and not has_champion
         if is_seed or HEURISTIC in model.matches:
             return True
-    affordable = _is_within_budget(state, model, settings.evaluation_share)
+    share = settings.evaluation_share * (1 if has_champion else FIRST_CHAMPION_FACTOR)
+    affordable = _is_within_budget(state, model, share) and not _is_rating(state, model.config)
     return affordable or _is_near_deadline(state, model.config)
+
+
+def can_afford_rating_match(
+    state: ClusterState, config: str, cost_s: float, settings: PipelineSettings
+) -> bool:
+    """Return whether a rating match of `cost_s` core-seconds fits into the ratings' budget."""
+    spent = measure_core_time(state, config)
+    return spent.rating_s + cost_s <= RATING_FRACTION * settings.evaluation_share * spent.total_s
+
+
+def _is_rating(state: ClusterState, config: str) -> bool:
+    """Return whether the only evaluator plays a rating match, which a queued match would cancel."""
+    running = (item for item in state.work.live(config, "evaluation") if item.state == "claimed")
+    return any(map(is_automatic_rating_match, running)) and count_evaluation_nodes(state) == 1
 
 
 def _is_within_budget(state: ClusterState, model: Model, share: float) -> bool:
     """Return whether evaluation has used less than its share of a configuration's core time.
 
     For a GPU model, it is enough that this holds on the GPU nodes, so slow matches on CPU nodes do
-    not delay it. Automatic rating matches do not count, so that they never make a candidate wait.
+    not delay it.
     """
     spent = measure_core_time(state, model.config)
-    if rules.evaluation_is_due(spent.evaluation_s, spent.total_s, share):
+    if rules.evaluation_is_due(spent.match_s, spent.total_s, share):
         return True
     if not is_gpu_model(state, model) or not has_gpu_node(state, "evaluation", frozenset()):
         return False
     gpu_nodes = {row.id for row in state.members.nodes() if row.has_gpu}
     spent = measure_core_time(state, model.config, gpu_nodes)
-    return rules.evaluation_is_due(spent.evaluation_s, spent.total_s, share)
+    return rules.evaluation_is_due(spent.match_s, spent.total_s, share)
 
 
 class CoreTime(NamedTuple):
@@ -60,6 +81,10 @@ class CoreTime(NamedTuple):
     rating_s: float
     evaluation_s: float
     total_s: float
+
+    @property
+    def match_s(self) -> float:
+        return self.rating_s + self.evaluation_s
 
 
 def measure_core_time(
@@ -87,7 +112,7 @@ def measure_core_time(
 
 
 def is_automatic_rating_match(item: Item) -> bool:
-    """Return whether an item is a match that only uses spare evaluation time."""
+    """Return whether an item is a rating match that the leader has queued."""
     return isinstance(item.payload, EvaluationWork) and item.payload.rating == "automatic"
 
 

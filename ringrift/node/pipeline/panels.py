@@ -25,7 +25,6 @@ from ringrift.node.state.apply_panels import may_take_seat
 from ringrift.node.state.formats import PANEL_REFILLS
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.panels import OpenStage, Panel
-from ringrift.node.state.work import EvaluationWork
 from ringrift.train.stats.panel.audits import Finding, list_findings
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.panel.plan import list_active_members, plan_stage
@@ -82,13 +81,15 @@ class PanelSource:
         self._champion = self._state.configs.rows[model.config].champion
         self._is_required = self._settings.promotion.consensus == "required"
         self._can_refill = self._state.charter.current.format >= PANEL_REFILLS
+        self._test = evaluation.choose_test(self._state)
 
     def describe_weak_start(self) -> str | None:
         panel = self._panel
         if panel is None or self._champion is None:
             return None
         evidence = self._evidence
-        if find_next_opponent(evidence) != self._champion or favours_candidate(evidence):
+        is_testing = find_next_opponent(evidence, self._test) == self._champion
+        if not is_testing or favours_candidate(evidence, self._test):
             return None
         games = panel.terms.seats * sum(sum(totals.histogram) for totals in evidence.matches)
         return f"after {games} games"
@@ -114,19 +115,24 @@ class PanelSource:
             return evaluation.build_undecided_verdict(self._state, self.model, reason)
         if panel.proposal is not None:
             is_approved = sum(vote.approve for vote in panel.votes) >= panel.quorum
-            return _build_verdict(panel, panel.proposal) if is_approved else None
+            return self._build_verdict(panel, panel.proposal) if is_approved else None
         if panel.current is not None or self._list_new_findings(panel):
             return None
         # Only the existence of a next stage matters here, so its sample may be predictable.
-        if plan_stage(self._evidence, panel.stages, random.Random(0)) is not None:
+        if plan_stage(self._evidence, panel.stages, random.Random(0), self._test) is not None:
             return None
-        verdict = _build_verdict(panel, self._evidence)
+        verdict = self._build_verdict(panel, self._evidence)
         return None if verdict.decision == "promoted" else verdict
 
     @cached_property
     def _evidence(self) -> Evidence:
         assert self._panel is not None
         return collect_evidence(self._panel.terms, self._panel.stages, self._panel.excluded)
+
+    def _build_verdict(self, panel: Panel, evidence: Evidence) -> Verdict:
+        assessment = assess_evidence(evidence, self._test)
+        verdict = evaluation.convert_assessment(assessment, panel.terms.champion)
+        return verdict.with_evidence(evidence, panel.votes)
 
     def _count_attempts(self) -> int:
         """Count the tests that the candidate has started against the champion."""
@@ -153,6 +159,8 @@ class PanelSource:
         champion = state.models.rows.get(self._champion or "")
         baseline = None if champion is None else champion.matches.get(HEURISTIC)
         restarts = int(self._champion in model.matches)
+        baseline_simulations = evaluation.choose_match_simulations(state, model.config, pipeline)
+        test_simulations = evaluation.choose_test_simulations(state, model.config, pipeline)
         terms = Terms(
             config=model.config,
             candidate=model.sha256,
@@ -163,14 +171,16 @@ class PanelSource:
             ),
             attempt=self._count_attempts() + 1,
             error=evaluation.build_champion_test(state, model, restarts).error,
-            simulations=evaluation.choose_match_simulations(state, model.config, pipeline),
+            simulations=baseline_simulations if champion is None else test_simulations,
             openings=pipeline.evaluation_openings,
             champion_baseline=None if baseline is None else baseline.histogram,
             minimum_games=promotion.minimum_games,
             minimum_openings=promotion.minimum_openings,
             distinct_share=promotion.distinct_share,
         )
-        return [c.OpenPanel(terms=terms)]
+        if terms.simulations == baseline_simulations:
+            return [c.OpenPanel(terms=terms)]
+        return [c.OpenPanel(terms=terms, baseline_simulations=baseline_simulations)]
 
     def _start_next_step(self, panel: Panel) -> list[c.Command]:
         """Refill the seats, then start the next stage or the vote."""
@@ -178,9 +188,9 @@ class PanelSource:
         evidence = self._evidence
         if findings := self._list_new_findings(panel):
             return [self._fail_audit(terms, finding) for finding in findings]
-        plan = plan_stage(evidence, panel.stages, self._rng)
+        plan = plan_stage(evidence, panel.stages, self._rng, self._test)
         if plan is None:
-            if assess_evidence(evidence).decision != "promoted":
+            if assess_evidence(evidence, self._test).decision != "promoted":
                 return []
             return self._restore_quorum(panel) or [c.ProposePromotion(evidence=evidence)]
         active = list_active_members(evidence, panel.stages)
@@ -202,7 +212,8 @@ class PanelSource:
         failing = [it for it in vacant if self._evaluators.is_failing(terms.members[it].node)]
         if not self._is_required and len(terms.members) - len(failing) < panel.quorum:
             return self._abandon(panel, "too few members deliver results", failing)
-        is_budgeted = bool(panel.stages) and find_next_opponent(evidence) == (terms.champion or "")
+        opponent = find_next_opponent(evidence, self._test)
+        is_budgeted = bool(panel.stages) and opponent == (terms.champion or "")
         if is_budgeted and not may_start_match(self._state, self.model, self._settings.pipeline):
             return []
         number = len(panel.stages)
@@ -245,7 +256,7 @@ class PanelSource:
             if number in queued or task.member not in present:
                 continue
             if self._state.members.rows[node].is_schedulable:
-                work = EvaluationWork.for_task(terms, stage.id, number, stage.tasks)
+                work = panel.build_work(stage, number)
                 factor = pipeline.timeout_factor * max(1, work.openings / terms.openings)
                 commands.append(
                     evaluation.build_evaluation_item(terms.config, work, pipeline, factor, node)
@@ -375,8 +386,3 @@ class PanelSource:
 def _list_others(panel: Panel, seats: Iterable[int]) -> list[int]:
     """Return the positions that are not in `seats`."""
     return sorted({*range(len(panel.terms.members))}.difference(seats))
-
-
-def _build_verdict(panel: Panel, evidence: Evidence) -> Verdict:
-    verdict = evaluation.convert_assessment(assess_evidence(evidence), panel.terms.champion)
-    return verdict.with_evidence(evidence, panel.votes)

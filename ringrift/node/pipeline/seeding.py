@@ -223,16 +223,20 @@ def _list_ready_champions(
 
 
 def _count_tested_samples(state: ClusterState, champion: Model) -> int:
-    """Return the largest sample count among the champion and its rejected challengers.
+    """Return the largest sample count among the champion and its unsuccessful challengers.
 
     Promotions become rare as learning slows, so waiting for the next one can take very long.
     """
-    rejected = [
-        model
-        for model in state.models.with_verdict(champion.config, "rejected")
-        if model.verdict is not None and model.verdict.against == champion.sha256
-    ]
-    return max(model.rows_seen for model in (champion, *rejected))
+    for model in state.models.newest_first(champion.config):
+        if model.generation <= champion.generation:
+            break
+        verdict = model.verdict
+        if verdict is None or verdict.against != champion.sha256 or model.training is None:
+            continue
+        # While training advances quickly, a test that starts weakly is superseded before it fails.
+        if verdict.decision == "rejected" or champion.sha256 in model.matches:
+            return max(model.rows_seen, champion.rows_seen)
+    return champion.rows_seen
 
 
 def _find_source(state: ClusterState, config: str) -> Model | None:

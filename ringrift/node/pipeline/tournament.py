@@ -1,4 +1,4 @@
-"""Use spare evaluation time for fixed-length rating matches between models that have a verdict.
+"""Queue fixed-length rating matches between models that have a verdict.
 
 Matches are short and sequential, so that each one is chosen from current ratings and little is lost
 if it is cancelled. They stop when no available pairing would noticeably improve a rating.
@@ -17,7 +17,10 @@ from ringrift.node.pipeline.evaluation import (
     choose_match_simulations,
     count_evaluation_nodes,
 )
-from ringrift.node.pipeline.evaluation_budget import is_automatic_rating_match, measure_core_time
+from ringrift.node.pipeline.evaluation_budget import (
+    can_afford_rating_match,
+    is_automatic_rating_match,
+)
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, CancelWork, Command
 from ringrift.node.state.formats import LEARNING_CONTROLS
@@ -34,8 +37,6 @@ from ringrift.train.stats.rating import ELO_PER_NAT
 from ringrift.wire.views import ModelsView, RatingView
 
 NAME = "rating-matches"
-BUDGET_FRACTION = 0.25
-"""The part of `pipeline.evaluation_share` that rating matches may use."""
 TARGET_DURATION_S = 60.0
 MIN_OPENINGS = 4
 MAX_PAIR_OPENINGS = 200
@@ -87,8 +88,8 @@ def schedule_rating_matches(
     ratings = {model.sha256: model.rating for model in models.models}
     ratings[HEURISTIC] = RatingView(models.anchor_elo, 0.0, 0)
     for config in settings.configs:
-        # A node plays one match per configuration at a time, so a candidate may need the only node.
-        is_reserved = nodes == 1 and state.models.with_verdict(config, None)
+        # A node plays one match per configuration at a time, so a test may be using the only node.
+        is_reserved = nodes == 1 and any(state.work.live(config, "evaluation"))
         if is_reserved or not state.configs.is_active(config) or _is_busy(state, config, now_ms):
             continue
         available = [state.models.rows[sha256] for sha256 in state.available_models(unreachable)]
@@ -122,12 +123,7 @@ def _plan_match(
         return None
     opening_s = _estimate_seconds_per_opening(frozen)
     openings = max(MIN_OPENINGS, min(MIN_MATCH_OPENINGS, int(TARGET_DURATION_S / opening_s)))
-    spent, cost_s = measure_core_time(state, config), openings * opening_s
-    budget_s = settings.evaluation_share * spent.total_s
-    if (
-        spent.evaluation_s + spent.rating_s + cost_s > budget_s
-        or spent.rating_s + cost_s > BUDGET_FRACTION * budget_s
-    ):
+    if not can_afford_rating_match(state, config, openings * opening_s, settings):
         return None
     model = state.models.rows[best.model]
     item = build_rating_match(state, model, best.opponent, openings, settings, "automatic")

@@ -36,6 +36,11 @@ SEQUENTIAL_TIMEOUT_FACTOR: Final = 4.0
 """The timeout of a whole sequential test relative to that of a fixed-length match."""
 MIN_CONCURRENT_CHUNKS: Final = 3
 """The confirmation ignores one node's games, so three nodes lose a third and two lose half."""
+CHUNK_GROWTH: Final = 0.25
+TARGET_CHUNK_S: Final = 20.0
+"""Chunks grow with a test until they take this long, because each job takes a second to start."""
+MAX_CHUNK_OPENINGS: Final = 200
+"""The limit on that growth, which rests on the durations that the nodes report."""
 
 
 def list_promotion_matches(state: ClusterState, model: Model) -> list[tuple[Item, EvaluationWork]]:
@@ -219,18 +224,29 @@ class UncertifiedSource:
         played = self.model.matches.get(self._champion or "")
         return 0 if played is None else sum(played.histogram)
 
+    def _choose_chunk_openings(self) -> int:
+        openings = self._pipeline.evaluation_openings
+        played = self.model.matches.get(self._champion or "")
+        if played is None or not played.seconds:
+            return openings
+        growth = min(CHUNK_GROWTH, TARGET_CHUNK_S / played.seconds)
+        return max(openings, min(MAX_CHUNK_OPENINGS, int(growth * sum(played.histogram))))
+
     def _build_work(self, opponent: str) -> EvaluationWork:
-        return EvaluationWork(
-            candidate=self.model.sha256,
-            opponent=opponent,
-            openings=self._pipeline.evaluation_openings,
-            simulations=evaluation.choose_match_simulations(
-                self._state, self.model.config, self._pipeline
-            ),
-        )
+        """Build the payload of a baseline match or of a full-length chunk."""
+        config = self.model.config
+        if opponent == self._champion:
+            openings = self._choose_chunk_openings()
+            simulations = evaluation.choose_test_simulations(self._state, config, self._pipeline)
+        else:
+            openings = self._pipeline.evaluation_openings
+            simulations = evaluation.choose_match_simulations(self._state, config, self._pipeline)
+        return EvaluationWork(self.model.sha256, opponent, openings, simulations)
 
     def _build_item(self, work: EvaluationWork, factor: float = 1.0) -> AddWork:
         factor *= self._pipeline.timeout_factor
+        if work.error is None:
+            factor *= max(1, work.openings // self._pipeline.evaluation_openings)
         return evaluation.build_evaluation_item(self.model.config, work, self._pipeline, factor)
 
     def _build_items(self, opponent: str) -> list[AddWork]:

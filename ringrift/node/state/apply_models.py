@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import remove_obsolete_tests, validate_certificate
 from ringrift.node.state.files import FORMER_CHAMPIONS
-from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS
+from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS, SMALL_GAINS
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.results import Done, Effect, Refused
@@ -14,6 +14,7 @@ from ringrift.node.state.tables import LogPosition, Tables, validate_model, vali
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork, TransferWork
 from ringrift.wire.events import (
     AnyEvent,
+    CandidateSkipped,
     ChampionLost,
     ChampionRolledBack,
     GeneratorChanged,
@@ -101,7 +102,13 @@ def reject(tables: Tables, command: c.Reject, position: LogPosition) -> Effect:
     if command.verdict.decision == "promoted":
         return Effect(Refused.of("verdict_not_a_rejection", model=command.model[:12]))
     tables.models.set_verdict(command.model, command.verdict)
-    event = PromotionRejected(
+    is_skipped = (
+        command.verdict.decision == "undecided"
+        and not command.verdict.checks
+        and tables.charter.current.format >= SMALL_GAINS
+    )
+    event_type = CandidateSkipped if is_skipped else PromotionRejected
+    event = event_type(
         config=command.config, model=command.model, reason=str(command.verdict.reason)
     )
     return Effect(

@@ -54,7 +54,8 @@ def open_panel(tables: Tables, command: c.OpenPanel, position: LogPosition) -> E
         position,
     )
     tables.tallies.discard(terms.candidate)
-    save_panel(tables, Panel(id=position.index, terms=terms))
+    panel = Panel(id=position.index, terms=terms, baseline_simulations=command.baseline_simulations)
+    save_panel(tables, panel)
     nodes = ", ".join(member.node for member in terms.members)
     event = PanelOpened(config=terms.config, model=terms.candidate, members=nodes)
     return Effect(Done.of("panel_updated", model=terms.candidate[:12]), (event, *cancelled))
@@ -167,7 +168,7 @@ def validate_task(tables: Tables, command: c.AddWork, work: EvaluationWork) -> R
     if panel is None or stage is None or work.task.number >= len(stage.tasks):
         return _build_outdated_refusal(work.candidate)
     assignee = panel.terms.members[stage.tasks[work.task.number].member].node
-    expected = EvaluationWork.for_task(panel.terms, stage.id, work.task.number, stage.tasks)
+    expected = panel.build_work(stage, work.task.number)
     if (work, command.target) != (expected, assignee):
         return _build_outdated_refusal(work.candidate)
     item = tables.work.find_panel_tasks(command.config, stage.id).get(work.task.number)

@@ -38,7 +38,7 @@ from ringrift.node.state.work import (
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import MAX_EVENT_BYTES
-from ringrift.wire.job import ConfigName, Sha256
+from ringrift.wire.job import ConfigName, Sha256, Simulations
 from ringrift.wire.panels import (
     MAX_PANEL_SIZE,
     Evidence,
@@ -565,9 +565,13 @@ class OpenPanel(CommandBase, frozen=True, tag="open_panel"):
     """Assign a candidate to a panel, and discard its earlier promotion matches.
 
     Refused unless every member is schedulable and has the listed key.
+
+    Attributes:
+        baseline_simulations: Replaces `terms.simulations` against the baselines (format 15).
     """
 
     terms: Terms
+    baseline_simulations: Simulations | UnsetType = UNSET
 
 
 class StartStage(CommandBase, frozen=True, tag="start_stage"):

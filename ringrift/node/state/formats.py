@@ -128,6 +128,9 @@ EVIDENCE_FILES = 15
 FINE_TUNING = 15
 """Training jobs can fine-tune, and imported models record their architecture."""
 
+SMALL_GAINS = 15
+"""The promotion test detects small gains, and uses fewer simulations than the baseline matches."""
+
 NEWEST = 15
 """The newest format that this version supports."""
 
@@ -218,6 +221,7 @@ SINCE: dict[str, int] = {
     "evidence_files": EVIDENCE_FILES,
     "ImportNetwork.architecture": FINE_TUNING,
     "TrainingWork.fine_tune": FINE_TUNING,
+    "OpenPanel.baseline_simulations": SMALL_GAINS,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

@@ -8,8 +8,11 @@ import hashlib
 from collections.abc import Iterator
 
 import msgspec
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from ringrift.node.state.table import Table
+from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.hashgraph import GRAPH_ID_BYTES
 from ringrift.wire.panels import Evidence, Stage, StageKind, Task, Terms, Vote, compute_quorum
 
@@ -42,6 +45,7 @@ class Panel(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
         proposal: The evidence that the members are voting on, if any.
         is_open: False once it has been abandoned. The row remains to count the attempt, unless an
             uncertified test continues from its results.
+        baseline_simulations: Replaces `terms.simulations` against the baselines (format 15).
     """
 
     id: int
@@ -52,10 +56,18 @@ class Panel(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True
     proposal: Evidence | None = None
     votes: tuple[Vote, ...] = ()
     is_open: bool = True
+    baseline_simulations: int | UnsetType = UNSET
 
     @property
     def quorum(self) -> int:
         return compute_quorum(len(self.terms.members))
+
+    def build_work(self, stage: OpenStage, number: int) -> EvaluationWork:
+        """Return the payload for the `number`-th of a stage's tasks."""
+        work = EvaluationWork.for_task(self.terms, stage.id, number, stage.tasks)
+        if self.baseline_simulations is UNSET or work.opponent == self.terms.champion:
+            return work
+        return replace(work, simulations=self.baseline_simulations)
 
     def compute_graph_id(self, stage: OpenStage) -> bytes:
         """Return the ID of a stage's hashgraph. The random seed makes it unique across clusters."""

@@ -10,11 +10,15 @@ den Bergh, "A practical introduction to the GSPRT", 2019) with Wald's (1945) sto
 null hypothesis is an even score, 1/n; the alternative is an advantage of `elo`. Scores are modelled
 as normal with the variance estimated from the blocks, which accounts for correlation between the
 games of a block. `benchmarks/promotion.py` measures the actual error rates.
+
+A test for a large gain rejects small ones, and a test for a small gain is slow to accept large
+ones. `SMALL_GAIN_TEST` therefore averages the likelihood ratios of two alternatives. That average
+is the likelihood ratio of their mixture, so the same bounds apply.
 """
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from ringrift.train.stats.scores import (
@@ -45,9 +49,11 @@ class SequentialTest:
         first_look: Number of blocks before the first interim analysis.
         every: Number of blocks between analyses.
         maximum_games: Length at which an inconclusive test rejects the candidate.
+        smaller_elo: Advantage under a second, equally likely alternative. The type II error under
+            each alternative is then up to twice `miss`.
 
     Raises:
-        ValueError: A probability is outside (0, 0.5), or `elo` or the schedule is invalid.
+        ValueError: A probability is outside (0, 0.5), or an advantage or the schedule is invalid.
     """
 
     error: float = 0.05
@@ -56,6 +62,7 @@ class SequentialTest:
     first_look: int = 20
     every: int = 4
     maximum_games: int = 1000
+    smaller_elo: float | None = None
 
     def __post_init__(self) -> None:
         for name, value in (("error", self.error), ("miss", self.miss)):
@@ -63,10 +70,23 @@ class SequentialTest:
                 raise ValueError(f"{name} must be between 0 and 0.5, got {value}.")
         if self.elo <= 0:
             raise ValueError(f"elo must be positive, got {self.elo}.")
+        if self.smaller_elo is not None and not 0 < self.smaller_elo < self.elo:
+            raise ValueError(
+                f"smaller_elo must be between 0 and {self.elo}, got {self.smaller_elo}."
+            )
         if self.first_look < 2 or self.every < 1:
             raise ValueError(
                 f"Expected first_look >= 2 and every >= 1, got {self.first_look} and {self.every}."
             )
+
+    @property
+    def alternatives(self) -> tuple[float, ...]:
+        """The advantage in Elo under each alternative hypothesis."""
+        return (self.elo,) if self.smaller_elo is None else (self.smaller_elo, self.elo)
+
+    def compute_ratio(self, histogram: Histogram) -> float:
+        """Return the log-likelihood ratio of the alternatives versus equal strength."""
+        return mix_ratios([log_likelihood_ratio(histogram, elo) for elo in self.alternatives])
 
     @property
     def accepts_at(self) -> float:
@@ -107,6 +127,11 @@ class SequentialTest:
         return limit - (limit - self.first_look) % self.every
 
 
+LARGE_GAIN_TEST = SequentialTest()
+"""The promotion test up to state format 14. Its certificates remain valid."""
+SMALL_GAIN_TEST = SequentialTest(miss=0.05, smaller_elo=20.0, maximum_games=20_000)
+"""The promotion test. At +20 Elo, even the 300th test against a champion rarely hits the limit."""
+
 TestVerdict = Literal["accepted", "rejected", "continue"]
 
 
@@ -128,9 +153,9 @@ class SequentialResult:
     exhausted: bool = False
 
 
-def promotion_test(attempt: int) -> SequentialTest:
-    """Return the sequential test for the `attempt`-th candidate (from 1) to play the champion."""
-    return SequentialTest(error=error_budget(attempt))
+def promotion_test(attempt: int, test: SequentialTest = LARGE_GAIN_TEST) -> SequentialTest:
+    """Return `test` with the error rate of the `attempt`-th candidate (from 1) to be tested."""
+    return replace(test, error=error_budget(attempt))
 
 
 def error_budget(attempt: int, total: float = 0.05) -> float:
@@ -138,8 +163,8 @@ def error_budget(attempt: int, total: float = 0.05) -> float:
 
     The first candidate gets 0.7 of `total` and the k-th gets 0.3 / (k (k - 1)). These fractions
     sum to 1, so the chance of promoting a candidate that merely equals the champion stays below
-    `total`, however many are tested. Later candidates need less of the budget because they keep
-    getting stronger. The count restarts with each champion.
+    `total`, however many are tested. The games that a test needs grow only with the logarithm
+    of its share. The count restarts with each champion.
 
     Raises:
         ValueError: `attempt` is less than 1.
@@ -169,6 +194,12 @@ def log_likelihood_ratio(histogram: Histogram, elo: float) -> float:
     return match.openings * gap * (2 * match.score - even - better) / (2 * variance)
 
 
+def mix_ratios(ratios: Sequence[float]) -> float:
+    """Return the log-likelihood ratio of an even mixture of alternatives, given that of each."""
+    highest = max(ratios)
+    return highest + math.log(sum(math.exp(ratio - highest) for ratio in ratios) / len(ratios))
+
+
 def compute_evidence_per_win(histogram: Histogram, elo: float) -> float:
     """Return by how much one additional win raises `log_likelihood_ratio`."""
     seats = len(histogram) - 1
@@ -189,7 +220,7 @@ def can_be_superseded(seen: SequentialResult, overtaken_before: int = 0) -> bool
     """Return whether a running test should be abandoned in favour of a newer candidate.
 
     Tests take longer than training jobs, so a model that is no better than the champion could block
-    newer ones for a thousand games. A test is kept if the results so far favour the candidate, or
+    newer ones for thousands of games. A test is kept if the results so far favour the candidate, or
     if the previous `MAX_SUPERSEDED` tests were abandoned.
     """
     return seen.verdict == "continue" and seen.ratio <= 0 and overtaken_before < MAX_SUPERSEDED
@@ -198,7 +229,7 @@ def can_be_superseded(seen: SequentialResult, overtaken_before: int = 0) -> bool
 def run_sequential_test(histogram: Histogram, test: SequentialTest) -> SequentialResult:
     """Test the blocks played so far. The verdict is always "continue" between analyses."""
     match = Score(histogram)
-    ratio = log_likelihood_ratio(histogram, test.elo)
+    ratio = test.compute_ratio(histogram)
     last = test.max_blocks(match.rotations)
     due = (match.openings - test.first_look) % test.every == 0
     ended = match.openings >= last

@@ -14,13 +14,14 @@ from ringrift.tui.state import ClusterData
 from ringrift.wire.views import EventView
 
 EVENT_TABLE: Final = "events"
+_VERDICT_EVENTS: Final = ("MODEL_PROMOTED", "PROMOTION_REJECTED", "CANDIDATE_SKIPPED")
 _WORD: Final = re.compile(r"[\w.-]*\w")
 
 
 def format_event(data: ClusterData, event: EventView) -> Span:
     """Return an event's summary."""
     model = data.models.by_hash.get(str(event.fields.get("model")))
-    if model is not None and event.name in ("MODEL_PROMOTED", "PROMOTION_REJECTED"):
+    if model is not None and event.name in _VERDICT_EVENTS:
         outcome = "is champion" if event.name == "MODEL_PROMOTED" else "rejected"
         if model.verdict is not None and model.verdict.decision == "undecided":
             return dim(f"{model.config}: generation {model.generation} {model.verdict.reason}")

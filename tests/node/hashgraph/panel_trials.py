@@ -7,7 +7,7 @@ from ringrift.train.stats.panel.audits import find_owner, list_findings
 from ringrift.train.stats.panel.evidence import collect_claims, collect_evidence
 from ringrift.train.stats.panel.plan import list_active_members, plan_stage
 from ringrift.train.stats.panel.verdict import assess_evidence
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM, SMALL_GAIN_TEST, expected_win_rate
 from ringrift.wire.panels import (
     MAX_STAGES,
     Evidence,
@@ -77,7 +77,10 @@ class Trial:
     With `mixed` backends, every member has its own, and plays the reference game one time in ten.
     """
 
-    def __init__(self, seed, terms, elo, liars=0, attack=None, *, mixed=False):
+    def __init__(
+        self, seed, terms, elo, liars=0, attack=None, *, mixed=False, test=SMALL_GAIN_TEST
+    ):
+        self.test = test
         self.rng, self.terms, self.attack, self.mixed = random.Random(seed), terms, attack, mixed
         self.liars = set(self.rng.sample(range(len(terms.members)), liars))
         champion_rate = expected_win_rate(elo, terms.seats)
@@ -89,11 +92,13 @@ class Trial:
         accused, quorum = set(), compute_quorum(len(self.terms.members))
         while True:
             evidence = collect_evidence(self.terms, self.stages, accused)
-            plan = plan_stage(evidence, self.stages, self.rng)
+            plan = plan_stage(evidence, self.stages, self.rng, self.test)
             if plan is None or len(list_active_members(evidence, self.stages)) < quorum:
-                promoted = plan is None and assess_evidence(evidence).decision == "promoted"
+                decision = assess_evidence(evidence, self.test).decision
+                promoted = plan is None and decision == "promoted"
                 return TrialResult(promoted, evidence, self.stages, accused)
-            assert len(self.stages) < MAX_STAGES
+            if len(self.stages) == MAX_STAGES:
+                return TrialResult(False, evidence, self.stages, accused)
             self.stages.append(Stage(*plan, tuple(map(self._report, plan.tasks))))
             if plan.kind == "investigation":
                 accused |= {finding.member for finding in list_findings(self.terms, self.stages)}

@@ -22,11 +22,13 @@ from ringrift.consensus import (
 )
 from ringrift.train.stats.panel.audits import find_owner
 from ringrift.train.stats.panel.verdict import assess_evidence
+from ringrift.train.stats.promotion import LARGE_GAIN_TEST, SMALL_GAIN_TEST
+from ringrift.wire.hashgraph import MAX_PAYLOAD_BYTES
 from ringrift.wire.votes import sign_vote
 from tests.node.hashgraph.panel_trials import CHAMPION, KEYS, Attack, Trial, make_terms
 
 TERMS = make_terms(4)
-STAGES = Trial(1, TERMS, 200).run().stages
+STAGES = Trial(1, TERMS, 200, test=LARGE_GAIN_TEST).run().stages
 EVIDENCE = propose_promotion(TERMS, STAGES)
 
 
@@ -52,12 +54,21 @@ CERTIFICATE = certify(EVIDENCE)
 )
 def test_liars_neither_force_nor_block_a_promotion(attack, size, liars, mixed) -> None:
     elo = 0 if attack.helps else 100
-    trials = [Trial(seed, make_terms(size), elo, liars, attack, mixed=mixed) for seed in range(10)]
+    trials = [
+        Trial(seed, make_terms(size), elo, liars, attack, mixed=mixed, test=LARGE_GAIN_TEST)
+        for seed in range(10)
+    ]
     results = [trial.run() for trial in trials]
     assert sum(result.promoted == attack.helps for result in results) <= 1
     assert all(it.accused <= trial.liars for trial, it in zip(trials, results, strict=True))
     if attack.flip_rate == 1:
         assert sum(bool(result.accused) for result in results) >= 7
+
+
+@pytest.mark.parametrize("mixed", [False, True])
+def test_liar_cannot_pass_an_equal_candidate_off_as_a_small_gain(mixed: bool) -> None:
+    for seed in range(2):
+        assert not Trial(seed, TERMS, 0, 1, Attack(True, 0.2), mixed=mixed).run().promoted
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p", "square8_4p"])
@@ -83,6 +94,18 @@ def test_members_play_distinct_games_and_never_audit_their_own() -> None:
     assert len(played) == len(set(played))
     replays = [(task.member, game) for _, task in tasks for game in task.replay]
     assert replays and all(find_owner(TERMS, game) != member for member, game in replays)
+
+
+def test_audit_of_a_long_test_keeps_its_rate_and_fits_into_the_reports() -> None:
+    terms = replace(TERMS, error=1e-9)
+    *matches, audit = Trial(0, terms, 20, test=SMALL_GAIN_TEST).run().stages
+    wins = sum(result.wins.count("1") for stage in matches for result in stage.results)
+    assert wins > 4_000
+    assert sum(len(task.replay) for task in audit.tasks) >= 0.24 * wins
+    for member in range(4):
+        outcomes = zip(audit.tasks, audit.results, strict=True)
+        report = encode_report([result for task, result in outcomes if task.member == member])
+        assert len(report) <= MAX_PAYLOAD_BYTES
 
 
 def test_withheld_result_disputes_the_evidence() -> None:

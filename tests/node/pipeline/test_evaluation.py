@@ -20,10 +20,13 @@ from ringrift.node.pipeline import evaluation
 from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.formats import LEARNING_CONTROLS, NEWEST
+from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done
 from ringrift.node.state.work import EvaluationWork, TransferOutcome, TransferWork
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM, promotion_test
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate, promotion_test
+from ringrift.tui.notable import NOTABLE_EVENTS
+from ringrift.wire.events import CandidateSkipped, PromotionRejected
 
 PIPELINE = PipelineSettings(fit_first_rows=320, evaluation_share=1.0)
 PROMOTION = PromotionSettings()
@@ -186,24 +189,94 @@ def test_unpromising_candidate_is_superseded_between_chunks() -> None:
     assert verdict is not None and "superseded by generation 3 after 40 games" in verdict.reason
 
 
-def test_at_most_two_consecutive_candidates_are_superseded() -> None:
-    ledger = ledger_with_challenger()
-    for number in (7, 8, 9):
+def test_started_test_is_superseded_only_after_substantially_more_training() -> None:
+    ledger = Ledger.bootstrap(NEWEST)
+    win_promotion(ledger, ledger.publish(5))
+    ledger.publish(6, games=1_000)
+    for number, samples in ((7, 1_100), (8, 1_240), (9, 1_250)):
         queue_chunks(ledger)
+        assert ledger.state.models.rows[sha(6)].verdict is None
         play(ledger, *EVEN)
-        ledger.publish(number)
-    assert verdicts(ledger) == ["promoted", "undecided", "undecided"]
-    while ledger.state.models.rows[sha(8)].verdict is None:
-        assert queue_chunks(ledger) != []
-        play(ledger, *EVEN)
-        apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
-    assert verdicts(ledger)[3:] == ["rejected"]
-    # A finished test resets the limit.
-    queue_chunks(ledger)
-    play(ledger, *EVEN)
-    ledger.publish(10)
+        ledger.publish(number, games=samples)
     assert queue_chunks(ledger) == [(0, 20)]
-    assert verdicts(ledger)[4:] == ["undecided"]
+    assert verdicts(ledger) == ["promoted", *["undecided"] * 3]
+
+
+@pytest.mark.parametrize(
+    ("state_format", "event"), [(14, PromotionRejected), (NEWEST, CandidateSkipped)]
+)
+def test_superseded_candidate_is_not_a_notable_event(state_format: int, event: type) -> None:
+    ledger = Ledger.bootstrap(state_format)
+    ledger.publish(5)
+    ledger.publish(6)
+    rejection, *_ = schedule_evaluations(ledger.state, PIPELINE)
+    assert [type(it) for it in ledger.apply(rejection).events] == [event]
+    assert CandidateSkipped.__struct_config__.tag not in NOTABLE_EVENTS
+
+
+def finish_test(ledger: Ledger, model: str, win_rate: float) -> list[EvaluationWork]:
+    """Play a candidate's matches at exactly `win_rate` against the champion, and return them."""
+    played: list[EvaluationWork] = []
+    surplus = 0.0
+    while ledger.state.models.rows[model].verdict is None:
+        queue_chunks(ledger)
+        work = next(ledger.state.work.pending()).payload
+        assert isinstance(work, EvaluationWork)
+        played.append(work)
+        surplus += work.openings * (win_rate - 0.5)
+        shift = int(surplus)
+        surplus -= shift
+        quarter = work.openings // 4
+        chunk = (quarter - shift, work.openings - 2 * quarter, quarter + shift)
+        play(ledger, *(STRONG if work.opponent == HEURISTIC else chunk))
+        apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    return played
+
+
+@pytest.mark.parametrize(
+    ("state_format", "earlier_tests", "elo", "decision"),
+    [
+        (NEWEST, 0, 20, "promoted"),
+        (NEWEST, 299, 20, "promoted"),
+        (NEWEST, 0, 0, "rejected"),
+        (14, 0, 20, "rejected"),
+    ],
+)
+def test_small_gain_is_promoted_even_after_hundreds_of_tests(
+    state_format: int, earlier_tests: int, elo: int, decision: str
+) -> None:
+    ledger = Ledger.bootstrap(state_format)
+    champion = ledger.publish(5)
+    win_promotion(ledger, champion)
+    for number in range(earlier_tests):
+        model = ledger.publish(1_000 + number)
+        ledger.record(model, champion, *EVEN)
+        ledger.do(c.Reject(config=CONFIG, model=model, verdict=Verdict("rejected", None, (), "")))
+    finish_test(ledger, ledger.publish(6), expected_win_rate(elo, 2))
+    assert verdicts(ledger)[-1] == decision
+
+
+def test_long_test_uses_growing_chunks_and_fewer_simulations_than_the_baseline_match() -> None:
+    ledger = Ledger.bootstrap(NEWEST)
+    win_promotion(ledger, ledger.publish(5))
+    *chunks, baseline = finish_test(ledger, ledger.publish(6), expected_win_rate(20, 2))
+    assert {work.simulations for work in chunks} == {8}
+    assert (baseline.opponent, baseline.simulations, baseline.openings) == (HEURISTIC, 32, 20)
+    assert chunks[0].openings == 20 < chunks[-1].openings
+
+
+def test_first_champion_gets_a_larger_share_of_the_time() -> None:
+    ledger = Ledger.bootstrap(NEWEST)
+    first = ledger.publish(5)
+    ledger.record(first, HEURISTIC, *WEAK)
+    ledger.record(first, RANDOM, *EVEN)
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    ledger.publish(6)
+    # Half of the time so far went to matches.
+    settings = msgspec.structs.replace(PIPELINE, evaluation_share=0.2)
+    assert schedule_evaluations(ledger.state, settings) != []
+    ledger.do(c.SetChampion(config=CONFIG, model=first, reason="first", by="n"))
+    assert schedule_evaluations(ledger.state, settings) == []
 
 
 def test_candidate_waits_while_evaluation_is_over_budget() -> None:

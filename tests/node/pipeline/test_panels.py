@@ -14,7 +14,14 @@ from ringrift.node.state.models import Verdict
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
-from ringrift.train.stats.promotion import HEURISTIC, error_budget
+from ringrift.train.stats.panel.promotion import assess_certificate
+from ringrift.train.stats.panel.verdict import assess_evidence
+from ringrift.train.stats.promotion import (
+    HEURISTIC,
+    LARGE_GAIN_TEST,
+    error_budget,
+    expected_win_rate,
+)
 from ringrift.tui.certification import describe_basis
 from ringrift.wire.votes import sign_vote
 from tests.node.pipeline.panel_support import PanelCluster
@@ -309,3 +316,23 @@ def test_open_panel_survives_a_snapshot() -> None:
     restored = ClusterState.from_snapshot(loader)
     assert restored.digest() == cluster.state.digest()
     assert restored.panels.rows == cluster.state.panels.rows
+
+
+def test_panel_certifies_a_small_gain_and_plays_the_baseline_with_more_simulations() -> None:
+    cluster = PanelCluster()
+    champion = cluster.crown()
+    verdict = cluster.evaluate(cluster.publish(expected_win_rate(25, 2)))
+    assert verdict.decision == "promoted"
+    verify_certificate(verdict.certificate)
+    assert assess_evidence(verdict.evidence, LARGE_GAIN_TEST).decision != "promoted"
+    assert assess_certificate(verdict.certificate).decision == "promoted"
+    works = [item.payload for item in cluster.state.work.matching(CONFIG, "evaluation")]
+    assert {(it.opponent, it.simulations) for it in works} == {(champion, 8), (HEURISTIC, 32)}
+
+
+def test_panel_of_an_older_format_keeps_the_test_that_all_members_know() -> None:
+    cluster = PanelCluster(state_format=14)
+    cluster.crown()
+    verdict = cluster.evaluate(cluster.publish(0.7))
+    assert verdict.evidence.terms.simulations == 32
+    assert assess_evidence(verdict.evidence, LARGE_GAIN_TEST).summarize() == verdict.reason

@@ -135,12 +135,12 @@ def assert_matches_golden(node: StandaloneNode, name: str) -> None:
     assert trace == (GOLDEN / name).read_text(encoding="utf-8")
 
 
-def test_busy_node_fully_evaluates_every_third_candidate() -> None:
+def test_busy_node_finishes_the_tests_that_are_not_outdated() -> None:
     """One model is trained per chunk. Each candidate starts badly and then wins."""
     node = StandaloneNode()
     ledger = node.ledger
     for generation in range(1, 17):
-        ledger.publish(generation)
+        ledger.publish(generation, games=100 * generation)
         node.lines.append(f"generation {generation} is trained")
         node.run_controller(lambda state: schedule_evaluations(state, PIPELINE))
         claimed = ledger.claim()

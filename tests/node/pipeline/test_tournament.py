@@ -3,7 +3,7 @@
 import statistics
 
 import pytest
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, match, sha, win_promotion
+from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, join_command, match, sha, win_promotion
 from evaluation_support import schedule_evaluations
 from msgspec.structs import replace
 from ratings import SPARE_S, Run, Scenario, measure_accuracy, rate_after, rate_before
@@ -75,20 +75,20 @@ def test_rating_matches_stop_when_ratings_are_precise() -> None:
     assert after.rating_matches and not any(each.early for each in after.rating_matches)
 
 
-def test_rating_matches_use_only_part_of_the_budget_and_never_the_candidates_part() -> None:
-    ledger = ledger_with_champions(selfplay_s=600)
+def test_rating_matches_get_their_part_of_the_budget_while_a_candidate_waits() -> None:
+    ledger = ledger_with_champions(selfplay_s=2_000)
+    ledger.publish(20)
     while schedule(ledger):
         play(ledger)
     spent = measure_core_time(ledger.state, CONFIG)
-    assert 0 < spent.rating_s <= 0.05 * spent.total_s
-    ledger.publish(20)
-    tight = replace(SETTINGS, evaluation_share=0.01)
-    assert spent.rating_s > 0.01 * spent.total_s
-    assert schedule_evaluations(ledger.state, tight) != []
+    assert 0 < spent.rating_s <= SETTINGS.evaluation_share / 4 * spent.total_s
+    assert schedule_evaluations(ledger.state, SETTINGS) != []
+    tight = replace(SETTINGS, evaluation_share=0.99 * spent.match_s / spent.total_s)
+    assert schedule_evaluations(ledger.state, tight) == []
 
 
 def test_slow_games_shorten_the_match() -> None:
-    ledger = ledger_with_champions()
+    ledger = ledger_with_champions(selfplay_s=30_000)
     schedule(ledger)
     play(ledger, seconds=200)
     (planned,) = schedule(ledger)
@@ -101,13 +101,26 @@ def test_no_rating_match_is_queued(reason: str) -> None:
     changes = {"disabled": {"rating_precision": 0.0}, "no budget": {"evaluation_share": 0.001}}
     if reason == "candidate":
         ledger.publish(20)
+        ledger.do(*schedule_evaluations(ledger.state, SETTINGS))
+        ledger.claim()
     elif reason == "paused":
         ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert schedule(ledger, replace(SETTINGS, **changes.get(reason, {}))) == []
 
 
+def test_candidate_waits_for_the_rating_match_of_the_only_evaluator() -> None:
+    ledger = ledger_with_champions()
+    schedule(ledger)
+    (running,) = ledger.claim().items
+    ledger.publish(20)
+    assert schedule_evaluations(ledger.state, SETTINGS) == []
+    ledger.do(c.CancelWork(item=running, by="n"))
+    assert schedule_evaluations(ledger.state, SETTINGS) != []
+
+
 def test_running_rating_match_yields_to_a_waiting_candidate_and_backs_off() -> None:
     ledger = ledger_with_champions()
+    ledger.do(join_command("m", supports=12))
     schedule(ledger)
     (running,) = ledger.claim().items
     candidate = ledger.publish(20)

@@ -402,8 +402,9 @@ class PipelineSettings(Section, frozen=True):
     evaluation_simulations: Annotated[
         Budget,
         Meta(
-            description="simulations per move in evaluation matches; square19 and hexagonal use a "
-            "quarter of this, but not fewer than 8 (or the setting, if lower)"
+            description="simulations per move in evaluation matches; tests against the champion, "
+            "and all matches on square19 and hexagonal, use a quarter of this, but not fewer than "
+            "8 (or the setting, if lower)"
         ),
     ] = 32
     rating_precision: Annotated[
@@ -418,11 +419,12 @@ class PipelineSettings(Section, frozen=True):
     evaluation_share: Annotated[
         Share,
         Meta(
-            description="maximum fraction of a configuration's compute time spent on evaluation; "
-            "a GPU model can also use this fraction of the time on GPU nodes, and an overdue "
-            "evaluation starts regardless"
+            description="maximum fraction of a configuration's compute time spent on promotion "
+            "and rating matches, and four times this until the first promotion; a GPU model can "
+            "also use this fraction of the time on GPU nodes, and an overdue evaluation starts "
+            "regardless"
         ),
-    ] = 0.2
+    ] = 0.07
     priorities: Annotated[
         tuple[str, ...],
         Meta(

@@ -73,9 +73,14 @@ class Jobs:
                 return TRAINING_S
             case TransferWork():
                 return STARTUP_S
-            case EvaluationWork(task=task, openings=openings):
+            case EvaluationWork(task=task, openings=openings, simulations=simulations):
                 games = len(task.games) if task else openings * _count_seats(item.config)
-                return STARTUP_S + games * self._cluster.plan.game_s
+                return STARTUP_S + games * self.estimate_game_s(simulations)
+
+    def estimate_game_s(self, simulations: int) -> float:
+        """Return the duration of an evaluation game on the fastest worker."""
+        cluster = self._cluster
+        return cluster.plan.game_s * simulations / cluster.settings.pipeline.evaluation_simulations
 
     def play_shard(
         self, config: str, work: SelfplayWork, run_id: str, first_game: int, games: int

@@ -54,7 +54,7 @@ class Plan:
         scenario: The main fault. Most scenarios affect one worker.
         gpu_workers: How many of the workers have a GPU.
         first_format: The newest state format that the nodes support until `upgrade_at_s`.
-        game_s: The duration of an evaluation game on the fastest worker.
+        game_s: The duration of a game with `evaluation_simulations` on the fastest worker.
         stay_s: The mean time until an honest worker is replaced, or None if workers stay.
         term_s: The mean time until the leader crashes, or None if it never does.
         has_mixed_backends: Whether a replayed game can end differently on another worker.

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from ringrift.node.pipeline.evaluation import choose_test_simulations
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import SuppressingWorker
 from ringrift.node.sim.pipeline.fleet import WORKER_SLOTS, Fleet
@@ -90,7 +91,7 @@ class ProgressChecker:
     def _estimate_other_tests_s(self) -> float:
         """Return the time that the evaluation budget needed for the champion's other challengers.
 
-        The test of a nearly equal candidate can take a thousand games, and delays the next test.
+        The test of a nearly equal candidate can take thousands of games, and delays the next test.
         """
         cluster = self._cluster
         plan = cluster.plan
@@ -101,8 +102,10 @@ class ProgressChecker:
             if (match := model.matches.get(self._champion or "")) is not None
             and self._jobs.get_elo(model.sha256) < threshold
         )
-        mean_game_s = plan.game_s * (1 + MAX_SLOWDOWN) / 2
-        slots = plan.workers * WORKER_SLOTS * cluster.settings.pipeline.evaluation_share
+        pipeline = cluster.settings.pipeline
+        simulations = choose_test_simulations(cluster.state, CONFIG, pipeline)
+        mean_game_s = self._jobs.estimate_game_s(simulations) * (1 + MAX_SLOWDOWN) / 2
+        slots = plan.workers * WORKER_SLOTS * pipeline.evaluation_share
         return games * mean_game_s / slots
 
     def _count_reliable_workers(self) -> int:

@@ -75,15 +75,20 @@ def plan_audit(
     for opponent, claims in collect_claims(terms, stages).items():
         games = [game for game, won in claims.items() if won == wins]
         is_primary = wins and opponent == terms.champion
-        limit = MAX_TASK_GAMES if is_primary else MAX_SECONDARY_AUDIT_GAMES
-        # Two auditors start fewer jobs, but the error bound needs more if a liar has accomplices.
-        auditors = members if is_primary and count_assumed_liars(terms) > 1 else pair
+        limit = len(games) if is_primary else MAX_SECONDARY_AUDIT_GAMES
         size = min(limit, math.ceil(_choose_audit_rate(evidence, opponent) * len(games)))
+        # Two auditors start fewer jobs, but the error bound needs more if a liar has accomplices.
+        needs_all = is_primary and (count_assumed_liars(terms) > 1 or size > MAX_TASK_GAMES)
+        auditors = members if needs_all else pair
         assigned = defaultdict[int, list[int]](list)
         for game in sorted(rng.sample(games, size)):
             others = [member for member in auditors if member != find_owner(terms, game)]
             assigned[rng.choice(others)].append(game)
-        tasks += [Task(member, opponent, replay=tuple(its)) for member, its in assigned.items()]
+        for member, its in assigned.items():
+            # A member's report must fit into one event. That limit is reached only in tests of over
+            # 13,000 games, whose small gains need less than half of the usual audit rate.
+            replay = its if len(its) <= MAX_TASK_GAMES else sorted(rng.sample(its, MAX_TASK_GAMES))
+            tasks.append(Task(member, opponent, replay=tuple(replay)))
     return tasks
 
 
@@ -92,6 +97,7 @@ def _choose_audit_rate(evidence: Evidence, opponent: str) -> float:
 
     A false win multiplies the likelihood ratio by exp(step). If an honest member replays it with
     probability 1 - exp(-step), the ratio's expected value, and so the error bound, is unchanged.
+    The step is that of the largest alternative, which also covers the smaller one.
     """
     terms, match = evidence.terms, pool_match(evidence, opponent)
     rate = MIN_AUDIT_RATE

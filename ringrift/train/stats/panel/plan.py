@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from ringrift.train.stats.panel.audits import plan_audit, plan_investigation
 from ringrift.train.stats.panel.verdict import assess_evidence, find_next_opponent
-from ringrift.train.stats.promotion import SequentialTest
+from ringrift.train.stats.promotion import LARGE_GAIN_TEST, SequentialTest
 from ringrift.wire.panels import MAX_TASK_GAMES, Evidence, Stage, StageKind, Task
 
 MAX_MISSED_STAGES: Final = 2
@@ -39,19 +39,25 @@ def list_active_members(evidence: Evidence, stages: Sequence[Stage]) -> list[int
     ]
 
 
-def plan_stage(evidence: Evidence, stages: Sequence[Stage], rng: random.Random) -> StagePlan | None:
+def plan_stage(
+    evidence: Evidence,
+    stages: Sequence[Stage],
+    rng: random.Random,
+    test: SequentialTest = LARGE_GAIN_TEST,
+) -> StagePlan | None:
     """Return the next stage, or None if the panel has reached its verdict.
 
     Args:
         evidence: The summary of `stages`.
         stages: The agreed stages, in order.
         rng: Draws the games to replay. Members must not be able to predict it.
+        test: The test against the champion. Its error rate is replaced by that of the terms.
     """
     active, done = list_active_members(evidence, stages), {stage.kind for stage in stages}
-    if (opponent := find_next_opponent(evidence)) is not None:
+    if (opponent := find_next_opponent(evidence, test)) is not None:
         return StagePlan("match", tuple(_plan_match(evidence, stages, active, opponent)))
     if not evidence.disputed and "audit" not in done:
-        promotes = assess_evidence(evidence).decision == "promoted"
+        promotes = assess_evidence(evidence, test).decision == "promoted"
         if tasks := plan_audit(evidence, stages, rng, wins=promotes):
             return StagePlan("audit", tuple(tasks))
     if "investigation" not in done and (tasks := plan_investigation(evidence, stages, active, rng)):

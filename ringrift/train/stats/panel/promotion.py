@@ -2,20 +2,32 @@
 
 import random
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.panel.minimum_terms import list_weak_terms, raise_to_minimum
 from ringrift.train.stats.panel.plan import plan_stage
-from ringrift.train.stats.panel.verdict import assess_evidence, find_next_opponent
+from ringrift.train.stats.panel.verdict import (
+    assess_evidence,
+    find_next_opponent,
+    run_champion_test,
+)
+from ringrift.train.stats.promotion import LARGE_GAIN_TEST, SMALL_GAIN_TEST, SequentialTest, Verdict
 from ringrift.wire.panels import MIN_PANEL_SIZE, Certificate, Evidence, Stage, Terms, Vote
 from ringrift.wire.signing import SigningKey
 from ringrift.wire.votes import CertificateError, sign_vote, verify_votes
 
+ACCEPTED_TESTS: Final = (SMALL_GAIN_TEST, LARGE_GAIN_TEST)
+"""Evidence may pass either. The terms cannot name one, as released clients reject new fields."""
+
 
 def propose_promotion(
-    terms: Terms, stages: Sequence[Stage], excluded: Iterable[int] = ()
+    terms: Terms,
+    stages: Sequence[Stage],
+    excluded: Iterable[int] = (),
+    test: SequentialTest = LARGE_GAIN_TEST,
 ) -> Evidence | None:
     """Return the evidence to vote on, or None if the stages do not justify a promotion.
 
@@ -23,10 +35,12 @@ def propose_promotion(
         terms: The panel's terms.
         stages: The stages that the panel has agreed on, including its audit.
         excluded: The positions of the members whose results are discarded.
+        test: The test that the stages were planned with, one of `ACCEPTED_TESTS`.
     """
     evidence = collect_evidence(terms, stages, excluded)
-    is_final = plan_stage(evidence, stages, random.Random(0)) is None  # The sample is not used.
-    return evidence if is_final and assess_evidence(evidence).decision == "promoted" else None
+    if plan_stage(evidence, stages, random.Random(0), test) is not None:  # The sample is not used.
+        return None
+    return evidence if assess_evidence(evidence, test).decision == "promoted" else None
 
 
 def vote_on_promotion(proposal: Evidence, stages: Sequence[Stage], key: SigningKey) -> Vote:
@@ -35,8 +49,11 @@ def vote_on_promotion(proposal: Evidence, stages: Sequence[Stage], key: SigningK
     Raises:
         ValueError: The key does not belong to a member of the panel.
     """
-    expected = propose_promotion(proposal.terms, stages, proposal.excluded)
-    return sign_vote(proposal, key, approve=proposal == expected)
+    approve = any(
+        proposal == propose_promotion(proposal.terms, stages, proposal.excluded, test)
+        for test in ACCEPTED_TESTS
+    )
+    return sign_vote(proposal, key, approve=approve)
 
 
 def verify_certificate(certificate: Certificate) -> None:
@@ -73,11 +90,25 @@ def verify_certificate(certificate: Certificate) -> None:
         )
 
 
+def assess_certificate(certificate: Certificate) -> Verdict:
+    """Return a certificate's checks under the test that its evidence passes."""
+    return assess_evidence(certificate.evidence, _choose_test(certificate.evidence))
+
+
+def _choose_test(evidence: Evidence) -> SequentialTest:
+    """Return the first test that accepts the candidate, or else the one that is quicker to fail."""
+    accepting = (
+        it for it in ACCEPTED_TESTS if run_champion_test(evidence, it).verdict == "accepted"
+    )
+    return next(accepting, LARGE_GAIN_TEST)
+
+
 def _find_failure(evidence: Evidence) -> str | None:
     """Return why the evidence does not justify a promotion, or None if it does."""
+    test = _choose_test(evidence)
     # The verdict alone does not always require the heuristic match, but every panel plays it.
-    if (opponent := find_next_opponent(evidence)) is not None:
+    if (opponent := find_next_opponent(evidence, test)) is not None:
         name = "the champion" if opponent == evidence.terms.champion else opponent
         return f"too few games against {name}."
-    verdict = assess_evidence(evidence)
+    verdict = assess_evidence(evidence, test)
     return None if verdict.decision == "promoted" else verdict.summarize()

@@ -3,16 +3,25 @@
 While the evidence is undisputed, the members' results are pooled and tested like those of a single
 node, and an audit protects the test. After a dispute, the *robust test* replaces it, which is valid
 whatever the liars report. The two tests share the candidate's error budget.
+
+The `test` arguments give the hypotheses and the length limit. The error rate comes from the terms.
 """
 
 import math
 from collections.abc import Sequence
+from dataclasses import replace
 from statistics import median
 from typing import Final
 
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.panel.evidence import count_assumed_liars, list_counted
-from ringrift.train.stats.promotion import HEURISTIC, RANDOM, SequentialResult, SequentialTest
+from ringrift.train.stats.promotion import (
+    HEURISTIC,
+    LARGE_GAIN_TEST,
+    RANDOM,
+    SequentialResult,
+    SequentialTest,
+)
 from ringrift.train.stats.scores import Score
 from ringrift.wire.panels import Evidence, MatchTotals, compute_quorum
 
@@ -22,7 +31,7 @@ MIN_ROBUST_LENGTH_FACTOR: Final = 2
 """The robust test learns less from each game, so it may play max(2, f) times as many games."""
 
 
-def assess_evidence(evidence: Evidence) -> rules.Verdict:
+def assess_evidence(evidence: Evidence, test: SequentialTest = LARGE_GAIN_TEST) -> rules.Verdict:
     """Return the promotion decision and its checks. It is "undecided" while games are missing."""
     terms = evidence.terms
     baseline = terms.champion_baseline
@@ -34,14 +43,15 @@ def assess_evidence(evidence: Evidence) -> rules.Verdict:
         rules.PromotionSettings(terms.minimum_games, terms.minimum_openings, terms.distinct_share),
         has_champion=terms.champion is not None,
         champion_against_heuristic=None if baseline is None else Score(baseline),
-        result=None if terms.champion is None else run_champion_test(evidence),
+        result=None if terms.champion is None else run_champion_test(evidence, test),
     )
 
 
-def find_next_opponent(evidence: Evidence) -> str | None:
+def find_next_opponent(evidence: Evidence, test: SequentialTest = LARGE_GAIN_TEST) -> str | None:
     """Return the opponent that the candidate must play next, or None if the evidence suffices."""
     champion = evidence.terms.champion
-    if champion is not None and (verdict := run_champion_test(evidence).verdict) != "accepted":
+    verdict = "accepted" if champion is None else run_champion_test(evidence, test).verdict
+    if verdict != "accepted":
         return champion if verdict == "continue" else None
     heuristic = _count_baseline_match(evidence, HEURISTIC)
     if heuristic is None:
@@ -51,20 +61,24 @@ def find_next_opponent(evidence: Evidence) -> str | None:
     return RANDOM
 
 
-def run_champion_test(evidence: Evidence) -> SequentialResult:
+def run_champion_test(
+    evidence: Evidence, test: SequentialTest = LARGE_GAIN_TEST
+) -> SequentialResult:
     """Run the pooled or robust test on the games against the champion."""
     terms = evidence.terms
     match = pool_match(evidence, terms.champion) or Score((0,) * (terms.seats + 1))
     if evidence.disputed:
-        test = SequentialTest(error=(1 - POOLED_ERROR_SHARE) * terms.error)
+        test = replace(test, error=(1 - POOLED_ERROR_SHARE) * terms.error)
         factor = max(MIN_ROBUST_LENGTH_FACTOR, count_assumed_liars(terms))
         accepts_at, limit = -math.log(test.error), factor * test.maximum_games
-        support, opposition = _run_robust_test(evidence, test.elo)
-        ratio = support if support >= opposition else -opposition
+        bets = (_run_robust_test(evidence, elo) for elo in test.alternatives)
+        ratio = rules.mix_ratios(
+            [support if support >= opposition else -opposition for support, opposition in bets]
+        )
     else:
-        test = SequentialTest(error=POOLED_ERROR_SHARE * terms.error)
+        test = replace(test, error=POOLED_ERROR_SHARE * terms.error)
         accepts_at, limit = test.accepts_at, test.maximum_games
-        ratio = rules.log_likelihood_ratio(match.histogram, test.elo)
+        ratio = test.compute_ratio(match.histogram)
     verdict: rules.TestVerdict = "continue"
     exhausted = False
     if match.openings >= test.first_look:
@@ -109,10 +123,10 @@ def _run_robust_test(evidence: Evidence, elo: float) -> tuple[float, float]:
     )
 
 
-def favours_candidate(evidence: Evidence) -> bool:
+def favours_candidate(evidence: Evidence, test: SequentialTest = LARGE_GAIN_TEST) -> bool:
     """Return whether the median member's games against the champion point to a promotion."""
     seats, counted = evidence.terms.seats, list_counted(evidence, evidence.terms.champion)
-    midpoint = (1 / seats + rules.expected_win_rate(SequentialTest().elo, seats)) / 2
+    midpoint = (1 / seats + rules.expected_win_rate(min(test.alternatives), seats)) / 2
     return not counted or median(map(compute_win_rate, counted)) > midpoint
 
 
