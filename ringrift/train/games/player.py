@@ -1,4 +1,4 @@
-"""Players for evaluation matches: search, raw policy and baselines."""
+"""Players for evaluation matches: search, raw policy, baselines and rating anchors."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -7,11 +7,15 @@ from typing import Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.baselines import Baseline, find_baseline
+from ringrift.builtin import ladder
+from ringrift.engine.baselines import BASELINES, Baseline, find_baseline
+from ringrift.engine.config import Config, EngineError, quote_truncated
 from ringrift.engine.kernels import list_choices, new_scratch, write_planes
 from ringrift.engine.kernels.encoding import write_actions
+from ringrift.engine.notation import get_board_name
 from ringrift.engine.rng import Rng
 from ringrift.engine.state import Moves, Row, Tables
+from ringrift.train.base.boards import is_large_board
 from ringrift.train.search import kernels, rollouts
 from ringrift.train.search.search import Budget, Search, SearchEvaluator
 from ringrift.train.search.tree import grow_edge_arrays, new_forest, new_search_scratch
@@ -19,6 +23,9 @@ from ringrift.train.search.tree import grow_edge_arrays, new_forest, new_search_
 # Named like the engine's baselines: simulation count, then algorithm version.
 ROLLOUTS_NAME = "rollouts-64-1"
 _ROLLOUTS = 64
+# Each slot has a search tree, which takes megabytes on a large board.
+_ANCHOR_SLOTS = 32
+_LARGE_BOARD_ANCHOR_SLOTS = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,12 +183,33 @@ def match_player(
 
 def check_baseline(name: str) -> None:
     """Raise EngineError, listing the valid names, if `name` is not a baseline."""
-    if name != ROLLOUTS_NAME:
-        find_baseline(name)
+    names = (*BASELINES, *ladder.ANCHOR_SIMULATIONS, ROLLOUTS_NAME)
+    if name not in names:
+        raise EngineError(
+            f"Unknown player {quote_truncated(name)}: expected one of {', '.join(names)}."
+        )
 
 
 def baseline(name: str, tables: Tables) -> Player:
     """Create a baseline from its versioned name. Raise EngineError if it is unknown."""
+    check_baseline(name)
     if name == ROLLOUTS_NAME:
         return RolloutPlayer(tables, _ROLLOUTS)
+    if name in ladder.ANCHOR_SIMULATIONS:
+        return _create_anchor(tables, ladder.ANCHOR_SIMULATIONS[name])
     return BaselinePlayer(find_baseline(name)(tables))
+
+
+def _create_anchor(tables: Tables, simulations: int) -> Player:
+    """Create a rating anchor. It runs on the CPU at full precision, to play alike on every node."""
+    # The other baselines do not need PyTorch, which takes seconds to import.
+    from ringrift.train.inference.conversion import transfer_network
+    from ringrift.train.inference.evaluator import Evaluator
+    from ringrift.train.network.weights import load_weights
+
+    source = Config.parse(ladder.MODEL_CONFIG)
+    target = Config(get_board_name(tables), tables.players)
+    _, network = load_weights(ladder.MODEL_PATH, source, ladder.MODEL_SHA256)
+    evaluator = Evaluator(transfer_network(network, source, target).eval(), "float32", "cpu")
+    slots = _LARGE_BOARD_ANCHOR_SLOTS if is_large_board(target.name) else _ANCHOR_SLOTS
+    return match_player(tables, evaluator, simulations, slots=slots)
