@@ -207,9 +207,9 @@ COMMAND_GROUPS: Final = {
             "models",
             "models:app",
             "List, inspect and export trained models.",
-            "Every command names a model in the same way: champion, latest, a generation (12, or "
-            "gen1234 from four digits), a hash prefix of at least four digits, or a file. To "
-            "select a game configuration, write hex8_2p:champion.",
+            "Every command names a model in the same way: champion, latest, builtin, a generation "
+            "(12, or gen1234 from four digits), a hash prefix of at least four digits, or a file. "
+            "To select a game configuration, write hex8_2p:champion.",
         ),
         Command("games", "games:app", "List and export games, or drop them from training."),
         Command("backup", "backup:app", "Run, monitor, list and verify backups."),

@@ -171,8 +171,9 @@ def play(
     seats: Annotated[
         str | None,
         Parameter(
-            help="Player in each seat, such as human,champion: human, a baseline or a model "
-            "(champion, latest, a generation, a hash prefix or a file). Omit human to watch."
+            help="Player in each seat, such as human,builtin: human, a baseline or a model "
+            "(builtin, champion, latest, a generation, a hash prefix or a file). Omit human to "
+            "watch."
         ),
     ] = None,
     simulations: Annotated[
@@ -225,7 +226,7 @@ def _create_session(
     target: Target,
 ) -> "Session":
     """Resolve the players, and start a new game unless `trace` is given. Raises EngineError."""
-    from ringrift.cli.play_setup import ModelAdvisor, resolve_models
+    from ringrift.cli.play_setup import ModelAdvisor, choose_default_config, resolve_models
     from ringrift.engine.config import EngineError
     from ringrift.engine.terminal.session import (
         BUILT_IN_PLAYERS,
@@ -248,7 +249,7 @@ def _create_session(
     references = [name for name in dict.fromkeys(names) if name not in BUILT_IN_PLAYERS]
     models = resolve_models(references, config, len(names), target) if references else {}
     if trace is None:
-        default = f"hex8_{min(max(len(names), 2), 4)}p"
+        default = choose_default_config(len(names))
         config = next((model.config for model in models.values()), config or default)
         trace = Trace(new_start(config.lower(), swap), (), None, None)
     start = trace.start.game()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift.cli.export_file import Force
-from ringrift.cli.model_file import MODEL_HELP, open_registry, resolve_hash_prefix
+from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
 from ringrift.cli.submit import (
     parse_config_name,
     parse_hash_prefix,
@@ -36,7 +36,9 @@ LISTED_SHARDS = 20
 
 app = App(name="games")
 
-GamesModel = Annotated[str | None, Parameter(help=f"Games played by this model: {MODEL_HELP}.")]
+GamesModel = Annotated[
+    ModelName | None, Parameter(help=f"Games played by this model: {MODEL_HELP}.")
+]
 GamesConfig = Annotated[str | None, Parameter(help="Only games of this configuration.")]
 
 

@@ -11,12 +11,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from ringrift import builtin
 from ringrift.cli.import_destination import ClusterDestination, DryRunDestination
 from ringrift.cli.import_games import GameImporter, defer_interrupts
 from ringrift.cli.import_report import GameCounts, ProgressLine
 from ringrift.cli.importer import INVALID, RETRYABLE, DuplicateError, Importer, NotImportedError
 from ringrift.node.data.import_index import INDEX_NAME, ImportIndex
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.registry import ModelReferenceError, parse_reference
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import restore_original
 from ringrift.train.data.archive.errors import SourceError, UnrelatedFileError
@@ -42,6 +44,17 @@ INTERRUPTED: Final = 130
 def normalize_label(text: str) -> str:
     """Normalize a source label to one line of printable text."""
     return " ".join(printable(text.encode(errors="replace").decode()).split())
+
+
+def _find_builtin_model(argument: Path) -> Path | None:
+    """Return the built-in model that an argument names, unless a file has that name."""
+    try:
+        reference = parse_reference(str(argument))
+    except ModelReferenceError:
+        return None
+    if reference.kind != "builtin" or os.path.lexists(argument):
+        return None
+    return builtin.get_model_path(reference.config or builtin.DEFAULT_CONFIG)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +89,8 @@ class ImportRun:
         for path in arguments:
             if os.access(path, os.F_OK) and path.is_dir():
                 self._scan(path)
+            elif (packaged := _find_builtin_model(path)) is not None:
+                self._origins[packaged] = _Origin(self._source or builtin.NAME, explicit=True)
             else:
                 label = self._source or normalize_label(path.name)[:MAX_SOURCE_CHARS]
                 self._origins[path] = _Origin(label or "unnamed file", explicit=True)

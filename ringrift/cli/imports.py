@@ -31,7 +31,7 @@ def import_files(
         Path,
         Parameter(
             help="Shards, models, optimizer states, SQLite or JSONL files of games (optionally "
-            "gzipped), or directories to search."
+            "gzipped), directories to search, or a built-in model such as hex8_2p:builtin."
         ),
     ],
     source: Annotated[

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift.cli.json_result import json_result
-from ringrift.cli.model_file import MODEL_HELP, load_model
+from ringrift.cli.model_file import MODEL_HELP, ModelName, load_model
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, print_json
 from ringrift.wire.job import EvaluationDone, Weights
 from ringrift.wire.text import printable
@@ -39,9 +39,9 @@ class _Score:
 
 def match(
     *,
-    model: Annotated[str, Parameter(help=f"Model to evaluate: {MODEL_HELP}.")],
+    model: Annotated[ModelName, Parameter(help=f"Model to evaluate: {MODEL_HELP}.")],
     against: Annotated[
-        list[str],
+        list[ModelName],
         Parameter(
             help="Opponent: a baseline, or a model as for --model. Repeatable.",
         ),
@@ -57,7 +57,7 @@ def match(
     ] = 64,
     seed: Annotated[str, Parameter(help="Random seed for the openings.")] = "1",
     judge: Annotated[
-        str | None, Parameter(help="Model used to filter out unbalanced openings.")
+        ModelName | None, Parameter(help="Model used to filter out unbalanced openings.")
     ] = None,
     out: Annotated[
         Path | None, Parameter(help="Append raw results to matches.jsonl in this directory.")

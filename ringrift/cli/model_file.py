@@ -5,7 +5,9 @@ import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated, Literal
+
+from cyclopts import Parameter
 
 from ringrift.cli.target import Target, fail, renew_if_due, resolve_addresses
 from ringrift.wire.text import printable
@@ -15,7 +17,9 @@ if TYPE_CHECKING:
     from ringrift.registry import ModelRegistry
     from ringrift.wire.job import Weights
 
-MODEL_HELP = "champion, latest, a generation, a hash prefix or a file"
+MODEL_HELP = "champion, latest, builtin, a generation, a hash prefix or a file"
+ModelName = Annotated[Literal["champion", "latest", "builtin"] | str, Parameter(show_choices=False)]
+"""A model reference as an argument. The keywords are listed for shell completion."""
 
 
 @contextmanager
@@ -69,7 +73,7 @@ def load_model(option: str, text: str, config: str | None, target: Target) -> "t
     is_file = os.access(text, os.F_OK) and Path(text).is_file()  # Tolerates invalid names.
     with open_registry(target, option) as registry:
         model = registry.resolve(Path(text) if is_file else text, config)
-    if model.generation is not None:
+    if model.generation is not None or model.is_builtin:
         print(f"{option}: using {model.label}.", file=sys.stderr)
 
     # Import PyTorch last, so that an invalid reference is rejected quickly.

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ringrift.cli.table import format_fields, format_table
-from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile
+from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile, TrainingStage
 from ringrift.tui import certification, text
 from ringrift.tui.model_index import label_matches
 from ringrift.wire.views import ModelsView, ModelView, PanelView, RatingView, SeedView
@@ -121,6 +121,29 @@ def _format_panel(panel: PanelView) -> list[str]:
 
 def format_model_file(file: ModelFile) -> list[str]:
     """Describe a model file. The status and rating of an export are those at its creation."""
+    lines = _format_file_fields(file)
+    return [*lines, "", *_format_training(file.training)] if file.training else lines
+
+
+def _format_training(stages: Sequence[TrainingStage]) -> list[str]:
+    header = ("STAGE", "CONFIG", "PARENT", "GAMES", "SAMPLES", "CPU SECONDS", "VERSION")
+    rows = [
+        (
+            str(number),
+            stage.config,
+            stage.parent[:12],
+            f"{stage.games:,}",
+            f"{stage.samples:,}",
+            f"{stage.cpu_seconds:,.0f}",
+            stage.version,
+        )
+        for number, stage in enumerate(stages, start=1)
+    ]
+    table = format_table(header, rows, right=("STAGE", "GAMES", "SAMPLES", "CPU SECONDS"))
+    return [*table, "Use --json for each stage's settings and seed."]
+
+
+def _format_file_fields(file: ModelFile) -> list[str]:
     if file.export is not None:
         has_certificate = file.export.certificate is not None
         certificate = (

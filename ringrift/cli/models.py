@@ -3,12 +3,13 @@
 import os
 from collections import Counter
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
+from ringrift import builtin
 from ringrift.cli.export_file import Force, create_output_file
-from ringrift.cli.model_file import MODEL_HELP, open_registry, resolve_hash_prefix
+from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
 from ringrift.cli.model_transfer import transfer
 from ringrift.cli.model_verify import verify
 from ringrift.cli.submit import ConfigName, parse_config_name, submit
@@ -25,12 +26,15 @@ from ringrift.cli.target import (
 from ringrift.wire import actions
 from ringrift.wire.views import ModelQuery, ModelView
 
+if TYPE_CHECKING:
+    from ringrift.train.base.model_export import ModelFile
+
 RECENT_MODELS = 5
 """The number of recent models that `models list` shows for each configuration by default."""
 
 app = App(name="models")
 
-Model = Annotated[str, Parameter(help=f"Model: {MODEL_HELP}.")]
+Model = Annotated[ModelName, Parameter(help=f"Model: {MODEL_HELP}.")]
 ModelConfig = Annotated[
     str | None, Parameter(help="Game configuration. Required only if several models match.")
 ]
@@ -83,7 +87,7 @@ def show(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Show a model's lineage, rating, matches and verdict. A file is read without a node."""
+    """Show a model's lineage, rating, matches and verdict. Files and builtin need no node."""
     import msgspec
 
     from ringrift.cli.model_report import format_model, format_model_file
@@ -94,10 +98,11 @@ def show(
 
     with open_registry(target) as registry:
         reference = parse_reference(model, config)
-        if reference.kind == "path":
+        if reference.is_file:
             file = read_model_file(reference)
             result = {"path": str(file.path), "sha256": file.sha256, "config": file.config}
             result |= {"parent": file.parent, **msgspec.to_builtins(file.export or {})}
+            result |= {"training": file.training} if file.training else {}
             lines = format_model_file(file)
         else:
             found = registry.find(reference)
@@ -132,18 +137,25 @@ def export(
     """Save a model as a safetensors file, with its lineage, rating and any certificate.
 
     Works through any node, which fetches the file if needed. Requires the node's Unix socket or
-    the operator role. If the local node is stopped, reads its data directory.
+    the operator role. If the local node is stopped, reads its data directory. A built-in model
+    needs no node, and is saved unchanged as CONFIG-builtin.safetensors.
     """
     import msgspec
 
     from ringrift.bounded import format_size
+    from ringrift.registry import parse_reference
     from ringrift.registry.evidence import obtain_certificate
     from ringrift.registry.lineage import build_export_metadata
+    from ringrift.registry.registry import read_model_file
     from ringrift.train.base.header import HeaderError
     from ringrift.train.base.model_export import stream_export
 
     with open_registry(target) as registry:
-        found = obtain_certificate(registry, registry.find(model, config))
+        reference = parse_reference(model, config)
+        if reference.kind == "builtin":
+            _export_builtin(read_model_file(reference), out, force=force, as_json=as_json)
+            return
+        found = obtain_certificate(registry, registry.find(reference))
         metadata = build_export_metadata(found, registry.list_models(ModelQuery(details=False)))
         path = _choose_output_path(out, f"{parse_config_name(found.config)}-gen{found.generation}")
         with create_output_file(path, force=force) as file:
@@ -170,6 +182,22 @@ app.command(transfer)
 app.command(verify)
 
 
+def _export_builtin(model: "ModelFile", out: Path | None, *, force: bool, as_json: bool) -> None:
+    from ringrift.bounded import format_size
+
+    path = _choose_output_path(out, f"{model.config}-{builtin.NAME}")
+    with create_output_file(path, force=force) as file:
+        size = file.write(model.path.read_bytes())
+    if as_json:
+        identity = {"sha256": model.sha256, "config": model.config}
+        print_json({"path": str(path.absolute()), "bytes": size, **identity})
+    else:
+        print(
+            f"Exported {model.config}:{builtin.NAME} ({model.sha256[:8]}) to {path} "
+            f"({format_size(size)})."
+        )
+
+
 def _choose_output_path(out: Path | None, stem: str) -> Path:
     if out is None or (os.access(out, os.F_OK) and out.is_dir()):
         return (out or Path()) / f"{stem}.safetensors"
@@ -184,10 +212,14 @@ def promote(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Make a model the champion without evaluating it."""
+    """Make a model the champion without evaluating it. A built-in model is imported first."""
+    from ringrift.registry import parse_reference
+
     name = parse_config_name(config)
-    request = actions.SetChampion(config=name, model=resolve_hash_prefix(target, model, name))
-    _change_champion(target, request, as_json)
+    with open_registry(target):
+        is_builtin = parse_reference(model, name).kind == "builtin"
+    selected = builtin.NAME if is_builtin else resolve_hash_prefix(target, model, name)
+    _change_champion(target, actions.SetChampion(config=name, model=selected), as_json)
 
 
 def rollback(

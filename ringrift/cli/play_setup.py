@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
+from ringrift import builtin
 from ringrift.bounded import open_bounded
 from ringrift.cli.model_file import open_registry
 from ringrift.cli.target import Target
@@ -72,11 +73,20 @@ def resolve_models(
             if reference.kind in ("path", "hash"):
                 resolved[text] = registry.resolve(reference)
             config = resolved[text].config if text in resolved else reference.config
+        if config is None and all(parse_reference(text).kind == "builtin" for text in references):
+            config = choose_default_config(seats)
         config = config or _find_trained_config(registry, seats)
-        for text in references:
+        # A built-in model exists for every configuration, so the other models determine it.
+        ordered = sorted(references, key=lambda text: parse_reference(text).kind == "builtin")
+        for text in ordered:
             resolved[text] = resolved.get(text) or registry.resolve(text, config)
             config = resolved[text].config
     return {text: resolved[text] for text in references}
+
+
+def choose_default_config(seats: int) -> str:
+    """Return the game configuration for players that do not determine one."""
+    return f"hex8_{min(max(seats, 2), 4)}p"
 
 
 def _find_trained_config(registry: "ModelRegistry", seats: int) -> str | None:
@@ -104,6 +114,8 @@ class ModelAdvisor:
 
     @property
     def label(self) -> str:
+        if self._resolved.is_builtin:
+            return builtin.NAME
         generation = self._resolved.generation
         return f"model {self._resolved.sha256[:8]}" if generation is None else f"gen {generation}"
 

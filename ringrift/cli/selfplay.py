@@ -17,7 +17,7 @@ import msgspec
 from cyclopts import Parameter
 
 from ringrift.bounded import UnsuitableFileError, read_bounded
-from ringrift.cli.model_file import MODEL_HELP, load_model
+from ringrift.cli.model_file import MODEL_HELP, ModelName, load_model
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, print_json
 from ringrift.train.base.context import JobContext, StopFlag
 from ringrift.tui import text
@@ -46,7 +46,7 @@ def selfplay(
     games: Annotated[int | None, Parameter(help="Number of games to complete.")] = None,
     minutes: Annotated[float | None, Parameter(help="Time limit, instead of --games.")] = None,
     model: Annotated[
-        str | None, Parameter(help=f"Model: {MODEL_HELP}. Default: an untrained model.")
+        ModelName | None, Parameter(help=f"Model: {MODEL_HELP}. Default: an untrained model.")
     ] = None,
     seed: Annotated[int | None, Parameter(help="Random seed.")] = None,
     parallel: Annotated[int, Parameter(help="Number of concurrent games.")] = 64,

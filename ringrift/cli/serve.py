@@ -12,7 +12,7 @@ from cyclopts import Parameter
 
 from ringrift.bounded import KIB, read_bounded
 from ringrift.cli.engine import announce_compilation
-from ringrift.cli.model_file import MODEL_HELP, open_registry
+from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry
 from ringrift.cli.play_setup import exit_without_cleanup, load_resolved_model
 from ringrift.cli.target import LOCAL_NODE, Target, fail, flag, number, print_json
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
@@ -24,7 +24,7 @@ DEFAULT_MAX_SIMULATIONS = 1024
 
 def serve(
     *models: Annotated[
-        str,
+        ModelName,
         Parameter(help=f"Models, one per game configuration: {MODEL_HELP}. Default: champion."),
     ],
     config: Annotated[

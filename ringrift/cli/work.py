@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import App, Parameter
 
 from ringrift.cli.identifiers import parse_work_ids
-from ringrift.cli.model_file import MODEL_HELP, resolve_hash_prefix
+from ringrift.cli.model_file import MODEL_HELP, ModelName, resolve_hash_prefix
 from ringrift.cli.submit import (
     ConfigName,
     parse_config_name,
@@ -118,13 +118,13 @@ def add(
         int | None, number("Number of self-play games. Default: 64.", 1, 100_000)
     ] = None,
     against: Annotated[
-        str | None,
+        ModelName | None,
         Parameter(
             help="Evaluation opponent: a baseline, or a model as for --model. Default: heuristic-3."
         ),
     ] = None,
     model: Annotated[
-        str | None, Parameter(help=f"Model to evaluate: {MODEL_HELP}. Default: champion.")
+        ModelName | None, Parameter(help=f"Model to evaluate: {MODEL_HELP}. Default: champion.")
     ] = None,
     round_robin: Annotated[
         int | None,

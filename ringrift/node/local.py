@@ -3,6 +3,7 @@
 import os
 import sys
 from functools import partial
+from pathlib import Path
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -25,6 +26,7 @@ from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.member import Membership, node_name
 from ringrift.node.lifecycle.restarts import is_planned_restart
+from ringrift.node.net.access import RequestError
 from ringrift.node.node_reports import NodeReports
 from ringrift.node.pipeline.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.containment import count_blocked_slots
@@ -157,6 +159,14 @@ class LocalNode:
         except BlobError:
             return None
         return await self._node.base.blocking(partial(self._node.base.blobs.size, sha256))
+
+    async def store_file(self, path: Path, sha256: str) -> None:
+        """Copy a local file into the blob store. Raises `RequestError`."""
+        base = self._node.base
+        try:
+            await base.blocking(partial(base.blobs.copy, path, sha256))
+        except (BlobError, OSError) as error:
+            raise RequestError(503, f"Cannot copy {path} to the data directory: {error}") from error
 
     async def read_architecture(self, sha256: str) -> str | None:
         """Describe a local model's architecture, or return None if its header has none."""

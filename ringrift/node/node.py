@@ -24,6 +24,7 @@ from ringrift.node.api.probes import build_probe_app, build_probe_routes
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.api.tokens import build_tokens_route
 from ringrift.node.backups import Backups
+from ringrift.node.builtin_service import BuiltinImporter
 from ringrift.node.controllers import Controller, build_controllers, create_lease_table
 from ringrift.node.data import replication
 from ringrift.node.data.history import Recorder
@@ -206,6 +207,7 @@ class Node:
             clock=clock,
             fetch_size=self.local.obtain_file,
             read_architecture=self.local.read_architecture,
+            store_file=self.local.store_file,
             unreachable=self.cluster.dead_nodes,
         )
         self.supervisor = Supervisor(
@@ -315,6 +317,7 @@ class Node:
             Loop("copies", self.replication.run, replication.MAX_SCAN_INTERVAL_S),
             Loop("retention", self._build_retention().run, node.eviction_interval_s),
             *self._build_evidence_loops(),
+            *self._build_builtin_loops(),
             *self.backups.loops,
             *map(
                 self._build_controller_loop,
@@ -407,6 +410,19 @@ class Node:
             )
             loops.append(Loop("endorsements", endorser.run))
         return loops
+
+    def _build_builtin_loops(self) -> list[Loop]:
+        """Return the loop of a voter that starts new configurations from the built-in models."""
+        if not isinstance(self.replica, Voter):
+            return []
+        importer = BuiltinImporter(
+            state=self._state,
+            is_leader=self.local.is_leader,
+            profile=self.base.settings.pipeline,
+            import_builtin=self.actions.import_builtin,
+            clock=self.clock,
+        )
+        return [Loop("builtin-models", importer.run)]
 
     def _build_export_service(self) -> ExportService:
         return ExportService(

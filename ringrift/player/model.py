@@ -186,14 +186,15 @@ def load_model(
     data: str | os.PathLike[str] | None = None,
     url: str | None = None,
 ) -> Model:
-    """Load a model from a file, or from a running or stopped node.
+    """Load a built-in model, a model file, or a model from a running or stopped node.
 
     The first use on a machine compiles the game engine, which takes a few minutes.
 
     Args:
-        reference: The path of a model file, "champion", "latest", a generation such as "12", or a
-            hash prefix. A `Path` is always a file, and a file needs no node.
-        config: The game configuration. It is required only if several models match.
+        reference: The path of a model file, "builtin", "champion", "latest", a generation such as
+            "12", or a hash prefix. A `Path` is always a file. Files and "builtin" need no node.
+        config: The game configuration. It is required only if several models match. For "builtin",
+            the default is "hex8_2p".
         data: The node's data directory, like `--data`.
         url: The node's URL, like `--url`.
 

@@ -3,6 +3,7 @@
 A reference is `[CONFIG:]MODEL`, where MODEL is one of:
 
     champion, latest    the current champion, or the newest model
+    builtin             the model that ships with the package, for hex8_2p by default
     12, gen1234         a generation; without `gen`, at most three digits
     3fa9, 1234          a hash prefix of 4 to 64 hex digits
     anything else       the path of a model file
@@ -13,14 +14,17 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from ringrift import builtin
 from ringrift.engine.config import Config, EngineError
 from ringrift.registry.errors import ModelReferenceError
 from ringrift.wire.views import ModelView
 
-SYNTAX = "champion, latest, a generation such as 12, 4 to 64 hex digits of a hash, or a file"
+SYNTAX = (
+    "champion, latest, builtin, a generation such as 12, 4 to 64 hex digits of a hash, or a file"
+)
 MAX_LISTED_CHOICES = 12
 
-Kind = Literal["champion", "latest", "generation", "hash", "path"]
+Kind = Literal["champion", "latest", "builtin", "generation", "hash", "path"]
 
 _GENERATION = re.compile(r"([0-9]{1,3})|gen([0-9]{1,9})")
 _HASH_PREFIX = re.compile(r"[0-9a-f]{4,64}")
@@ -40,6 +44,11 @@ class ModelReference:
     kind: Kind
     value: str
     config: str | None = None
+
+    @property
+    def is_file(self) -> bool:
+        """Whether it names a file on this machine, which can be read without a node."""
+        return self.kind in ("path", "builtin")
 
 
 def parse_reference(text: str, config: str | None = None) -> ModelReference:
@@ -62,7 +71,7 @@ def parse_reference(text: str, config: str | None = None) -> ModelReference:
     word = text.strip().lower()
     if not word or "\0" in word:
         raise ModelReferenceError(f"Invalid model {text!r}: expected {SYNTAX}.")
-    if word in ("champion", "latest"):
+    if word in ("champion", "latest", builtin.NAME):
         return ModelReference(word, word, config)
     if generation := _GENERATION.fullmatch(word):
         return ModelReference("generation", str(int(generation[1] or generation[2])), config)
@@ -82,7 +91,7 @@ def is_model_reference(text: str) -> bool:
 
 
 def select_model(reference: ModelReference, models: Sequence[ModelView]) -> ModelView:
-    """Return the only model that matches a reference other than a path.
+    """Return the only model that matches a reference other than a file.
 
     Raises:
         ModelReferenceError: No model matches, or several do.
@@ -111,8 +120,8 @@ def _list_matches(reference: ModelReference, models: Sequence[ModelView]) -> lis
             return [model for model in models if model.generation == int(reference.value)]
         case "hash":
             return [model for model in models if model.sha256.startswith(reference.value)]
-        case "path":
-            raise ValueError("A path must be resolved to its hash first")
+        case "path" | "builtin":
+            raise ValueError("A file must be resolved to its hash first")
 
 
 def _explain_no_match(

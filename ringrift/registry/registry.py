@@ -7,6 +7,7 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from ringrift import builtin
 from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
 from ringrift.registry.references import SYNTAX, ModelReference, parse_reference, select_model
 from ringrift.train.base.header import HeaderError
@@ -39,8 +40,15 @@ class ResolvedModel:
     rating: RatingView | None
 
     @property
+    def is_builtin(self) -> bool:
+        """Whether it is the model that ships with the package."""
+        return self.path == builtin.get_model_path(self.config).resolve()
+
+    @property
     def label(self) -> str:
         """A short description, such as "hex8_2p generation 12 (3fa9c2d1)"."""
+        if self.is_builtin:
+            return f"{self.config}:{builtin.NAME} ({self.sha256[:8]})"
         if self.generation is None:
             return f"{self.config} model {self.sha256[:8]}"
         return f"{self.config} generation {self.generation} ({self.sha256[:8]})"
@@ -53,7 +61,7 @@ class ModelRegistry:
     `ModelReferenceError` for invalid input and `ModelUnavailableError` for other failures.
 
     Args:
-        addresses: Returns the node addresses to try. It is not called for a path reference.
+        addresses: Returns the node addresses to try. It is not called to resolve a file.
         cache: The download cache. The default is in the user's cache directory.
         on_stopped: Called with the data directory when a stopped node has been read.
     """
@@ -123,17 +131,20 @@ class ModelRegistry:
         With `live_only`, a stopped node raises `ModelUnavailableError`.
         """
         parsed = _to_reference(reference, config)
-        if parsed.kind != "path":
+        if not parsed.is_file:
             view = self._source.list_models(_build_query(parsed), live_only=live_only)
             try:
                 return select_model(parsed, view.models)
             except ModelReferenceError:
                 # The error suggests alternatives, which requires the other models.
                 return select_model(parsed, self._source.list_models(live_only=live_only).models)
-        sha256 = read_model_file(parsed).sha256
+        file = read_model_file(parsed)
+        sha256 = file.sha256
         for model in self._source.list_models(ModelQuery(model=sha256), live_only=live_only).models:
             if model.sha256 == sha256:
                 return model
+        if parsed.kind == "builtin":
+            raise ModelReferenceError(builtin.explain_missing_import(file.config))
         raise ModelReferenceError(
             f"{parsed.value} (model {sha256[:8]}) is not in this cluster. Add it with "
             "`ringrift import`."
@@ -149,7 +160,7 @@ class ModelRegistry:
             config: The game configuration. It may be omitted if only one model matches.
         """
         parsed = _to_reference(reference, config)
-        if parsed.kind == "path":
+        if parsed.is_file:
             file = read_model_file(parsed)
             generation = None if file.export is None else file.export.generation
             rating = None if file.export is None else file.export.rating
@@ -194,8 +205,10 @@ class ModelRegistry:
 
 
 def read_model_file(reference: ModelReference) -> ModelFile:
-    """Identify and verify the file that a path reference names. Raises `ModelReferenceError`."""
+    """Identify and verify the file that a reference names. Raises `ModelReferenceError`."""
     name = reference.value
+    if reference.kind == "builtin":
+        name = str(builtin.get_model_path(reference.config or builtin.DEFAULT_CONFIG))
     try:
         file = inspect_model_file(Path(name))
     except OSError as error:

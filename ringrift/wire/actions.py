@@ -13,6 +13,7 @@ from ringrift.wire.join import Role, Timing
 
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 HashPrefix = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{4,64}$")]
+ModelName = Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{4,64}|builtin)$")]
 Seconds = Annotated[int, msgspec.Meta(ge=1, le=30 * 86_400)]
 
 
@@ -75,12 +76,13 @@ class SetChampion(_Action, frozen=True, tag="set_champion"):
 
     Attributes:
         config: The game configuration.
-        model: A prefix of the model's hash. If omitted, the latest promotion is rolled back.
+        model: A prefix of the model's hash, or `builtin`, which the node imports if necessary. If
+            omitted, the latest promotion is rolled back.
         reason: The explanation to record.
     """
 
     config: ConfigName
-    model: HashPrefix | None = None
+    model: ModelName | None = None
     reason: Annotated[str, msgspec.Meta(min_length=1, max_length=200)] = "requested by an operator"
 
 
@@ -139,16 +141,18 @@ class AddEvaluation(_Action, frozen=True, tag="add_evaluation"):
 
     Attributes:
         config: The game configuration.
-        opponent: A model's hash prefix, or a baseline such as `heuristic-2`.
-        model: The hash prefix of the model to evaluate. Defaults to the champion.
+        opponent: A model's hash prefix, `builtin`, or a baseline such as `heuristic-2`.
+        model: The model to evaluate, as a hash prefix or `builtin`. Defaults to the champion.
         openings: The number of openings. Defaults to `pipeline.evaluation_openings`.
         priority: Overrides the default priority. Higher values are claimed first.
         node: The ID or unique name of the node to reserve the job for.
     """
 
     config: ConfigName
-    opponent: Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{4,64}|[a-z]{1,20}-[0-9v]{1,10})$")]
-    model: HashPrefix | None = None
+    opponent: Annotated[
+        str, msgspec.Meta(pattern="^([0-9a-f]{4,64}|builtin|[a-z]{1,20}-[0-9v]{1,10})$")
+    ]
+    model: ModelName | None = None
     openings: Annotated[int, msgspec.Meta(ge=20, le=10_000)] | None = None
     priority: Annotated[int, msgspec.Meta(ge=0, le=1_000)] | None = None
     node: Name | None = None

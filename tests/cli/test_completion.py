@@ -26,6 +26,7 @@ print -r -- $output
 CASES = {
     "ringrift sta": {"status"},
     "ringrift work s": {"show"},
+    "ringrift match --model b": {"builtin"},
     "ringrift status --a": {"--all"},
     "ringrift operator raft re": {"remove-peer"},
     "ringrift work list --state c": {"claimed", "completed", "cancelled"},

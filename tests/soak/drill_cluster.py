@@ -21,7 +21,9 @@ HEALTHY_WORKERS = 2
 DASHBOARD_COLUMNS = 160
 
 ONE_MACHINE = '[discovery]\nmdns = false\ntailscale = false\n[peers]\nlisten = "127.0.0.1"\n'
-VOTER_PROFILE = f'extends = "voter"\n{ONE_MACHINE}'
+FROM_SCRATCH = '[pipeline]\ninitial_models = "random"\n'
+"""The drill needs several promotions within an hour, which only a weak model allows."""
+VOTER_PROFILE = f'extends = "voter"\n{ONE_MACHINE}{FROM_SCRATCH}'
 WORKER_PROFILE = f'extends = "ephemeral"\n{ONE_MACHINE}[worker]\nslots = 1\n'
 
 

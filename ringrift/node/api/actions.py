@@ -7,14 +7,17 @@ commands for the other actions from the cluster state.
 from collections.abc import Awaitable, Callable
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from ringrift import builtin
 from ringrift.node.api.game_selection import build_drop_commands, describe_selection, select_shards
 from ringrift.node.api.manual_transfer import build_manual_transfer
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.api.references import (
+    read_builtin_model,
     resolve_config,
     resolve_member,
     resolve_model,
@@ -111,6 +114,7 @@ class ActionHandler:
             is available.
         unreachable: Returns the IDs of unreachable nodes.
         read_architecture: Describes a local model file's architecture, or returns None.
+        store_file: Copies a file with the given hash into this node's blob store.
     """
 
     state: Callable[[], ClusterState]
@@ -123,6 +127,7 @@ class ActionHandler:
     fetch_size: Callable[[str], Awaitable[int | None]]
     unreachable: Callable[[], AbstractSet[str]] = frozenset
     read_architecture: Callable[[str], Awaitable[str | None]] | None = None
+    store_file: Callable[[Path, str], Awaitable[None]] | None = None
 
     async def act(self, request: ActionRequest, member: str | None = None) -> ActionReply:
         """Commit an action for a remote `member`, or for the user of this node's socket.
@@ -159,6 +164,15 @@ class ActionHandler:
         if isinstance(command, commands.TransferLeadership):
             return await self._transfer_leadership(command)
         return await self._submit(command)
+
+    async def import_builtin(self, config: str, member: str | None = None) -> None:
+        """Import a configuration's built-in model unless it is registered. See `act`."""
+        model = read_builtin_model(config)
+        if self.store_file is not None:
+            await self.store_file(model.path, model.sha256)
+        if model.sha256 not in self.state().models.rows:
+            request = ImportNetwork(config, model.sha256, builtin.NAME, model.parent, outlook=True)
+            await self.act(request, member)
 
     async def _await_format(self) -> None:
         """Wait briefly while a new or fully upgraded cluster raises its state format."""
@@ -206,6 +220,8 @@ class ActionHandler:
 
     async def _change_champion(self, request: SetChampion, by: str) -> ActionReply:
         """Promote the requested model, or roll back the champion if no model was specified."""
+        if request.model == builtin.NAME:
+            await self.import_builtin(resolve_config(self.state(), request.config).name, by)
         state, config, reason = self.state(), request.config, request.reason
         row = resolve_config(state, config)
         supported = state.charter.current.format >= formats.SAFE_OPERATIONS

@@ -5,9 +5,12 @@ Every function raises `RequestError` if the reference is unknown or ambiguous.
 
 from collections.abc import Iterable
 
+from ringrift import builtin
 from ringrift.node.net.access import RequestError
 from ringrift.node.state.models import ConfigRow
 from ringrift.node.state.state import ClusterState
+from ringrift.train.base.header import HeaderError
+from ringrift.train.base.model_export import ModelFile, inspect_model_file
 
 
 def resolve_config(state: ClusterState, config: str) -> ConfigRow:
@@ -21,9 +24,25 @@ def resolve_config(state: ClusterState, config: str) -> ConfigRow:
 
 
 def resolve_model(state: ClusterState, config: str, prefix: str) -> str:
-    """Resolve a hash prefix to the full hash of one of the configuration's models."""
+    """Resolve a hash prefix or "builtin" to the full hash of one of the configuration's models."""
+    if prefix == builtin.NAME:
+        sha256 = read_builtin_model(config).sha256
+        if sha256 not in state.models.rows:
+            raise RequestError(404, builtin.explain_missing_import(config))
+        return sha256
     hashes = (model.sha256 for model in state.models.for_config(config))
     return resolve_prefix(prefix, hashes, f"{config} model")
+
+
+def read_builtin_model(config: str) -> ModelFile:
+    """Identify this node's built-in model. It is small enough to hash on the event loop."""
+    path = builtin.get_model_path(config)
+    try:
+        return inspect_model_file(path)
+    except (OSError, HeaderError) as error:
+        raise RequestError(
+            503, f"The built-in model {path} is unusable ({error}). Reinstall ringrift"
+        ) from error
 
 
 def resolve_prefix(prefix: str, known: Iterable[str], noun: str) -> str:

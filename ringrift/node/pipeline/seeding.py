@@ -13,6 +13,7 @@ from collections.abc import Set as AbstractSet
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.growth import architecture_name, architectures_differ
+from ringrift.node.pipeline.initial_models import list_configs_awaiting_builtin
 from ringrift.node.pipeline.tracks import allows_gpu_track, find_track, has_tracks, iter_track
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
@@ -113,7 +114,9 @@ def _list_target_configs(state: ClusterState, settings: PipelineSettings) -> lis
     pins_other_network = pins_main_track and settings.network not in LOOKAHEAD_PRESETS
     if not settings.transfer or settings.warm_start or pins_other_network:
         return []
-    return list(filter(state.configs.is_active, settings.configs))
+    awaiting = list_configs_awaiting_builtin(state, settings)
+    active = filter(state.configs.is_active, settings.configs)
+    return [config for config in active if config not in awaiting]
 
 
 def _is_unseeded(state: ClusterState, config: str) -> bool:

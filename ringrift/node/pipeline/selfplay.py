@@ -9,6 +9,7 @@ from ringrift.node.pipeline.allocation import FairShareScheduler, Shares
 from ringrift.node.pipeline.containment import compute_queue_allowances
 from ringrift.node.pipeline.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.feedback import compute_temperature_boost
+from ringrift.node.pipeline.initial_models import list_configs_awaiting_builtin
 from ringrift.node.pipeline.scaling import scale_settings
 from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.pipeline.training import count_selfplay_samples, needs_warm_start
@@ -84,6 +85,8 @@ class SelfplayScheduler:
         max_games = max(each.selfplay_games_per_item for each in scaled.values())
         turns = FairShareScheduler(state, shares, max_games)
         allowances = compute_queue_allowances(state, shares.views, slots, blocked_slots)
+        for config in shares.views.keys() & list_configs_awaiting_builtin(state, settings):
+            allowances[config] = 0  # Its games would be played with random weights.
         for _ in range(missing):
             exhausted = {config for config, allowance in allowances.items() if allowance == 0}
             if exhausted == set(shares.views):

@@ -77,6 +77,32 @@ class ExportMetadata(msgspec.Struct, frozen=True, kw_only=True):
     endorsement: Endorsement | None = None
 
 
+class TrainingStage(msgspec.Struct, frozen=True, kw_only=True):
+    """One stage of the training that a built-in model records.
+
+    Attributes:
+        config: The game configuration of the stage.
+        parent: The hash of the model that it started from.
+        result: The hash of the model that it produced, without these records.
+        games: The number of self-play games.
+        samples: The number of samples drawn for training.
+        settings: The self-play and training settings.
+        seed: The text from which its random seeds are derived.
+        cpu_seconds: The CPU time of its jobs.
+        version: The ringrift builds that ran them.
+    """
+
+    config: str
+    parent: str
+    result: str
+    games: int
+    samples: int
+    settings: dict[str, object]
+    seed: str
+    cpu_seconds: float
+    version: str
+
+
 @dataclass(frozen=True, slots=True)
 class ModelFile:
     """A model file's absolute path and metadata. `sha256` excludes any export metadata."""
@@ -86,11 +112,13 @@ class ModelFile:
     config: str
     parent: str | None
     export: ExportMetadata | None
+    training: tuple[TrainingStage, ...] = ()
 
 
 class _WeightsMetadata(msgspec.Struct, frozen=True):
     config: str
     parent: str | None = None
+    training: tuple[TrainingStage, ...] = ()
 
 
 def stream_export(chunks: Iterable[bytes], metadata: ExportMetadata) -> Iterator[bytes]:
@@ -134,7 +162,8 @@ def inspect_model_file(path: Path) -> ModelFile:
             "it was damaged or modified after its export; export it again or, if you changed it "
             f"on purpose, remove its {EXPORT_KEY} metadata"
         )
-    return ModelFile(path.resolve(), digest.hexdigest(), config.name, weights.parent, export)
+    sha256 = digest.hexdigest()
+    return ModelFile(path.resolve(), sha256, config.name, weights.parent, export, weights.training)
 
 
 def restore_original(path: Path, directory: Path) -> Path:

@@ -297,6 +297,13 @@ class PipelineSettings(Section, frozen=True):
     opponent_share: Annotated[
         Share, Meta(description="fraction of self-play games that include the opponent")
     ] = 0.0
+    initial_models: Annotated[
+        Literal["random", "builtin"],
+        Meta(
+            description="what a game configuration that has no model starts from: random weights "
+            "or the built-in model; warm_start takes precedence"
+        ),
+    ] = "random"
     warm_start: Annotated[
         Teacher | Literal[""],
         Meta(

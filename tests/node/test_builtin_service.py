@@ -1,0 +1,145 @@
+"""Starting game configurations from the built-in models, and naming them in actions."""
+
+import tempfile
+from pathlib import Path
+
+import pytest
+import trio
+from cluster_support import CONFIG, Ledger, sha
+from msgspec.structs import replace
+from operator_support import perform
+
+from ringrift import builtin
+from ringrift.node.api.references import read_builtin_model
+from ringrift.node.builtin_service import BuiltinImporter
+from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.allocation import ShareAllocator
+from ringrift.node.pipeline.initial_models import list_configs_awaiting_builtin
+from ringrift.node.pipeline.parents import select_lineage
+from ringrift.node.pipeline.selfplay import SelfplayScheduler
+from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
+from ringrift.node.runtime.clock import SystemClock
+from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import FINE_TUNING
+from ringrift.wire.actions import AddEvaluation, SetChampion
+from ringrift.wire.presets import TRUNKS
+from tests.node.process_support import PROFILE, NodeProcess
+
+OTHER = "square8_3p"
+SETTINGS = PipelineSettings(configs=(CONFIG, OTHER), initial_models="builtin")
+
+
+def new_cluster(state_format: int = FINE_TUNING) -> Ledger:
+    ledger = Ledger.bootstrap(state_format)
+    ledger.do(c.SetConfigMode(config=OTHER, mode="active", by="n"))
+    return ledger
+
+
+def import_model(ledger: Ledger, model: str) -> None:
+    ledger.do(
+        c.ImportNetwork(
+            config=CONFIG,
+            model=model,
+            bytes=5000,
+            parent=None,
+            state=None,
+            source="test",
+            architecture=TRUNKS["scout"],
+            by="n",
+        )
+    )
+
+
+def test_only_personal_profiles_start_from_random_weights():
+    starts = {
+        name: load_settings(name, {}).pipeline.initial_models for name in list_builtin_profiles()
+    }
+    assert {name for name, start in starts.items() if start == "random"} == {"laptop", "mac"}
+
+
+def test_only_active_configurations_without_any_model_get_one():
+    ledger = new_cluster()
+    assert list_configs_awaiting_builtin(ledger.state, SETTINGS) == [CONFIG, OTHER]
+    for change in ({"initial_models": "random"}, {"warm_start": "heuristic-3"}):
+        assert list_configs_awaiting_builtin(ledger.state, replace(SETTINGS, **change)) == []
+    ledger.publish(1)
+    assert list_configs_awaiting_builtin(ledger.state, SETTINGS) == [OTHER]
+    ledger.do(c.SetConfigMode(config=OTHER, mode="paused", by="n"))
+    assert list_configs_awaiting_builtin(ledger.state, SETTINGS) == []
+
+
+def test_cluster_with_an_earlier_release_does_not_wait():
+    assert list_configs_awaiting_builtin(new_cluster(FINE_TUNING - 1).state, SETTINGS) == []
+
+
+def test_selfplay_waits_for_the_import():
+    ledger = new_cluster()
+
+    def list_queued() -> set[str]:
+        shares = ShareAllocator().compute(ledger.state, SETTINGS, None, 5_000)
+        return {it.config for it in SelfplayScheduler().decide(ledger.state, SETTINGS, 4, shares)}
+
+    assert list_queued() == set()
+    import_model(ledger, sha(1))
+    assert list_queued() == {CONFIG}
+
+
+def test_other_architecture_trains_from_scratch_on_its_games():
+    ledger = new_cluster()
+    import_model(ledger, sha(1))
+    assert [command.model for command in choose_selfplay_models(ledger.state)] == [sha(1)]
+    settings = replace(SETTINGS, network="tiny")
+    assert select_lineage(ledger.state, CONFIG, settings, frozenset()) == ([], "tiny")
+
+
+def test_missing_file_is_reported_and_does_not_block_other_configurations(monkeypatch, tmp_path):
+    (tmp_path / f"{OTHER}.safetensors").symlink_to(builtin.get_model_path(OTHER))
+    monkeypatch.setattr(builtin, "DIRECTORY", tmp_path)
+    ledger = new_cluster()
+    imported: list[str] = []
+
+    async def import_builtin(config: str) -> None:
+        imported.append(read_builtin_model(config).config)
+
+    importer = BuiltinImporter(
+        state=lambda: ledger.state,
+        is_leader=lambda: True,
+        profile=SETTINGS,
+        import_builtin=import_builtin,
+        clock=SystemClock(),
+    )
+    assert str(tmp_path / f"{CONFIG}.safetensors") in trio.run(importer.import_missing)
+    assert imported == [OTHER]
+
+
+def test_only_promotion_imports_it_into_an_existing_cluster():
+    ledger = new_cluster()
+    trained = ledger.publish(1)
+    perform(ledger, SetChampion(config=CONFIG, model=trained))
+    match = AddEvaluation(config=CONFIG, opponent="builtin", model=trained)
+    with pytest.raises(RequestError) as refusal:
+        perform(ledger, match)
+    assert refusal.value.status == 404
+    perform(ledger, SetChampion(config=CONFIG, model="builtin"))
+    packaged = read_builtin_model(CONFIG).sha256
+    assert ledger.state.configs.rows[CONFIG].champion == packaged
+    perform(ledger, match)
+    assert [item.payload.opponent for item in ledger.state.work.pending()] == [packaged]
+
+
+def test_new_node_promotes_the_builtin_models_and_plays_them():
+    with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
+        site = NodeProcess(Path(directory))
+        extra = f'initial_models = "builtin"\nconfigs = ["{CONFIG}", "{OTHER}"]\n'
+        site.profile.write_text(PROFILE + extra)
+        with site.client, site.running("ringrift.node"):
+            site.until(lambda s: sum(bool(it.champion and it.games) for it in s.configs) == 2)
+            models = site.client.models().models
+    first = {model.config: model for model in models if model.generation == 1}
+    assert first.keys() == {CONFIG, OTHER}
+    for config, model in first.items():
+        assert model.sha256 == read_builtin_model(config).sha256
+        assert model.verdict.decision == "promoted"
+        assert model.architecture == TRUNKS["scout"]
