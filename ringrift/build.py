@@ -5,11 +5,11 @@ hook imports this module before dependencies are installed, so it uses only the 
 """
 
 import os
-import subprocess
 from functools import cache
 from pathlib import Path
 
 from ringrift import __version__
+from ringrift.base.subprocesses import RunError, run_command
 
 PACKAGE = Path(__file__).resolve().parent
 COMMIT_FILE = "COMMIT"
@@ -35,16 +35,12 @@ def source_commit(package: Path) -> str | None:
     if not (package.parent / ".git").exists():
         return None
     try:
-        described = subprocess.run(
+        described = run_command(
             ["git", "describe", "--always", "--abbrev=7", "--exclude=*", "--dirty=.dirty"],
-            cwd=package.parent,
+            timeout_s=GIT_TIMEOUT_S,
             env={name: value for name, value in os.environ.items() if not name.startswith("GIT_")},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=GIT_TIMEOUT_S,
-            check=True,
+            cwd=package.parent,
         )
-    except (OSError, subprocess.SubprocessError):
+    except RunError:
         return None
-    return described.stdout.strip()
+    return None if described.returncode else described.stdout.strip()

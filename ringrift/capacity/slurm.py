@@ -3,13 +3,13 @@
 import os
 import re
 import shlex
-import subprocess
 import sys
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.capacity.api_keys import KEY_VARIABLES
 from ringrift.capacity.backend import (
@@ -146,22 +146,11 @@ class SlurmBackend:
 
     def _run(self, command: Sequence[str], script: str = "") -> str:
         try:
-            result = subprocess.run(
-                command,
-                input=script,
-                env=self._env,
-                capture_output=True,
-                encoding="utf-8",
-                errors="surrogateescape",
-                timeout=COMMAND_TIMEOUT_S,
-                check=False,
-            )
-        except OSError as error:
-            raise RejectedError(
-                f"Cannot run {command[0]}: {error.strerror}. Run the autoscaler on a login node"
-            ) from error
-        except subprocess.TimeoutExpired as error:
-            raise BackendError(f"{command[0]} did not finish in {COMMAND_TIMEOUT_S} s") from error
+            result = run_command(command, timeout_s=COMMAND_TIMEOUT_S, stdin=script, env=self._env)
+        except RunTimeoutError as error:
+            raise BackendError(str(error)) from error
+        except RunError as error:
+            raise RejectedError(f"{error}. Run the autoscaler on a login node") from error
         if result.returncode != 0:
             message = " ".join(result.stderr.encode(errors="replace").decode().split())
             raise BackendError(f"{command[0]} exited with code {result.returncode}: {message}")

@@ -1,6 +1,5 @@
 """`ringrift match` and `ringrift results`: fixed-length matches and reproducible statistics."""
 
-import subprocess
 import tempfile
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -8,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
+from ringrift.build import PACKAGE, source_commit
 from ringrift.cli.json_result import json_result
 from ringrift.cli.model_file import MODEL_HELP, ModelName, load_model
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, print_json
@@ -246,26 +246,11 @@ def save_result(out: Path, plan: "MatchPlan", result: EvaluationDone) -> None:
     if plan.reverse:
         lone, others = others, lone
     judge = None if plan.judge is None else plan.judge.sha256
+    commit = source_commit(PACKAGE) or "unknown"
     raw = build_raw_match(
-        result, lone, others, {key: search}, seed=plan.seed, judge=judge, commit=_get_commit()
+        result, lone, others, {key: search}, seed=plan.seed, judge=judge, commit=commit
     )
     append_raw(out / "matches.jsonl", raw)
-
-
-def _get_commit() -> str:
-    """Return the commit of the running checkout, or "unknown" outside a git repository."""
-    here = Path(__file__).parent
-    try:
-        process = subprocess.run(
-            ["git", "describe", "--always", "--dirty", "--abbrev=12"],
-            cwd=here,
-            capture_output=True,
-            text=True,
-            check=True,
-        )
-    except (OSError, subprocess.CalledProcessError):
-        return "unknown"
-    return process.stdout.strip()
 
 
 app = App(name="results")

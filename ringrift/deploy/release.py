@@ -6,7 +6,6 @@ import io
 import os
 import re
 import shutil
-import subprocess
 import sys
 import tempfile
 import zipfile
@@ -16,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
 from ringrift.bounded import MIB, read_bounded
 from ringrift.build import COMMIT_FILE
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
@@ -181,19 +181,11 @@ def _describe_wheel(archive: zipfile.ZipFile, content: bytes, label: str) -> Rel
 
 def _run(description: str, command: Sequence[str]) -> str:
     try:
-        result = subprocess.run(
-            command,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            timeout=COMMAND_TIMEOUT_S,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
+        result = run_command(command, timeout_s=COMMAND_TIMEOUT_S)
+    except RunTimeoutError:
         raise FleetError(f"{description} timed out after {COMMAND_TIMEOUT_S} s") from None
-    except OSError as error:
-        raise FleetError(f"Cannot run {command[0]}: {error.strerror}") from None
+    except RunError as error:
+        raise FleetError(str(error)) from None
     if result.returncode != 0:
         reason = "\n".join(result.stderr.strip().splitlines()[-8:])
         raise FleetError(f"{description} failed: {_CREDENTIALS.sub('', reason)}")

@@ -16,7 +16,7 @@ from ringrift.deploy.service_spec import (
     ServiceSpec,
     ServiceStatus,
     require_success,
-    run_command,
+    run_manager_command,
 )
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 
@@ -32,7 +32,7 @@ class Launchd:
 
     suffix = ".plist"
 
-    def __init__(self, scope: Scope, run: Runner = run_command) -> None:
+    def __init__(self, scope: Scope, run: Runner = run_manager_command) -> None:
         self.scope: Scope = scope
         self.directory, self._domain = SYSTEM_DIRECTORY, "system"
         if scope == "user":

@@ -3,13 +3,14 @@
 import os
 import pwd
 import re
-import subprocess
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, Protocol
 
 import msgspec
+
+from ringrift.base.subprocesses import RunError, RunResult, run_command
 
 Scope = Literal["system", "user"]
 ManagerName = Literal["systemd", "launchd"]
@@ -95,7 +96,7 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     obstacle: RebootObstacle | None
 
 
-Runner = Callable[[Sequence[str]], "subprocess.CompletedProcess[str]"]
+Runner = Callable[[Sequence[str]], RunResult]
 
 
 class ServiceManager(Protocol):
@@ -156,25 +157,15 @@ def get_own_account() -> str:
         return str(os.geteuid())
 
 
-def run_command(command: Sequence[str]) -> "subprocess.CompletedProcess[str]":
+def run_manager_command(command: Sequence[str]) -> RunResult:
     """Run a service manager's command and capture its output. Raises `ManagerError`."""
     try:
-        return subprocess.run(
-            command,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            timeout=COMMAND_TIMEOUT_S,
-            check=False,
-        )
-    except OSError as error:
-        raise ManagerError(f"Cannot run {command[0]}: {error.strerror}") from error
-    except subprocess.TimeoutExpired as error:
-        raise ManagerError(f"{command[0]} did not finish within {COMMAND_TIMEOUT_S} s") from error
+        return run_command(command, timeout_s=COMMAND_TIMEOUT_S)
+    except RunError as error:
+        raise ManagerError(str(error)) from error
 
 
-def require_success(result: "subprocess.CompletedProcess[str]") -> str:
+def require_success(result: RunResult) -> str:
     """Return a command's output. Raises `ManagerError` if it failed."""
     if result.returncode != 0:
         reason = result.stderr.strip() or f"exit code {result.returncode}"

@@ -14,7 +14,7 @@ from ringrift.deploy.service_spec import (
     ServiceStatus,
     get_own_account,
     require_success,
-    run_command,
+    run_manager_command,
 )
 
 RUNTIME_DIRECTORY = Path("/run/systemd/system")
@@ -30,7 +30,7 @@ class Systemd:
 
     suffix = ".service"
 
-    def __init__(self, scope: Scope, run: Runner = run_command) -> None:
+    def __init__(self, scope: Scope, run: Runner = run_manager_command) -> None:
         self.scope: Scope = scope
         self.directory = SYSTEM_DIRECTORY
         if scope == "user":

@@ -1,6 +1,5 @@
 """Check and result types, and a helper that runs expensive probes in a subprocess."""
 
-import subprocess
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
@@ -10,6 +9,7 @@ from typing import Any, Literal, TypeVar, cast
 
 import msgspec
 
+from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
 from ringrift.client import Remote
 from ringrift.processes import PYTHON, existing_cwd
 
@@ -162,17 +162,11 @@ def run_script(
     """
     command = [*PYTHON, "-c", f"{_PROLOGUE}\n{script}\n{_EPILOGUE}", *arguments]
     try:
-        process = subprocess.run(
-            command,
-            cwd=existing_cwd(),
-            capture_output=True,
-            text=True,
-            timeout=timeout_s,
-            check=False,
-            env=environment,
-        )
-    except subprocess.TimeoutExpired as error:
+        process = run_command(command, timeout_s=timeout_s, env=environment, cwd=existing_cwd())
+    except RunTimeoutError as error:
         raise ScriptError(f"timed out after {timeout_s:.0f} s") from error
+    except RunError as error:
+        raise ScriptError(str(error)) from error
     if process.returncode != 0:
         lines = process.stderr.strip().splitlines()
         raise ScriptError(lines[-1] if lines else f"exit status {process.returncode}")

@@ -5,7 +5,6 @@ import ipaddress
 import os
 import shutil
 import socket
-import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -13,6 +12,7 @@ from contextlib import suppress
 import msgspec
 import psutil
 
+from ringrift.base.subprocesses import RunError, run_command
 from ringrift.doctor.check import (
     Finding,
     PrerequisiteError,
@@ -157,8 +157,7 @@ def check_tailscale(context: Context) -> Finding:
         tailnet = addresses.parse_tailscale_status(output, settings.peers.port)
         status = json_decoder(_TailscaleStatus).decode(output)
     except (
-        OSError,
-        subprocess.TimeoutExpired,
+        RunError,
         addresses.TailscaleError,
         msgspec.DecodeError,
     ) as error:
@@ -188,14 +187,8 @@ def check_tailscale(context: Context) -> Finding:
 
 def _query_tailscale(program: str, timeout_s: float) -> bytes:
     """Return the output of `tailscale status`, which is empty if the daemon is not running."""
-    return subprocess.run(
-        [program, "status", "--json"],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        timeout=timeout_s,
-        check=False,
-        env=os.environ | {"TAILSCALE_BE_CLI": "1"},  # On macOS, do not open a window.
-    ).stdout
+    env = os.environ | {"TAILSCALE_BE_CLI": "1"}  # On macOS, do not open a window.
+    return run_command([program, "status", "--json"], timeout_s=timeout_s, env=env).stdout.encode()
 
 
 def _needs_tailnet(context: Context, settings: Settings) -> bool:

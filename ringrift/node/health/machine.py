@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import subprocess
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -13,6 +12,7 @@ from typing import Any
 import msgspec
 import psutil
 
+from ringrift.base.subprocesses import RunError, run_command
 from ringrift.node.health.resilience import MemoryEmergency, MemoryPressure, Tier
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.limits import detect_usable_memory, get_open_file_limit
@@ -171,15 +171,9 @@ def torch_can_use_gpus(program: str = CUDA_PROBE_SCRIPT) -> bool:
     as a timeout on a slow disk, returns True; the first training job then reveals any problem.
     """
     try:
-        result = subprocess.run(
-            [*PYTHON, "-c", program],
-            cwd=existing_cwd(),
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            check=False,
-            timeout=TORCH_TIMEOUT_S,
-        )
-    except subprocess.TimeoutExpired:
+        command = [*PYTHON, "-c", program]
+        result = run_command(command, timeout_s=TORCH_TIMEOUT_S, cwd=existing_cwd())
+    except RunError:
         return True
     return result.returncode != EXIT_NO_CUDA
 

@@ -3,13 +3,13 @@
 import os
 import re
 import shutil
-import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
 
 import psutil
 
+from ringrift.base.subprocesses import RunError, run_command
 from ringrift.node.runtime.directory import NodePaths, read_profile_name
 from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
 from ringrift.node.runtime.profile_selection import GpuInfo, Machine, ProfileChoice, select_profile
@@ -66,10 +66,8 @@ def _query_nvidia_smi(fields: str) -> list[str]:
         return []
     command = [program, f"--query-gpu={fields}", "--format=csv,noheader,nounits"]
     try:
-        return subprocess.run(
-            command, capture_output=True, text=True, check=False, timeout=NVIDIA_SMI_TIMEOUT_S
-        ).stdout.splitlines()
-    except (OSError, subprocess.TimeoutExpired):
+        return run_command(command, timeout_s=NVIDIA_SMI_TIMEOUT_S).stdout.splitlines()
+    except RunError:
         return []
 
 
