@@ -10,6 +10,7 @@ from typing import Final, Literal
 
 from msgspec.structs import replace
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.capacity.backend import Instance
 from ringrift.capacity.ledger import HOUR_S, Condition, Launch, Ledger, Reason
 from ringrift.capacity.pool import Budget, Pool
@@ -132,7 +133,7 @@ def plan_round(
 
 def record_failure(ledger: Ledger, cause: str, now: float) -> Ledger:
     """Count a failed launch and delay the next one exponentially."""
-    backoff_s = min(MIN_BACKOFF_S * 2 ** min(ledger.failures, 10), MAX_BACKOFF_S)
+    backoff_s = compute_backoff_s(ledger.failures + 1, MIN_BACKOFF_S, MAX_BACKOFF_S)
     return replace(
         ledger, failures=ledger.failures + 1, last_failure=cause, retry_at=now + backoff_s
     )

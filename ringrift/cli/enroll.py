@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.cli.join_token import TokenSource
 from ringrift.cli.target import exit_on_setup_error, fail, require_settings, resolve_node_name, warn
 from ringrift.client import ClientError, NotRunningError, RefusedError, request_join
@@ -114,15 +115,16 @@ def with_backoff(
     request: Callable[[], JoinReply], sleep: Callable[[float], None], rng: random.Random
 ) -> JoinReply:
     """Repeat a request until it succeeds or fails permanently, with jittered backoff."""
-    ceiling_s = MIN_BACKOFF_S
+    failures = 0
     while True:
         try:
             return request()
         except ClientError as error:
             if not is_transient(error):
                 raise
+            failures += 1
+            ceiling_s = compute_backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S)
             delay_s = rng.uniform(ceiling_s / 4, ceiling_s)
             message = f"Could not join, retrying in {delay_s:.1f} s: {error}"
             print(printable(message), file=sys.stderr, flush=True)
         sleep(delay_s)
-        ceiling_s = min(2 * ceiling_s, MAX_BACKOFF_S)

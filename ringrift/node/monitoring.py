@@ -196,7 +196,7 @@ class AlertDriver:
                 await self._post(encode_notification(batch, status.cluster, status.node_id))
             except WebhookError as error:
                 self._delivery_error = str(error)
-                self._notifier.record_failure(self._clock.now())
+                self._notifier.record_failure(self._clock.now(), error.retry_after_s)
                 log.warning("webhook delivery failed", reason=str(error), alerts=len(batch))
             else:
                 self._sent += 1

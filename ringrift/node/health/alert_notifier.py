@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.node.health.alert_ledger import (
     CONSENSUS_KEY,
     MAX_ALERTS,
@@ -49,7 +50,10 @@ TAKEOVER_S = 10.0
 """How long a candidate must rank first before it sends. The previous sender yields meanwhile."""
 MAX_UPDATE_GAP_S = 5.0
 """A longer gap between updates means that this process was suspended, and its ledger is stale."""
-MIN_RETRY_S, MAX_RETRY_S = 2.0, 300.0
+MIN_RETRY_S = 2.0
+MAX_RETRY_S = 300.0
+MAX_RETRY_AFTER_S = 3_600.0
+"""Limit on a server's `Retry-After`, so that one wrong header cannot silence alerts for days."""
 MAX_FAILURES = 3
 """Consecutive delivery failures after which the sender is unhealthy and yields to another voter."""
 SEE_HEALTH = "Run `ringrift health` for all steps."
@@ -158,10 +162,14 @@ class AlertNotifier:
         self.ledger.mark_delivered(batch)
         self._reset_delivery()
 
-    def record_failure(self, now: float) -> None:
-        """Back off after a failed delivery, and eventually rank behind the other candidates."""
+    def record_failure(self, now: float, retry_after_s: float = 0.0) -> None:
+        """Back off after a failed delivery, and eventually rank behind the other candidates.
+
+        `retry_after_s` is the delay that the server requested.
+        """
         self.failures += 1
-        self._retry_at = now + min(MIN_RETRY_S * 2 ** min(self.failures - 1, 20), MAX_RETRY_S)
+        backoff_s = compute_backoff_s(self.failures, MIN_RETRY_S, MAX_RETRY_S)
+        self._retry_at = now + max(backoff_s, min(retry_after_s, MAX_RETRY_AFTER_S))
         if self.failures >= MAX_FAILURES:
             behind_peers = (peer.since_ms + 1 for peer in self._peers.values())
             self._since_ms = max([self._since_ms, *behind_peers])

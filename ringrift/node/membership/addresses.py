@@ -24,6 +24,8 @@ import msgspec
 import psutil
 import trio
 
+from ringrift.base.backoff import compute_backoff_s
+from ringrift.base.format import format_limit
 from ringrift.node.membership.tailnet import TailnetMachine
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.error_groups import unwrap_errors
@@ -139,9 +141,7 @@ class AddressBook:
             entry.failures += 1
             tailscale_only = entry.seen.keys() <= {"tailscale"}
             max_backoff = MAX_TAILSCALE_BACKOFF_S if tailscale_only else MAX_BACKOFF_S
-            entry.due_at = now + min(
-                MIN_BACKOFF_S * 2.0 ** min(entry.failures - 1, 30), max_backoff
-            )
+            entry.due_at = now + compute_backoff_s(entry.failures, MIN_BACKOFF_S, max_backoff)
 
     def nodes(self, now: float) -> tuple[str, ...]:
         """Return the nodes that have at least one known address."""
@@ -400,7 +400,9 @@ def parse_tailscale_status(data: bytes, port: int) -> Tailnet:
         TailscaleError: The output is too large or malformed.
     """
     if len(data) > MAX_STATUS_BYTES:
-        raise TailscaleError(f"tailscale status returned more than {MAX_STATUS_BYTES >> 20} MiB")
+        raise TailscaleError(
+            f"tailscale status returned more than {format_limit(MAX_STATUS_BYTES)}"
+        )
     try:
         status = json_decoder(_Status).decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

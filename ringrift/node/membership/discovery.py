@@ -9,6 +9,7 @@ from functools import partial
 
 import trio
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.node.membership import addresses as tailscale
 from ringrift.node.membership.addresses import (
     AddressBook,
@@ -89,15 +90,15 @@ class Discovery:
     async def run_mdns(self, pulse: LoopReporter) -> None:
         """Announce this node and browse for peers until cancelled, backing off on errors."""
         pulse.ready("announcing this node")
-        backoff_s = MIN_BACKOFF_S
+        failures = 0
         while True:
             try:
                 await self._announce_and_browse(pulse)
-                backoff_s = MIN_BACKOFF_S
+                failures = 0
             except MdnsError as error:
                 pulse.report(reason=str(error), healthy=False)
-                await self._clock.sleep(backoff_s)
-                backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
+                failures += 1
+                await self._clock.sleep(compute_backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
 
     async def _announce_and_browse(self, pulse: LoopReporter) -> None:
         """Announce this node and browse for peers over mDNS until a local address changes."""

@@ -20,6 +20,7 @@ import structlog
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net import certificates
@@ -41,7 +42,8 @@ from ringrift.wire.views import Advice, ErrorView, FixStep
 ROOT, KEY, CHAIN = "root.pem", "node.key", "node.pem"
 SIGNER_KEY, SIGNER = "signer.key", "signer.pem"
 CHECK_INTERVAL_S = 30.0
-MIN_BACKOFF_S, MAX_BACKOFF_S = 2.0, 300.0
+MIN_BACKOFF_S = 2.0
+MAX_BACKOFF_S = 300.0
 """Bounds of the exponential backoff after a failed check."""
 REISSUE_INTERVAL_S = 600.0
 """The time between requests for a server name while the signer runs an earlier release."""
@@ -286,12 +288,20 @@ class CertificateRenewer:
 
     async def run(self, pulse: LoopReporter) -> None:
         """Check certificate expiry and cluster membership until cancelled."""
-        delay, failure, rejection = MIN_BACKOFF_S, "", ""
+        delay_s = MIN_BACKOFF_S
+        failures = 0
+        failure = rejection = ""
         while True:
             self._report(pulse, failure, rejection)
-            await self.clock.sleep(delay)
-            failure, rejection = await self._renew(), await self._check_rejection()
-            delay = min(2 * delay, MAX_BACKOFF_S) if failure or rejection else CHECK_INTERVAL_S
+            await self.clock.sleep(delay_s)
+            failure = await self._renew()
+            rejection = await self._check_rejection()
+            if failure or rejection:
+                failures += 1
+                delay_s = compute_backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S)
+            else:
+                failures = 0
+                delay_s = CHECK_INTERVAL_S
 
     def _report(self, pulse: LoopReporter, failure: str, rejection: str) -> None:
         current, now = self.holder.credentials, self.now()

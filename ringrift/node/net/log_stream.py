@@ -14,6 +14,7 @@ from typing import NamedTuple
 import structlog
 import trio
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.node.net.link import Link, encode_frame
 from ringrift.node.raft.observer import FeedError, Observer
 from ringrift.node.raft.replica import FeedBehindError, Replica, ReplicaStoppedError
@@ -343,7 +344,7 @@ class LogSubscription:
 
     async def run(self) -> None:
         """Follow the log until cancelled. Raises `ReplicaStoppedError` if the observer stops."""
-        delay = MIN_BACKOFF_S
+        failures = 0
         while True:
             link = self._choose_source()
             if link is None:
@@ -359,8 +360,8 @@ class LogSubscription:
             now = self._clock.now()
             self._last_used_at[link.peer] = now
             succeeded = self._observer.applied_index > index or now - started_at > MAX_BACKOFF_S
-            delay = MIN_BACKOFF_S if succeeded else min(2 * delay, MAX_BACKOFF_S)
-            await self._clock.sleep(delay)
+            failures = 1 if succeeded else failures + 1
+            await self._clock.sleep(compute_backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
 
     def _choose_source(self) -> Link | None:
         """Return the least recently used source, breaking ties by preference."""

@@ -1,7 +1,9 @@
 """Post JSON to a webhook whose URL is a secret."""
 
+import re
 import socket
 import ssl
+from email.utils import parsedate_to_datetime
 
 import httpx
 
@@ -15,7 +17,15 @@ HEADERS = {"content-type": "application/json", "user-agent": f"ringrift/{__versi
 
 
 class WebhookError(Exception):
-    """A delivery failed. The message contains no part of the URL or of the response body."""
+    """A delivery failed. The message contains no part of the URL or of the response body.
+
+    Attributes:
+        retry_after_s: The delay that the server requested, or 0.
+    """
+
+    def __init__(self, message: str, retry_after_s: float = 0.0) -> None:
+        super().__init__(message)
+        self.retry_after_s = retry_after_s
 
 
 class Webhook:
@@ -30,14 +40,18 @@ class Webhook:
     async def post(self, body: bytes) -> None:
         """Send one request. Raises `WebhookError` unless the response has a 2xx status."""
         try:
-            status = await self._request(body)
+            response = await self._request(body)
         except (httpx.HTTPError, httpx.InvalidURL, OSError, ValueError) as error:
             # Library messages can contain the host or the whole URL.
             raise WebhookError(_describe_failure(error)) from None
-        if not 200 <= status < 300:
-            raise WebhookError(f"the webhook responded with HTTP status {status}")
+        if not response.is_success:
+            header = response.headers.get("retry-after", "")
+            raise WebhookError(
+                f"the webhook responded with HTTP status {response.status_code}",
+                parse_retry_after(header, self._clock.wall_ms() / 1000),
+            )
 
-    async def _request(self, body: bytes) -> int:
+    async def _request(self, body: bytes) -> httpx.Response:
         self._context = self._context or await self._blocking(_create_tls_context)
         transport = AsyncTransport(self._context, self._proxy)
         # One deadline covers the whole request, because a server can send a response slowly.
@@ -46,8 +60,18 @@ class Webhook:
                 httpx.AsyncClient(transport=transport, timeout=None, trust_env=False) as client,
                 client.stream("POST", self._url, content=body, headers=HEADERS) as response,
             ):
-                return response.status_code
+                return response
         raise WebhookError(f"the webhook did not respond within {TIMEOUT_S:g} s")
+
+
+def parse_retry_after(header: str, now_s: float) -> float:
+    """Return the seconds that a `Retry-After` header asks for, or 0 if it is invalid."""
+    if re.fullmatch(r"[0-9]{1,10}(\.[0-9]+)?", header):
+        return float(header)
+    try:
+        return max(0.0, parsedate_to_datetime(header).timestamp() - now_s)
+    except (ValueError, OverflowError):
+        return 0.0
 
 
 def _create_tls_context() -> ssl.SSLContext:

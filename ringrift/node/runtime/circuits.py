@@ -9,6 +9,7 @@ in tiers, so an operation that has failed for hours is rarely retried. Operators
 
 from dataclasses import dataclass
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.views import CircuitState, CircuitView
 
@@ -44,7 +45,7 @@ class BackoffPolicy:
     def delay_s(self, failures: int) -> float:
         """Return the delay after `failures` consecutive failures (at least 1)."""
         cap_s = self.max_delays_s[self.tier(failures) - 1]
-        return min(self.first_s * 2.0 ** min(failures - 1, 30), cap_s)
+        return compute_backoff_s(failures, self.first_s, cap_s)
 
 
 @dataclass(slots=True)

@@ -6,8 +6,11 @@ however much it grows later, and reference counting still frees it.
 """
 
 import gc
+import math
 import time
 from collections.abc import Callable
+
+from ringrift.base.backoff import compute_backoff_s
 
 SLOW_COLLECTION_S = 0.015
 """A collection interrupts another task, and both must fit into the event loop's 50 ms."""
@@ -33,7 +36,7 @@ class SurvivorFreezer:
         self._freeze = freeze
         self._started_s = 0.0
         self._allowed_at = now()
-        self._backoff_s = FIRST_BACKOFF_S
+        self._freezes = 0
 
     def __call__(self, phase: str, info: dict[str, int]) -> None:
         if info["generation"] != _OLDEST_GENERATION:
@@ -44,5 +47,6 @@ class SurvivorFreezer:
         is_slow = self._cpu_time() - self._started_s >= SLOW_COLLECTION_S
         if is_slow and self._now() >= self._allowed_at:
             self._freeze()
-            self._allowed_at = self._now() + self._backoff_s
-            self._backoff_s *= 2
+            self._freezes += 1
+            backoff_s = compute_backoff_s(self._freezes, FIRST_BACKOFF_S, math.inf)
+            self._allowed_at = self._now() + backoff_s

@@ -15,6 +15,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.wire.redaction import REDACTOR
@@ -142,9 +143,8 @@ class RestartPolicy:
 
     def delay_s(self, failures: int, rng: random.Random) -> float:
         """Return the delay after `failures` consecutive failures (at least 1)."""
-        # The exponent is bounded so that the power cannot overflow after thousands of failures.
-        base_s = self.first_s * self.factor ** min(failures - 1, 200)
-        return min(base_s, self.max_s) * (1 + self.jitter * (2 * rng.random() - 1))
+        base_s = compute_backoff_s(failures, self.first_s, self.max_s, self.factor)
+        return base_s * (1 + self.jitter * (2 * rng.random() - 1))
 
 
 def next_failure_count(record: LoopRecord, now: float) -> int:

@@ -84,3 +84,23 @@ async def test_connection_failures_are_reported(nursery: trio.Nursery, monkeypat
     silent, _ = await serve(nursery)
     monkeypatch.setattr(webhook, "TIMEOUT_S", 0.1)
     await expect_failure("did not respond", silent)
+
+
+async def test_requested_delay_is_passed_on(nursery):
+    port, _ = await serve(nursery, b"HTTP/1.1 429 X\r\nRetry-After: 60\r\nContent-Length: 0\r\n\r\n")
+    with pytest.raises(WebhookError) as caught:
+        await post(port)
+    assert caught.value.retry_after_s == 60
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"),
+    [
+        ("1.5", 1.5),
+        ("Thu, 01 Jan 1970 00:02:00 GMT", 20),
+        ("Thu, 01 Jan 1970 00:00:01 GMT", 0),
+        *((invalid, 0) for invalid in ("", "soon", "-5", "nan", "9" * 400)),
+    ],
+)
+def test_retry_after_is_seconds_or_a_date(header, seconds):
+    assert webhook.parse_retry_after(header, now_s=100) == seconds
