@@ -89,7 +89,7 @@ class UncertifiedSource:
         due = [name for name in self.list_remaining_opponents() if name not in playing]
         if self._is_assigned:
             return [*self._release_stranded_matches(), *self._assign_matches(due)]
-        if not due or not may_start_match(self._state, self.model, self._pipeline):
+        if not due or not self._may_start_match():
             return []
         items = [item for opponent in due for item in self._build_items(opponent)]
         return place_matches(self._state, items, self._evaluators.unreachable)
@@ -153,6 +153,11 @@ class UncertifiedSource:
             if rules.is_significantly_better(score):
                 break
         return ()
+
+    def _may_start_match(self) -> bool:
+        """Return whether a match may start. A candidate that has won its test does not wait."""
+        has_won = self._champion is not None and self._test_verdict == "accepted"
+        return has_won or may_start_match(self._state, self.model, self._pipeline)
 
     def _describe_failure(self) -> str | None:
         """Describe a required match that failed permanently or was cancelled, if there is one."""
@@ -295,7 +300,7 @@ class UncertifiedSource:
             matches = list(self._list_next_chunks())
         else:
             matches = [(self._build_work(opponent), self._nodes[0]) for opponent in due]
-        if not matches or not may_start_match(self._state, self.model, self._pipeline):
+        if not matches or not self._may_start_match():
             return []
         commands: list[Command] = []
         for work, node in matches:

@@ -265,6 +265,16 @@ def test_long_test_uses_growing_chunks_and_fewer_simulations_than_the_baseline_m
     assert chunks[0].openings == 20 < chunks[-1].openings
 
 
+def test_candidate_that_has_beaten_the_champion_does_not_wait_for_budget() -> None:
+    ledger = Ledger.bootstrap(NEWEST)
+    champion = ledger.publish(5)
+    win_promotion(ledger, champion)
+    model = ledger.publish(6)
+    ledger.record(model, champion, *STRONG)
+    no_budget = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
+    assert opponents(schedule_evaluations(ledger.state, no_budget)) == [(model, HEURISTIC)]
+
+
 def test_first_champion_gets_a_larger_share_of_the_time() -> None:
     ledger = Ledger.bootstrap(NEWEST)
     first = ledger.publish(5)
