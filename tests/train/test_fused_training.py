@@ -14,6 +14,7 @@ from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train.data.batches import Batch, PolicyTargets
 from ringrift.train.network import Network
+from ringrift.train.network.tile import make_tile, select_tile
 from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.flat_optimizer import FlatAdamW
 from ringrift.train.training.learner import Learner
@@ -110,6 +111,16 @@ def test_losses_gradients_and_statistics_match_pytorch(config, changes, size, fi
     network = build_network(config, **changes)
     fused, plain = create_learners(network, fine_tune=fine_tune)
     compare_losses(fused, plain, [build_batch(config, network, size)])
+    compare_gradients(fused, plain)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [(4, 3, 8), (8, 2, 16)])
+def test_other_tile_shapes_match_pytorch(instead, size):
+    instead(select_tile, lambda _channels: make_tile(*size))
+    network = build_network("square8_3p", **SCOUT | HEADS | {"channels": 40})
+    fused, plain = create_learners(network)
+    compare_losses(fused, plain, [build_batch("square8_3p", network, 7)])
     compare_gradients(fused, plain)
 
 

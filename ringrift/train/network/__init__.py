@@ -7,7 +7,7 @@
 - `inputs`, `scalars`: those features packed for a GPU, and scalar inputs derived from them.
 - `folding`: inference copies with folded batch norm and oneDNN-packed weights.
 - `fused`, `winograd`, `tile`, `vectors`: SIMD kernels that run small networks on one CPU core.
-- `fused_training`, `training_layers`, `training_kernels`, `loss_kernels`: the same for training.
+- `fused_training`, `training_*`, `*_kernels`, `flat_state`: the same for training.
 """
 
 from ringrift.train.network.architecture import (

@@ -137,7 +137,7 @@ class FusedNetwork:
         if self._lookahead is not None and a.stem == 1:
             weight = _extract_weights(folded.trunk.stem)[0][0, 0]
             self._sparse_stem = pin(
-                build_sparse_stem(self._lookahead.tables, weight, layers.stem.bias, self._tile)
+                build_sparse_stem(self._lookahead.tables, weight, layers.stem.bias)
             )
         self._lock = Lock()
         self._workspace = pin(_allocate_workspace(layers, self._tile, patches, folded.cells))

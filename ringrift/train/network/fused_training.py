@@ -1,33 +1,37 @@
 """Fused forward and backward passes for training small networks on the CPU, without autograd.
 
 The PyTorch modules hold the weights, gradients and batch norm statistics, and define the correct
-results. `training_layers` has the layers, and `training_kernels` their passes over the cells.
+results. `training_buffers` lays out the arrays, and `training_passes` runs the layers of
+`training_kernels`, `norm_kernels` and `linear_kernels`. `loss_kernels` computes the losses.
 """
 
-from typing import NamedTuple, cast
+from collections.abc import Callable
 
 import numpy as np
 import torch
-from torch import Tensor, nn
+from numpy.typing import NDArray
+from torch import Tensor
 
-from ringrift.train.network import training_kernels as kernels
-from ringrift.train.network.fused import can_fuse, list_policy_terms
-from ringrift.train.network.layers import BoardConvolution, ResidualBlock
-from ringrift.train.network.loss_kernels import CellHead
+from ringrift.engine.by_address import pin
+from ringrift.train.network.features import compute_features, new_lookahead_scratch
+from ringrift.train.network.flat_state import FlatState
+from ringrift.train.network.fused import can_fuse
+from ringrift.train.network.loss_kernels import LOSSES, Targets, compute_losses
 from ringrift.train.network.network import Network
-from ringrift.train.network.training_layers import (
-    AllReduce,
-    Convolution,
-    LayerContext,
-    Linear,
-    LookaheadStem,
-    Norm,
-    Pool,
-    SqueezedNorm,
-    TorchStem,
-    view_parameter,
+from ringrift.train.network.sparse_stem import apply_sparse_stem, build_sparse_stem
+from ringrift.train.network.tile import MAX_LANES, aligned_zeros
+from ringrift.train.network.training_buffers import Activations, PaddedNetwork, has_sparse_stem
+from ringrift.train.network.training_passes import (
+    backpropagate_sparse_stem,
+    gather,
+    run_backward,
+    run_forward,
+    scatter_add,
 )
-from ringrift.train.network.vectors import Floats
+
+AllReduce = Callable[[list[Tensor]], None]
+"""Sums tensors in place across the ranks that share each batch."""
+Doubles = NDArray[np.float64]
 
 _MAX_THREADS = 4
 """The kernels use one thread, so PyTorch is faster if it has more threads than this."""
@@ -39,143 +43,134 @@ def can_fuse_training(network: Network, device: torch.device) -> bool:
     return is_plain and can_fuse(network.architecture) and torch.get_num_threads() <= _MAX_THREADS
 
 
-class FusedOutputs(NamedTuple):
-    """The outputs of all heads. See `network.Outputs`; `ranks` has shape [B, n * n].
-
-    Before `backward`, replace the arrays' contents with their gradients, and add to the gradients
-    of each `CellHead`.
-    """
-
-    policy: CellHead
-    owner: CellHead | None
-    wins: Floats
-    ranks: Floats | None
-    eliminations: Floats | None
-
-
 class FusedTraining:
-    """The training passes of a channels_last network. They match PyTorch up to rounding.
+    """A network's losses and gradients, which match PyTorch up to rounding. Not thread-safe.
 
-    The network's tensors and their `grad` may change only in place. Use it from one thread at a
-    time. `all_reduce` shares the batch norm statistics with other ranks.
+    Like PyTorch, a batch norm uses and updates the batch statistics only in training mode.
+
+    Args:
+        network: The network. Its tensors may change only in place.
+        state: The result of `flatten_state` for the network.
+        all_reduce: Shares the batch norm statistics with other ranks.
     """
 
-    def __init__(self, network: Network, all_reduce: AllReduce | None = None) -> None:
-        self._network = network
+    def __init__(
+        self, network: Network, state: FlatState, all_reduce: AllReduce | None = None
+    ) -> None:
+        self._padded = padded = PaddedNetwork(network, state)
+        self._parameters = state.parameters.numpy()
+        self._counters = state.counters.numpy()
         self._all_reduce = all_reduce
-        self._layers: _Layers | None = None
-        self.policy_terms = list_policy_terms(network)
+        self._cells = network.cells
+        self._stem = (_SparseStem if has_sparse_stem(network) else _TorchStem)(network, padded)
+        self._has_eliminations = network.architecture.eliminations
+        classes = 1 + network.architecture.players
+        self._owner_scratch = aligned_zeros(3, classes, self._cells + -self._cells % MAX_LANES)
+        self._activations: Activations | None = None
 
-    def forward(self, planes: Tensor) -> FusedOutputs:
-        """Evaluate float32 planes [B, P, H, W]. The outputs are valid until the next call."""
-        if self._layers is None or self._layers.context.batch != len(planes):
-            self.release_buffers()
-            context = LayerContext(self._network, len(planes), self._all_reduce)
-            self._layers = _Layers(self._network, context)
-        return self._layers.forward(planes)
+    def forward(self, planes: Tensor, targets: Targets, factors: Doubles) -> Doubles:
+        """Return the summed `LOSSES` of float32 planes [B, P, H, W].
 
-    def backward(self) -> None:
-        """Backpropagate the gradients in the last `FusedOutputs`, and add to each `grad`."""
-        assert self._layers is not None
-        self._layers.backward()
+        The `factors` weight these losses in `backward`.
+        """
+        padded, a = self._padded, self._prepare_activations(len(planes))
+        gather(self._parameters, padded.values.indices, padded.values.buffer)
+        padded.grads.buffer.fill(0)
+        count = np.array([len(planes) * self._cells])
+        self._sum_over_ranks(count)
+        is_training = np.array([norm.training for norm in padded.norms])
+        np.multiply(is_training, count, out=a.counts)
+        self._counters[padded.counters] += is_training
+        self._stem.forward(planes, a)
+        self._run_stages(run_forward, a, 1)
+        sums = np.zeros(len(LOSSES))
+        compute_losses(
+            padded.tile,
+            padded.weights,
+            a,
+            targets,
+            self._has_eliminations,
+            self._owner_scratch,
+            factors,
+            sums,
+        )
+        return sums
+
+    def backward(self, grad: Tensor) -> None:
+        """Add the gradient of the last `forward` to `grad`, of which each `.grad` is a view."""
+        padded, a = self._padded, self._activations
+        assert a is not None
+        self._run_stages(run_backward, a, -1)
+        self._stem.backward(a)
+        scatter_add(padded.grads.buffer, padded.grads.indices, grad.numpy())
 
     def release_buffers(self) -> None:
         """Free the activations until the next `forward`."""
-        self._layers = None
+        self._activations = None
+
+    def _prepare_activations(self, batch: int) -> Activations:
+        if self._activations is None or len(self._activations.totals) != batch:
+            self.release_buffers()
+            self._activations = pin(self._padded.allocate_activations(batch))
+        return self._activations
+
+    def _run_stages(self, run: Callable[..., None], a: Activations, direction: int) -> None:
+        padded = self._padded
+        stages = len(padded.norms) + 1
+        if self._all_reduce is None:
+            run(padded.tile, padded.weights, padded.workspace, a, 0, stages)
+            return
+        for i, stage in enumerate(range(stages)[::direction]):
+            if i > 0:
+                self._sum_over_ranks(a.sums)
+            run(padded.tile, padded.weights, padded.workspace, a, stage, stage + 1)
+
+    def _sum_over_ranks(self, values: NDArray[np.generic]) -> None:
+        if self._all_reduce is not None:
+            self._all_reduce([torch.as_tensor(values)])
 
 
-class _Layers:
-    """A network's layers for one batch size."""
+class _SparseStem:
+    """Lookahead features and a 1 x 1 filter. See `sparse_stem`."""
 
-    def __init__(self, network: Network, context: LayerContext) -> None:
-        a, width = network.architecture, context.width
-        self.context = context
-        self._stem = (
-            LookaheadStem(context, network) if a.outlook and a.stem == 1 else TorchStem(network)
-        )
-        # Two buffers hold all gradients of the trunk: the residual stream's and a branch's.
-        self._stream_grad = context.new_activations(width)
-        self._branch_grad = context.new_activations(width)
-        raw = context.new_activations(width)
-        self._stem_norm = Norm(context, network.trunk.stem.norm, raw, self._stream_grad)
-        self._chain: list[Norm | Convolution] = [self._stem_norm]
-        last = self._stem_norm
-        for block in cast(list[ResidualBlock], network.trunk.blocks):
-            last = self._add_block(block, last)
-        self._add_heads(network, last)
+    def __init__(self, network: Network, padded: PaddedNetwork) -> None:
+        assert network.outlook is not None
+        self._padded = padded
+        self._look = pin(new_lookahead_scratch(network.outlook.config))
+        weight = padded.weights.stem.mirrored[0]
+        stem = build_sparse_stem(self._look.tables, weight, aligned_zeros(padded.width))
+        self._stem = pin(stem._replace(weight=weight))
 
-    def _add_block(self, block: ResidualBlock, source: Norm) -> Norm:
-        context = self.context
-        inner_raw, outer_raw = (context.new_activations(context.width) for _ in range(2))
-        inner = Norm(context, block.first.norm, inner_raw, self._branch_grad)
-        common = context, block.second.norm, outer_raw, self._stream_grad
-        outer = Norm(*common) if block.squeeze is None else SqueezedNorm(*common, block.squeeze)
-        first = Convolution(context, source, inner, [_get_filter(block.first)], accumulate=True)
-        second = Convolution(context, inner, outer, [_get_filter(block.second)], accumulate=False)
-        outer.add_residual(first.active)
-        self._chain += [first, inner, second, outer]
-        return outer
+    def forward(self, planes: Tensor, a: Activations) -> None:
+        inputs = np.ascontiguousarray(planes.numpy())
+        by_cell, overall = compute_features(self._look, inputs)
+        self._inputs = inputs.reshape(*inputs.shape[:2], -1), by_cell, overall
+        # Without a fixed width, this is the kernel that inference has already compiled.
+        apply_sparse_stem(self._stem, self._padded.tile[:3], *self._inputs, a.raw[0], -np.inf)
 
-    def _add_heads(self, network: Network, source: Norm) -> None:
-        """Add the heads. One 1 x 1 convolution computes all their outputs on the cells."""
-        context, value, auxiliary = self.context, network.value, network.auxiliary
-        channels = network.architecture.value_channels
-        policy_offset = context.pad(channels)
-        owner_offset = policy_offset + network.policy.out_features
-        filters = [_get_filter(value.convolution), (policy_offset, network.policy.weight)]
-        if auxiliary.owner is not None:
-            filters.append((owner_offset, auxiliary.owner.weight))
-        width = context.pad(filters[-1][0] + len(filters[-1][1]))
-        raw, grad = context.new_activations(width), context.new_activations(width)
-        norm = Norm(context, value.convolution.norm, raw, grad)
-        self._chain += [Convolution(context, source, norm, filters, accumulate=False), norm]
-
-        def view_head(module: nn.Linear, offset: int) -> CellHead:
-            return CellHead(raw, grad, offset, *view_parameter(module.bias))
-
-        self._policy = view_head(network.policy, policy_offset)
-        self._owner = None if auxiliary.owner is None else view_head(auxiliary.owner, owner_offset)
-        self._pool = Pool(context, norm, channels)
-        self._hidden = Linear(value.hidden)
-        self._wins = Linear(value.wins)
-        self._ranks = None if value.ranks is None else Linear(value.ranks)
-        eliminations = auxiliary.eliminations
-        self._eliminations = None if eliminations is None else Linear(eliminations)
-
-    def forward(self, planes: Tensor) -> FusedOutputs:
-        norm = self._stem_norm
-        self._stem.forward(planes, norm.output.first)
-        norm.moments.fill(0)
-        kernels.add_moments(self.context.tile, norm.output.first, norm.moments)
-        for layer in self._chain:
-            layer.forward()
-        hidden = self._features = np.maximum(self._hidden.forward(self._pool.forward()), 0)
-        self._policy.raw_grad.fill(0)
-        self._outputs = FusedOutputs(
-            self._policy,
-            self._owner,
-            self._wins.forward(hidden),
-            None if self._ranks is None else self._ranks.forward(hidden),
-            None if self._eliminations is None else self._eliminations.forward(hidden),
-        )
-        return self._outputs
-
-    def backward(self) -> None:
-        outputs = self._outputs
-        grad = self._wins.backward(outputs.wins)
-        for head, output in (
-            (self._ranks, outputs.ranks),
-            (self._eliminations, outputs.eliminations),
-        ):
-            if head is not None and output is not None:
-                grad += head.backward(output)
-        self._pool.backward(self._hidden.backward(grad * (self._features > 0)))
-        for layer in reversed(self._chain):
-            layer.backward()
-        kernels.combine(self.context.tile, self._stem_norm.raw_grad, 0, -np.inf, self._branch_grad)
-        self._stem.backward(self._branch_grad)
+    def backward(self, a: Activations) -> None:
+        padded = self._padded
+        out = padded.weights.stem.mirrored_grad[0]
+        backpropagate_sparse_stem(padded.tile, self._stem, padded.workspace, a, *self._inputs, out)
+        del self._inputs
 
 
-def _get_filter(unit: BoardConvolution) -> tuple[int, Tensor]:
-    (weight,) = unit.filter.parameters()
-    return 0, weight
+class _TorchStem:
+    """Any other stem's filter, which PyTorch runs."""
+
+    def __init__(self, network: Network, _padded: PaddedNetwork) -> None:
+        self._network = network
+        self._channels = network.architecture.channels
+
+    def forward(self, planes: Tensor, a: Activations) -> None:
+        with torch.enable_grad():
+            self._output = self._network.trunk.stem.filter(self._network.build_stem_inputs(planes))
+        a.raw[0, :, :-1, : self._channels] = self._output.detach().numpy()
+
+    def backward(self, a: Activations) -> None:
+        grad, raw = (torch.as_tensor(x[0, :, :-1, : self._channels]) for x in (a.grads, a.raw))
+        factors = torch.as_tensor(a.grad_factors[..., : self._channels])
+        scale, slope, offset = torch.split(factors, 1, 1)
+        raw_grad = torch.addcmul(offset, grad, scale).addcmul_(raw, slope)
+        torch.autograd.backward(self._output, raw_grad)
+        del self._output

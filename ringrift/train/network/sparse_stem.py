@@ -4,40 +4,127 @@ Three quarters or more of this stem's inputs are constant over the board, or con
 few cells. They become a bias for each position, plus corrections for those cells.
 """
 
+from dataclasses import replace
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
-from ringrift.engine.jit import copy, kernel
+from ringrift.engine.jit import copy, int64, kernel
 from ringrift.engine.state import Tables
+from ringrift.train.network.bitboards import lowest_square, remove_lowest
 from ringrift.train.network.features import CELL_FEATURES
 from ringrift.train.network.tile import (
-    add_multiple,
-    add_outer_products,
     aligned_copy,
-    multiply,
-    split_into_strips,
+    aligned_zeros,
+    emit_add_multiple,
+    emit_multiply,
     sum_rows,
+    view_strips,
 )
-from ringrift.train.network.vectors import Floats, Tile
+from ringrift.train.network.vectors import (
+    Array,
+    Emitter,
+    Floats,
+    Integers,
+    Prefetcher,
+    Scalar,
+    Tile,
+    simd_intrinsic,
+)
+
+_MASK_BITS = 16
+_WORD_BITS = 64
+_PREFETCHED_TILES = 2
+"""A position's planes are about twice as large as its output."""
 
 
 class SparseStem(NamedTuple):
-    """Stem weights by kind of input, padded to a multiple of the tile width."""
+    """Stem weights, padded to a multiple of the tile width, and buffers for one thread.
+
+    Attributes:
+        tables: The game's tables.
+        weight: [planes + cell features + global features, channels].
+        bias: [channels].
+        constants: [planes], the value that a plane has on most cells.
+        words: [planes, words], the bitsets of the grid indices that have another value.
+        masks: The same memory, in pieces of one vector comparison.
+        scratch: [CELL_FEATURES, channels].
+    """
 
     tables: Tables
-    planes: Floats  # [planes, channels]
-    by_cell: Floats  # strips of [CELL_FEATURES, channels]
-    overall: Floats  # [global features, channels]
+    weight: Floats
     bias: Floats
+    constants: Floats
+    words: Integers
+    masks: NDArray[np.uint16]
+    scratch: Floats
 
 
-def build_sparse_stem(t: Tables, weight: Floats, bias: Floats, tile: Tile) -> SparseStem:
-    """Split `weight` [inputs, channels]. `bias` must already be padded."""
-    padded = np.pad(weight, ((0, 0), (0, len(bias) - weight.shape[1])))
-    planes, by_cell, overall = np.split(padded, [t.planes, t.planes + CELL_FEATURES])
-    strips = split_into_strips(by_cell, tile)
-    return SparseStem(t, aligned_copy(planes), strips, aligned_copy(overall), bias)
+def build_sparse_stem(t: Tables, weight: Floats, bias: Floats) -> SparseStem:
+    """Copy `weight` [inputs, channels]. `bias` must already be padded."""
+    padded = aligned_copy(np.pad(weight, ((0, 0), (0, len(bias) - weight.shape[1]))))
+    words = np.zeros((t.planes, -(-t.height * t.width // _WORD_BITS)), np.int64)
+    scratch = aligned_zeros(CELL_FEATURES, len(bias))
+    return SparseStem(
+        t, padded, bias, aligned_zeros(t.planes), words, words.view(np.uint16), scratch
+    )
+
+
+@simd_intrinsic
+def _compare_planes(
+    code: Emitter, planes: Array, constants: Array, board: Array, masks: Array
+) -> None:
+    """Set the bits of `masks` where `planes` [P, grid] differs from constants * board."""
+    build, wide = code.build, replace(code, lanes=_MASK_BITS)
+    planes, board = (replace(each, code=wide) for each in (planes, board))
+    size = planes.shape[1]
+    with code.loop(planes.shape[0]) as plane, code.count(size, _MASK_BITS) as start:
+        # The last vector overlaps the previous one to stay in bounds.
+        at = code.minimum(start, build.sub(size, size.type(_MASK_BITS)))
+        expected = wide.broadcast(constants[plane].scalar()) * board[at].vector()
+        bits = planes[plane][at].vector().find_differences(expected)
+        bits = build.lshr(bits, build.trunc(build.sub(start, at), bits.type))
+        build.store(bits, masks[plane][build.udiv(start, size.type(_MASK_BITS))].pointer)
+
+
+@kernel
+def _split_planes(stem: SparseStem, tile: Tile, planes: Floats) -> None:
+    """Write the `constants` and `words` of one position's `planes` [P, height * width]."""
+    t = stem.tables
+    for plane in range(t.planes):
+        # Any constant gives the right result. Two cells rarely agree on a rare value.
+        first = planes[plane, t.grid[0]]
+        stem.constants[plane] = first if first == planes[plane, t.grid[t.cells - 1]] else 0
+    _compare_planes(tile, planes, stem.constants, t.board, stem.masks)
+
+
+@simd_intrinsic
+def _add_row(
+    code: Emitter, x: Array, row: Scalar, factor: Scalar, out: Array, out_row: Scalar
+) -> None:
+    """Add factor * x[row] to out[out_row]."""
+    emit_add_multiple(code, x[row], factor, out[out_row])
+
+
+@simd_intrinsic
+def _clamp_cells(code: Emitter, x: Array, cells: Scalar, floor: Scalar) -> None:
+    with code.loop(cells) as cell, code.loop(x.shape[1], code.lanes) as left:
+        x[cell][left].store(x[cell][left].vector().clamp_min(code.broadcast(floor)))
+
+
+@simd_intrinsic
+def _multiply_cells(
+    code: Emitter, by_cell: Array, planes: Array, x: Array, at: Scalar, weight: Array, bias: Array
+) -> None:
+    """Write the cell features' products plus `bias[0]` to `x[at]`, and prefetch `at + 1`."""
+    floats = code.rows * code.columns.stop
+    prefetchers = (
+        Prefetcher(code, [each.shifted(1)[at] for each in (by_cell, x)], floats),
+        Prefetcher(code, [planes.shifted(1)[at]], _PREFETCHED_TILES * floats),
+    )
+    strips = view_strips(weight.shifted(planes.shape[1]).limit(CELL_FEATURES))
+    emit_multiply(code, by_cell[at], strips, x[at], bias[0], prefetchers=prefetchers)
 
 
 @kernel
@@ -54,69 +141,66 @@ def apply_sparse_stem(
 
     `planes` has shape [B, P, height * width], and the features come from `compute_features`.
     """
-    t, bias, lowest = stem.tables, np.empty_like(stem.bias), np.float32(floor)
-    for position in range(len(x)):
-        inputs, out = planes[position], x[position]
-        copy(stem.bias, bias)
-        for feature in range(overall.shape[1]):
-            add_multiple(tile, stem.overall[feature], overall[position, feature], bias)
+    t = stem.tables
+    weight = stem.weight
+    bias = stem.scratch
+    for at in range(len(x)):
+        inputs, out = planes[at], x[at]
+        _split_planes(stem, tile, inputs)
+        copy(stem.bias, bias[0])
+        for i in range(overall.shape[1]):
+            _add_row(tile, weight, t.planes + CELL_FEATURES + i, overall[at, i], bias, 0)
         for plane in range(t.planes):
-            add_multiple(tile, stem.planes[plane], inputs[plane, t.grid[0]], bias)
-        multiply(tile, by_cell[position], stem.by_cell, out, bias)
-        for plane in range(t.planes):
-            values, first = inputs[plane], inputs[plane, t.grid[0]]
-            if _is_constant(values, first, t.board):
-                continue
-            for cell in range(t.cells):
-                difference = values[t.grid[cell]] - first
-                if difference != 0:
-                    add_multiple(tile, stem.planes[plane], difference, out[cell])
-        flat = out[: t.cells].reshape(-1)
-        for i in range(len(flat)):
-            flat[i] = lowest if flat[i] < lowest else flat[i]
+            _add_row(tile, weight, plane, stem.constants[plane], bias, 0)
+        _multiply_cells(tile, by_cell, planes, x, at, weight, bias)
+        _apply_differences(stem, tile, inputs, weight, out, False)
+        if floor > -np.inf:
+            _clamp_cells(tile, out, t.cells, floor)
+
+
+@kernel
+def _apply_differences(
+    stem: SparseStem, tile: Tile, planes: Floats, by_plane: Floats, by_cell: Floats, backward: bool
+) -> None:
+    """Add `by_plane` to `by_cell`, or the reverse, times each difference from the `constants`."""
+    for plane in range(len(planes)):
+        for word in range(stem.words.shape[1]):
+            bits = stem.words[plane, word]
+            while bits:
+                index = word * _WORD_BITS + lowest_square(bits)
+                bits = remove_lowest(bits)
+                cell = int64(stem.tables.cell_at[index])
+                if cell < 0:
+                    continue
+                difference = planes[plane, index] - stem.constants[plane]
+                if backward:
+                    _add_row(tile, by_cell, cell, difference, by_plane, plane)
+                else:
+                    _add_row(tile, by_plane, plane, difference, by_cell, cell)
 
 
 @kernel
 def add_stem_gradients(
-    t: Tables,
+    stem: SparseStem,
     tile: Tile,
     planes: Floats,
-    by_cell: Floats,
     overall: Floats,
+    at: int,
     grad: Floats,
     out: Floats,
 ) -> None:
-    """Add the weight gradients to `out` [inputs, channels].
+    """Add position `at`'s weight gradients to `out`.
 
-    `grad` [B, cells + 1, channels] is the gradient of the stem's output, and 0 in the last cell.
+    `grad` [cells + 1, channels] is the gradient of the stem's output, and 0 in the last cell.
+    `stem.scratch` must already hold the gradient of the cell features' weights.
     """
-    total = np.empty_like(out[0])
-    # The outer products need a multiple of 8 features, so the last 8 overlap the others.
-    whole, last = CELL_FEATURES // 8 * 8, CELL_FEATURES - 8
-    tail = np.zeros((8, out.shape[1]), np.float32)
-    for position in range(len(grad)):
-        add_outer_products(tile, by_cell[position], grad[position], out[t.planes :][:whole])
-        add_outer_products(tile, by_cell[position, :, last:], grad[position], tail)
-        sum_rows(tile, grad[position], 1.0, total)
-        for feature in range(overall.shape[1]):
-            target = out[t.planes + CELL_FEATURES + feature]
-            add_multiple(tile, total, overall[position, feature], target)
-        for plane in range(t.planes):
-            values, first = planes[position, plane], planes[position, plane, t.grid[0]]
-            add_multiple(tile, total, first, out[plane])
-            if _is_constant(values, first, t.board):
-                continue
-            for cell in range(t.cells):
-                difference = values[t.grid[cell]] - first
-                if difference != 0:
-                    add_multiple(tile, grad[position, cell], difference, out[plane])
-    for feature in range(whole, CELL_FEATURES):
-        add_multiple(tile, tail[feature - last], 1.0, out[t.planes + feature])
-
-
-@kernel
-def _is_constant(values: Floats, value: float, board: Floats) -> bool:
-    differences = np.int32(0)
-    for i in range(len(values)):  # without an early exit, this loop is vectorized
-        differences |= np.int32(values[i] != value * board[i])
-    return differences == 0
+    inputs, scratch = planes[at], stem.scratch
+    for i in range(CELL_FEATURES):
+        _add_row(tile, scratch, i, 1.0, out, len(inputs) + i)
+    sum_rows(tile, grad, 1.0, scratch[0])
+    _split_planes(stem, tile, inputs)
+    for i in range(overall.shape[1]):
+        _add_row(tile, scratch, 0, overall[at, i], out, len(inputs) + CELL_FEATURES + i)
+    for plane in range(len(inputs)):
+        _add_row(tile, scratch, 0, stem.constants[plane], out, plane)
+    _apply_differences(stem, tile, inputs, out, grad, True)

@@ -5,6 +5,7 @@ accumulators in registers from the bias to the ReLU and reuse each loaded weight
 """
 
 import math
+from collections.abc import Sequence
 from itertools import chain
 
 import numpy as np
@@ -16,6 +17,7 @@ from ringrift.train.network.vectors import (
     Array,
     Emitter,
     Floats,
+    Prefetcher,
     Scalar,
     Tile,
     simd_intrinsic,
@@ -43,6 +45,11 @@ def select_tile(channels: int) -> Tile:
 def tile_width(tile: Tile) -> int:
     """Return the number of outputs in each row of a tile."""
     return len(tile[1]) * len(tile[2])
+
+
+def fix_width(tile: Tile, width: int) -> Tile:
+    """Return a tile whose kernels are compiled for `width` channels, a multiple of its width."""
+    return *tile[:3], (0,) * (width // tile_width(tile))
 
 
 def split_into_strips(weight: NDArray[np.floating], tile: Tile) -> Floats:
@@ -75,23 +82,26 @@ def aligned_copy(values: NDArray[np.floating]) -> Floats:
     return out
 
 
-@simd_intrinsic
-def multiply(
+def emit_multiply(
     code: Emitter,
     x: Array,
     weight: Array,
     out: Array,
     bias: Array | None = None,
     floor: Scalar | None = None,
+    prefetchers: Sequence[Prefetcher] = (),
 ) -> None:
     """Compute out = max(x @ weight + bias, floor).
 
     `x` must have at least as many rows as the tile and must not overlap `out`. `weight` comes from
-    `split_into_strips`, and `bias` and `out` must be padded to match it.
+    `split_into_strips`, and `bias` and `out` must be padded to match it. Each of the
+    `prefetchers` steps once for each tile.
     """
     strips, inputs, width = weight.shape
     columns = code.columns
     with code.loop(strips) as strip, code.loop(x.shape[0], code.rows) as top:
+        for prefetcher in prefetchers:
+            prefetcher.step()
         left = code.build.mul(strip, width)
         biases = [code.zero if bias is None else bias.shifted(left)[c].vector() for c in columns]
         sums = [[Accumulator(first) for first in biases] for _ in range(code.rows)]
@@ -109,11 +119,21 @@ def multiply(
                 out.shifted(top)[row].shifted(left)[column].store(result)
 
 
+multiply = simd_intrinsic(emit_multiply)
+
+
+def view_strips(weight: Array) -> Array:
+    """View [inputs, outputs] as `emit_multiply` expects. The outputs must fill whole tiles."""
+    code, (inputs, outputs) = weight.code, weight.shape
+    width = outputs.type(code.columns.stop)
+    shape = [code.build.udiv(outputs, width), inputs, width]
+    return Array(code, weight.pointer, shape, [width, *weight.strides])
+
+
 # The functions below require rows padded to a multiple of the tile width.
 
 
-@simd_intrinsic
-def add_outer_products(code: Emitter, x: Array, y: Array, out: Array) -> None:
+def emit_outer_products(code: Emitter, x: Array, y: Array, out: Array) -> None:
     """Add x.T @ y to `out`."""
     rows = 4 if code.rows % 8 else 8  # must divide the padded width, as chunks cannot overlap
     with code.loop(out.shape[1], code.columns.stop) as left, code.loop(out.shape[0], rows) as top:
@@ -132,8 +152,7 @@ def add_outer_products(code: Emitter, x: Array, y: Array, out: Array) -> None:
             target.store(total.load())
 
 
-@simd_intrinsic
-def add_multiple(code: Emitter, x: Array, factor: Scalar, out: Array) -> None:
+def emit_add_multiple(code: Emitter, x: Array, factor: Scalar, out: Array) -> None:
     """Add factor * x to `out`."""
     with code.loop(x.shape[0], code.lanes) as left:
         out[left].store(out[left].vector() + x[left].vector() * code.broadcast(factor))

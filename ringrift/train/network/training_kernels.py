@@ -1,347 +1,375 @@
-"""The kernels of `fused_training`: every pass over the activations of a batch.
+"""The convolutions and pooling of `fused_training`: its passes over a batch's cells.
 
 Batch norm needs the whole batch, so each layer's output must go to memory. Everything else between
-two convolutions is elementwise, and runs while a convolution has the positions in the cache.
+two convolutions is elementwise, and runs while a convolution has the positions in the cache. The
+matrix products prefetch the next positions, so the elementwise passes do not wait for memory.
 
 Activations have shape [B, cells + 1, width]. The last cell is off-board padding, and the channels
-are padded with zeros to a multiple of the tile width. A convolution's output is *raw* until batch
-norm has been applied.
+are padded with zeros to the width of a tile from `tile.fix_width`. A convolution's output is *raw*
+until batch norm has been applied.
 """
 
-import math
-from collections.abc import Iterator
-from typing import NamedTuple
-
-import numpy as np
-from numpy.typing import NDArray
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
 
 from ringrift.engine.jit import kernel
-from ringrift.train.network.tile import add_outer_products, multiply
+from ringrift.train.network.tile import emit_multiply, emit_outer_products, view_strips
+from ringrift.train.network.training_buffers import Activations, Layers, Workspace
 from ringrift.train.network.vectors import (
+    Accumulator,
     Array,
     Emitter,
-    Floats,
-    Integers,
+    Prefetcher,
     Scalar,
     Tile,
     Vector,
     simd_intrinsic,
 )
 from ringrift.train.network.winograd import (
-    finish_convolution,
-    transform_inner_cells,
-    transform_inputs,
+    CHUNK_PATCHES,
+    POINTS,
+    emit_from_points,
+    emit_to_points,
 )
 
-Doubles = NDArray[np.float64]
+_STEM_PREFETCH_FLOATS = 256
 
-
-class Workspace(NamedTuple):
-    """Buffers for one chunk of positions, laid out as `winograd.convolve_patches` requires."""
-
-    patches: Integers
-    cells: Floats
-    at_points: Floats
-    inner_at_points: Floats
-    zero_bias: Floats
+Arrays = Any
+"""A NamedTuple of `training_buffers` as an intrinsic receives it, with `Array` fields."""
 
 
 class Combination(NamedTuple):
     """The activations `a * first + b * second + c`, which are computed when they are needed.
 
-    `factors` [B or 1, 3, width] holds a, b and c for each position and channel. This form covers
-    batch norm, squeeze-and-excitation and the residual connection, and also their gradients.
+    `factors` [B, 3, width] holds a, b and c for each position and channel. This form covers batch
+    norm, squeeze-and-excitation and the residual connection, and also their gradients.
     """
 
-    first: Floats
-    second: Floats
-    factors: Floats
+    first: Array
+    second: Array
+    factors: Array
 
-
-class NormArrays(NamedTuple):
-    """A batch norm layer's tensors and their gradients, each [channels], and its results.
-
-    Attributes:
-        statistics: [2, channels], the mean and inverse standard deviation in use.
-        factors: [1, 3, width], the `Combination` that normalizes the raw input.
-        grad_factors: [1, 3, width], the `Combination` of the output's gradient and the raw input
-            that gives the raw input's gradient.
-    """
-
-    weight: Floats
-    bias: Floats
-    running_mean: Floats
-    running_var: Floats
-    weight_grad: Floats
-    bias_grad: Floats
-    statistics: Doubles
-    factors: Floats
-    grad_factors: Floats
-
-
-def _loop_vectors(code: Emitter, x: Array) -> Iterator[tuple[Scalar, Scalar]]:
-    """Emit loops over `x` in memory order, and yield the row and column of each vector.
-
-    Keeping a strip of columns in registers would be slower, because it defeats the prefetcher.
-    """
-    with code.loop(x.shape[0]) as row, code.loop(x.shape[1], code.columns.stop) as left:
-        for column in code.columns:
-            yield row, code.build.add(left, left.type(column))
-
-
-def _add_to(target: Array, value: Vector) -> None:
-    target.store(target.vector() + value)
-
-
-@simd_intrinsic
-def _combine(
-    code: Emitter, first: Array, second: Array, factors: Array, floor: Scalar, out: Array
-) -> None:
-    """Write max(`Combination` of one position, floor) to every row of `out`."""
-    lowest = code.broadcast(floor)
-    for row, column in _loop_vectors(code, out):
-        a, b, c = (factors[i][column].vector() for i in range(3))
-        value = first[row][column].vector() * a + (second[row][column].vector() * b + c)
-        out[row][column].store(value.clamp_min(lowest))
-
-
-@simd_intrinsic
-def _add_moments(code: Emitter, x: Array, out: Array) -> None:
-    """Add the sums of x and of its square over all rows to `out` [2, width]."""
-    for row, column in _loop_vectors(code, x):
-        value = x[row][column].vector()
-        _add_to(out[0][column], value)
-        _add_to(out[1][column], value * value)
-
-
-@simd_intrinsic
-def _backpropagate_relu(
-    code: Emitter, grad: Array, active: Array, raw: Array, out: Array, totals: Array, *more: Array
-) -> None:
-    """Write out = (grad + sum(more)) * (active > 0), and add out and out * raw to `totals`."""
-    for row, column in _loop_vectors(code, out):
-        value = sum((each[row][column].vector() for each in more), grad[row][column].vector())
-        value = value.keep_where_less(code.zero, active[row][column].vector())
-        out[row][column].store(value)
-        _add_to(totals[0][column], value)
-        _add_to(totals[1][column], value * raw[row][column].vector())
-
-
-@simd_intrinsic
-def _pool(code: Emitter, x: Array, out: Array) -> None:
-    """Merge the rows of `x` into the sums and maxima in `out` [2, width]."""
-    for row, column in _loop_vectors(code, x):
-        value = x[row][column].vector()
-        _add_to(out[0][column], value)
-        out[1][column].store(value.clamp_min(out[1][column].vector()))
-
-
-@simd_intrinsic
-def _unpool(code: Emitter, x: Array, pooled: Array, grad: Array, out: Array) -> None:
-    """Write the gradient of `_pool`'s input, consuming `grad`.
-
-    As in PyTorch, only the first of equal maxima receives the maximum's gradient.
-    """
-    for row, column in _loop_vectors(code, out):
-        before = grad[1][column].vector()
-        after = before.keep_where_less(x[row][column].vector(), pooled[1][column].vector())
-        out[row][column].store(grad[0][column].vector() + (before - after))
-        grad[1][column].store(after)
-
-
-@kernel
-def combine(tile: Tile, x: Combination, start: int, floor: float, out: Floats) -> None:
-    """Write max(x, floor) for the positions from `start` on to the on-board cells of `out`."""
-    for i in range(len(out)):
-        at = start + i
-        factors = x.factors[min(at, len(x.factors) - 1)]
-        _combine(tile, x.first[at], x.second[at], factors, floor, out[i, :-1])
-
-
-@kernel
-def add_moments(tile: Tile, raw: Floats, moments: Floats) -> None:
-    """Add each position's sums of `raw` and of its square to `moments` [B, 2, width]."""
-    for position in range(len(raw)):
-        _add_moments(tile, raw[position], moments[position])
-
-
-@kernel
-def add_transposed_product(tile: Tile, x: Floats, y: Floats, out: Floats) -> None:
-    """Add x.T @ y to `out`, whose number of rows must be a multiple of 8."""
-    add_outer_products(tile, x, y, out)
-
-
-@kernel
-def convolve(
-    tile: Tile,
-    work: Workspace,
-    x: Combination,
-    active: Floats,
-    weight: Floats,
-    raw: Floats,
-    moments: Floats,
-) -> None:
-    """Write active = relu(x), its convolution `raw`, and the result of `add_moments`.
-
-    `weight` holds strips for each Winograd point. A 1 x 1 convolution has one point.
-    """
-    for start in range(0, len(raw), len(work.cells)):
-        stop = start + len(work.cells)
-        inputs, outputs = active[start:stop], raw[start:stop]
-        combine(tile, x, start, 0.0, inputs)
-        if len(weight) > 1:
-            transform_inputs(tile, work.patches, inputs, work.at_points)
-            finish_convolution(
-                tile, work.patches, work.at_points, weight, outputs, work.zero_bias, -np.inf
+    def write(self, at: Scalar, out: Array, *, relu: bool) -> None:
+        """Write position `at`, or its ReLU, to the on-board cells of `out`."""
+        code, out = out.code, on_board(out)
+        factors = [self.factors[at][i].row() for i in range(3)]
+        with code.loop(out.shape[0]) as cell:
+            terms = zip(
+                self.first[at][cell].row(), self.second[at][cell].row(), *factors, strict=True
             )
-        else:
-            for i in range(len(inputs)):
-                multiply(tile, inputs[i, :-1], weight[0], outputs[i])
-        for i in range(len(outputs)):
-            _add_moments(tile, outputs[i], moments[start + i])
+            values = (first * a + (second * b + c) for first, second, a, b, c in terms)
+            out[cell].store_row(value.clamp_min(code.zero) if relu else value for value in values)
+
+
+def _find_output(code: Emitter, a: Arrays, k: Scalar) -> Combination:
+    """Return the output of batch norm k, including any squeeze-and-excitation and residual."""
+    build, raw = code.build, a.raw.fix_width()[k]
+    has_residual = build.and_(_is_even(code, k), build.icmp_signed(">", k, k.type(0)))
+    # Without a residual, b is 0, and reading `raw` again is free.
+    residual = a.active.fix_width().shifted(-2)[k]
+    second = replace(raw, pointer=build.select(has_residual, residual.pointer, raw.pointer))
+    return Combination(raw, second, a.factors.fix_width()[k])
+
+
+def _find_grad(code: Emitter, a: Arrays, k: Scalar) -> Array:
+    """Return the gradient of batch norm k's output."""
+    return a.grads.fix_width()[code.build.and_(k, k.type(1))]
+
+
+def _find_raw_grad(code: Emitter, a: Arrays, k: Scalar) -> Combination:
+    """Return the gradient of batch norm k's input."""
+    return Combination(_find_grad(code, a, k), a.raw.fix_width()[k], a.grad_factors.fix_width())
+
+
+def _is_even(code: Emitter, k: Scalar) -> Scalar:
+    return code.build.icmp_signed("==", code.build.and_(k, k.type(1)), k.type(0))
+
+
+def _is_pointwise(code: Emitter, layers: Arrays, k: Scalar) -> Scalar:
+    """Return whether convolution k is the value head's."""
+    return code.build.icmp_signed("==", code.build.add(k, k.type(1)), layers.bias.shape[0])
+
+
+def on_board(x: Array) -> Array:
+    """View one position's activations [cells + 1, width] without the off-board cell."""
+    return x.view(x.code.build.sub(x.shape[0], x.shape[0].type(1)), x.code.width)
+
+
+def cell_share(a: Arrays) -> Vector:
+    """Return the reciprocal of the number of cells."""
+    return a.raw.code.broadcast(a.cell_share)
+
+
+class _RowSums:
+    """Each channel's sum of some values, and of their products with other values."""
+
+    def __init__(self, code: Emitter) -> None:
+        self._sums = [[Accumulator(code.zero) for _ in code.channels] for _ in range(2)]
+
+    def add(self, values: Sequence[Vector], others: Sequence[Vector]) -> None:
+        for plain, weighted, value, other in zip(*self._sums, values, others, strict=True):
+            plain.add(value)
+            weighted.add(value * other)
+
+    def store(self, out: Array) -> None:
+        for i, sums in enumerate(self._sums):
+            out.fix_width()[i].store_row(each.load() for each in sums)
+
+
+def _emit_moments(code: Emitter, x: Array, out: Array) -> None:
+    """Write the sums of one position's activations and of their squares to `out` [2, width]."""
+    sums, x = _RowSums(code), on_board(x)
+    with code.loop(x.shape[0]) as cell:
+        values = x[cell].row()
+        sums.add(values, values)
+    sums.store(out)
+
+
+def _emit_relu_gradient(
+    code: Emitter, grads: Sequence[Array], active: Array, raw: Array, out: Array, totals: Array
+) -> None:
+    """Write out = sum(grads) * (active > 0), and the sums of out and out * raw to `totals`."""
+    sums, out = _RowSums(code), on_board(out)
+    with code.loop(out.shape[0]) as cell:
+        values = grads[0][cell].row()
+        for grad in grads[1:]:
+            values = [a + b for a, b in zip(values, grad[cell].row(), strict=True)]
+        terms = zip(values, active[cell].row(), strict=True)
+        values = [value.keep_where_less(code.zero, x) for value, x in terms]
+        out[cell].store_row(values)
+        sums.add(values, raw[cell].row())
+    sums.store(totals)
+
+
+class _Chunk:
+    """Emits the Winograd passes over `count` positions from `start` on."""
+
+    def __init__(self, code: Emitter, work: Arrays, start: Scalar, batch: Scalar) -> None:
+        build, self._code, self._work = code.build, code, work
+        most, patches = work.at_points.shape[:2]
+        self.start = start
+        self.count = code.minimum(most, build.sub(batch, start))
+        self.stop = build.add(start, self.count)
+        self._rows = build.mul(self.count, patches)
+        self._values = [
+            each.view(most, patches, POINTS + 1, code.width)
+            for each in (work.at_points, work.inner_at_points)
+        ]
+
+    def loop_positions(self) -> Iterator[tuple[Scalar, Scalar]]:
+        """Emit a loop, and yield a position's index in the chunk and in the batch."""
+        with self._code.loop(self.count) as i:
+            yield i, self._code.build.add(self.start, i)
+
+    def to_points(self, i: Scalar, x: Array, *, inner: bool = False) -> None:
+        code, patches = self._code, self._work.patches
+        with code.loop(patches.shape[0]) as patch:
+            values = self._values[inner][i][patch].shifted(1)
+            emit_to_points(code, x, patches[patch], values, margin=int(inner))
+
+    def from_points(self, i: Scalar, out: Array) -> None:
+        code, patches = self._code, self._work.patches
+        with code.loop(patches.shape[0]) as patch:
+            emit_from_points(code, self._values[0][i][patch], patches[patch], out)
+
+    def multiply(self, upcoming: Sequence[Array], *, gradients: bool = False) -> None:
+        """Multiply by the weights at each point, while prefetching the `upcoming` activations."""
+        code, work, width = self._code, self._work, self._code.width
+        values, inner = (x.view(self._rows, POINTS + 1, width).transpose() for x in self._values)
+        weights, grads = (x.view(0, width, width) for x in (work.weights, work.weight_grads))
+        tile_floats = code.rows * code.columns.stop
+        # Every board has more than two points for each cell.
+        activations = Prefetcher(code, upcoming, tile_floats // 2)
+        with code.loop(work.weights.shape[0]) as point:
+            x = values.shifted(1)[point]
+            if gradients:
+                emit_outer_products(code, x, inner.shifted(1)[point], grads[point])
+            following = [each.shifted(1)[point] for each in (weights, grads)[: 1 + gradients]]
+            prefetchers = (
+                activations,
+                Prefetcher(code, following, tile_floats * width // CHUNK_PATCHES),
+            )
+            # Overwrite the previous point's inputs, which are still in the L1 cache.
+            x = x.limit(code.maximum(self._rows, code.rows))
+            strips = view_strips(weights[point])
+            emit_multiply(code, x, strips, values[point], prefetchers=prefetchers)
+
+
+def _loop_chunks(code: Emitter, work: Arrays, batch: Scalar) -> Iterator[_Chunk]:
+    with code.count(batch, work.at_points.shape[0]) as start:
+        yield _Chunk(code, work, start, batch)
+
+
+def _transform_filter(code: Emitter, matrix: Array, stacked: Array, out: Array) -> None:
+    """Multiply `stacked` [n, width, width] by `matrix` along its first axis."""
+    stacked, out = (x.view(matrix.shape[1], code.width**2) for x in (stacked, out))
+    emit_multiply(code, matrix, view_strips(stacked), out)
+
+
+def _multiply_cells(code: Emitter, x: Array, weight: Array, out: Array, *upcoming: Array) -> None:
+    """Apply a 1 x 1 filter to one position, while prefetching the `upcoming` activations."""
+    prefetcher = Prefetcher(code, upcoming, code.rows * code.columns.stop)
+    strips = view_strips(weight.view(code.width, code.width))
+    emit_multiply(code, on_board(x), strips, out, prefetchers=[prefetcher])
+
+
+@simd_intrinsic
+def write_stem_moments(code: Emitter, a: Arrays) -> None:
+    """Write the `moments` of the stem's output."""
+    with code.loop(a.raw.shape[1]) as at:
+        _emit_moments(code, a.raw[0][at], a.moments[0][at])
+
+
+@simd_intrinsic
+def _convolve(code: Emitter, layers: Arrays, work: Arrays, a: Arrays, k: Scalar) -> None:
+    x, active = _find_output(code, a, k), a.active.fix_width()[k]
+    raw, moments = (each.fix_width().shifted(1)[k] for each in (a.raw, a.moments))
+    inputs = x.first, x.second, active
+    for pointwise in code.branch(_is_pointwise(code, layers, k)):
+        if pointwise:
+            with code.loop(raw.shape[0]) as at:
+                x.write(at, active[at], relu=True)
+                upcoming = (each.shifted(1)[at] for each in (*inputs, raw))
+                _multiply_cells(code, active[at], layers.weight[k], raw[at], *upcoming)
+                _emit_moments(code, raw[at], moments[at])
+            continue
+        _transform_filter(code, work.to_points, layers.weight[k], work.weights)
+        for chunk in _loop_chunks(code, work, raw.shape[0]):
+            for i, at in chunk.loop_positions():
+                x.write(at, active[at], relu=True)
+                chunk.to_points(i, active[at])
+            chunk.multiply([raw[chunk.start], *(each[chunk.stop] for each in inputs)])
+            for i, at in chunk.loop_positions():
+                chunk.from_points(i, raw[at])
+                _emit_moments(code, raw[at], moments[at])
+
+
+@simd_intrinsic
+def _backpropagate_convolution(
+    code: Emitter, layers: Arrays, work: Arrays, a: Arrays, k: Scalar
+) -> None:
+    grad = _find_raw_grad(code, a, code.build.add(k, k.type(1)))
+    active, raw, out = a.active.fix_width()[k], a.raw.fix_width()[k], _find_grad(code, a, k)
+    inputs = grad.first, grad.second, active
+    raw_grad, active_grad = (work.scratch.fix_width()[i] for i in range(2))
+    weight, weight_grad = layers.mirrored[k], layers.mirrored_grad[k]
+
+    def finish(at: Scalar, *, accumulate: bool) -> None:
+        grads = [active_grad, out[at]] if accumulate else [active_grad]
+        _emit_relu_gradient(code, grads, active[at], raw[at], out[at], a.totals[at])
+
+    for pointwise in code.branch(_is_pointwise(code, layers, k)):
+        if pointwise:
+            weight_grad_rows = weight_grad.view(code.width, code.width)
+            with code.loop(raw.shape[0]) as at:
+                grad.write(at, raw_grad, relu=False)
+                upcoming = (each.shifted(1)[at] for each in (*inputs, raw, out))
+                _multiply_cells(code, raw_grad, weight, active_grad, *upcoming)
+                emit_outer_products(code, on_board(raw_grad), active[at], weight_grad_rows)
+                finish(at, accumulate=True)  # the other heads have written their gradient
+            continue
+        _transform_filter(code, work.to_points, weight, work.weights)
+        with code.loop(work.weight_grads.shape[0]) as point, code.loop(code.width) as row:
+            work.weight_grads[point][row].store_row(code.zero for _ in code.channels)
+        for chunk in _loop_chunks(code, work, raw.shape[0]):
+            for i, at in chunk.loop_positions():
+                grad.write(at, raw_grad, relu=False)
+                chunk.to_points(i, raw_grad)
+                chunk.to_points(i, active[at], inner=True)
+            outputs = raw[chunk.start], out[chunk.start]
+            chunk.multiply([*outputs, *(each[chunk.stop] for each in inputs)], gradients=True)
+            for i, at in chunk.loop_positions():
+                chunk.from_points(i, active_grad)
+                # A block's input also has a gradient from the residual connection.
+                for is_block_input in code.branch(_is_even(code, k)):
+                    finish(at, accumulate=is_block_input)
+        _transform_filter(code, work.to_taps, work.weight_grads, weight_grad)
+
+
+@kernel
+def convolve(tile: Tile, layers: Layers, work: Workspace, a: Activations, k: int) -> None:
+    """Write the `active` input of convolution k, and the `raw` output and its `moments`."""
+    _convolve(tile, layers, work, a, k)
 
 
 @kernel
 def backpropagate_convolution(
-    tile: Tile,
-    work: Workspace,
-    grad: Combination,
-    scratch: Floats,
-    mirrored: Floats,
-    mirrored_grad: Floats,
-    active: Floats,
-    raw: Floats,
-    out: Floats,
-    accumulate: bool,
-    totals: Floats,
+    tile: Tile, layers: Layers, work: Workspace, a: Activations, k: int
 ) -> None:
-    """Backpropagate through `convolve`, up to the input of its ReLU.
+    """Write convolution k's gradient, and the gradient and `totals` of batch norm k's output.
 
-    The input gradient is a convolution of `grad` with the mirrored filter. The gradient of that
-    filter reuses the transformed `grad`.
-
-    Args:
-        tile: The register tile.
-        work: Scratch buffers.
-        grad: The gradient of the convolution's output.
-        scratch: Activations for one chunk of `grad`.
-        mirrored: The weights of the mirrored filter.
-        mirrored_grad: [points, outputs, inputs], to which their gradient is added.
-        active: The convolution's input.
-        raw: The previous layer's raw output.
-        out: Receives the gradient of the ReLU's input.
-        accumulate: Whether `out` already holds a gradient of `active` from other layers.
-        totals: [B, 2, width], to which each position's sums of `out` and `out * raw` are added.
+    The input gradient is a convolution with the mirrored filter. The gradient of that filter reuses
+    the transformed output gradient. The filter's gradient must be 0 before the call.
     """
-    patches, at_points, cells = work.patches, work.at_points, active.shape[1] - 1
-    for start in range(0, len(active), len(work.cells)):
-        inputs = active[start : start + len(work.cells)]
-        raw_grad, active_grad = scratch[: len(inputs)], work.cells[: len(inputs)]
-        combine(tile, grad, start, -np.inf, raw_grad)
-        if len(mirrored) > 1:
-            transform_inner_cells(tile, patches, inputs, work.inner_at_points)
-            transform_inputs(tile, patches, raw_grad, at_points)
-            rows = len(inputs) * len(patches)
-            for point in range(len(mirrored)):
-                add_outer_products(
-                    tile,
-                    at_points[:rows, point + 1],
-                    work.inner_at_points[:, point],
-                    mirrored_grad[point],
-                )
-            finish_convolution(
-                tile, patches, at_points, mirrored, active_grad, work.zero_bias, -np.inf
-            )
-        else:
-            for i in range(len(inputs)):
-                add_outer_products(tile, raw_grad[i, :cells], inputs[i], mirrored_grad[0])
-                multiply(tile, raw_grad[i, :cells], mirrored[0], active_grad[i])
-        for i in range(len(inputs)):
-            at = start + i
-            target = out[at, :cells]
-            if accumulate:
-                _backpropagate_relu(
-                    tile, active_grad[i], inputs[i], raw[at], target, totals[at], target
-                )
-            else:
-                _backpropagate_relu(tile, active_grad[i], inputs[i], raw[at], target, totals[at])
+    _backpropagate_convolution(tile, layers, work, a, k)
 
 
-@kernel
-def pool(tile: Tile, x: Combination, active: Floats, pooled: Floats) -> None:
-    """Merge each position's relu(x) into the sums and maxima in `pooled` [B, 2, width].
-
-    `active` [cells, width] is a scratch buffer. `x` may have further channels.
-    """
-    for at in range(len(pooled)):
-        _combine(tile, x.first[at], x.second[at], x.factors[0], 0.0, active)
-        _pool(tile, active, pooled[at])
-
-
-@kernel
-def backpropagate_pool(
-    tile: Tile,
-    x: Combination,
-    active: Floats,
-    pooled: Floats,
-    grad: Floats,
-    out: Floats,
-    totals: Floats,
+@simd_intrinsic
+def backpropagate_cell_features(
+    code: Emitter, work: Arrays, a: Arrays, at: Scalar, planes: Array, by_cell: Array, out: Array
 ) -> None:
-    """Backpropagate through `pool`. See `backpropagate_convolution` for `out` and `totals`."""
-    for at in range(len(pooled)):
-        target = out[at, :-1, : active.shape[1]]
-        _combine(tile, x.first[at], x.second[at], x.factors[0], 0.0, active)
-        _unpool(tile, active, pooled[at], grad[at], target)
-        _backpropagate_relu(tile, target, active, x.first[at], target, totals[at])
+    """Write the stem's gradient for position `at` to `scratch[0]`, and by_cell.T @ it to `out`."""
+    grad, raw_grad = _find_raw_grad(code, a, at.type(0)), work.scratch.fix_width()[0]
+    grad.write(at, raw_grad, relu=False)
+    upcoming = [each.shifted(1)[at] for each in (grad.first, grad.second, by_cell, planes)]
+    # This product has few tiles, each of which covers all cells.
+    prefetcher = Prefetcher(code, upcoming, _STEM_PREFETCH_FLOATS)
+    strips = view_strips(on_board(raw_grad))
+    emit_multiply(code, by_cell[at].transpose(), strips, out, prefetchers=[prefetcher])
 
 
-@kernel
-def sum_positions(values: Floats, sums: Doubles) -> None:
-    """Sum `values` [B, 2, width] over the batch. float32 would lose a small variance."""
-    for row in range(2):
-        for channel in range(sums.shape[1]):
-            total = 0.0
-            for position in range(len(values)):
-                total += values[position, row, channel]
-            sums[row, channel] = total
+def _loop_values(
+    code: Emitter, x: Combination, at: Scalar, *upcoming: Array
+) -> Iterator[tuple[Scalar, list[Vector]]]:
+    """Emit a loop over one position's cells, and yield each with the ReLU of `x`, whose b is 0."""
+    scales, _, shifts = (x.factors[at][i].row() for i in range(3))
+    raw = on_board(x.first[at])
+    prefetcher = Prefetcher(
+        code, [each.shifted(1)[at] for each in (x.first, *upcoming)], code.width
+    )
+    with code.loop(raw.shape[0]) as cell:
+        prefetcher.step()
+        terms = zip(raw[cell].row(), scales, shifts, strict=True)
+        yield cell, [(value * a + c).clamp_min(code.zero) for value, a, c in terms]
 
 
-@kernel
-def normalize(norm: NormArrays, sums: Doubles, count: int, momentum: float, eps: float) -> None:
-    """Compute `statistics` and `factors` from the moments `sums` of `count` cells.
+@simd_intrinsic
+def pool(code: Emitter, a: Arrays, k: Scalar) -> None:
+    """Write the means and maxima of the ReLU of batch norm k's output to `pooled`."""
+    x = _find_output(code, a, k)
+    with code.loop(x.first.shape[0]) as at:
+        # 0 is a valid initial maximum after ReLU.
+        sums, maxima = ([Accumulator(code.zero) for _ in code.channels] for _ in range(2))
+        for _, values in _loop_values(code, x, at):
+            for value, total, maximum in zip(values, sums, maxima, strict=True):
+                total.add(value)
+                maximum.store(value.clamp_min(maximum.load()))
+        a.pooled[at].store_row(each.load() * cell_share(a) for each in sums)
+        a.pooled[at].shifted(code.width).store_row(each.load() for each in maxima)
 
-    If `count` is 0, the running statistics are used instead of being updated.
+
+@simd_intrinsic
+def backpropagate_pool(code: Emitter, a: Arrays, k: Scalar) -> None:
+    """Write the gradient and `totals` of batch norm k's output, from that of `pooled`.
+
+    That gradient is in `row_grads[1]`.
     """
-    for c in range(len(norm.weight)):
-        mean, variance = norm.running_mean[c], norm.running_var[c]
-        if count:
-            mean = sums[0, c] / count
-            variance = max(sums[1, c] / count - mean * mean, 0.0)
-            norm.running_mean[c] += momentum * (mean - norm.running_mean[c])
-            norm.running_var[c] += momentum * (variance * count / (count - 1) - norm.running_var[c])
-        inverse_std = 1 / math.sqrt(variance + eps)
-        scale = norm.weight[c] * inverse_std
-        norm.statistics[0, c] = mean
-        norm.statistics[1, c] = inverse_std
-        norm.factors[0, 0, c] = scale
-        norm.factors[0, 2, c] = norm.bias[c] - mean * scale
-
-
-@kernel
-def backpropagate_norm(norm: NormArrays, own: Doubles, sums: Doubles, count: int) -> None:
-    """Add the parameters' gradients and compute `grad_factors`.
-
-    `own` and `sums` are the sums of the output's gradient, and of its product with the raw input,
-    over this rank's cells and over all `count` cells. See `normalize` for a `count` of 0.
-    """
-    share = 1 / count if count else 0.0
-    for c in range(len(norm.weight)):
-        mean, inverse_std = norm.statistics[0, c], norm.statistics[1, c]
-        scale = norm.factors[0, 0, c]
-        norm.bias_grad[c] += own[0, c]
-        norm.weight_grad[c] += (own[1, c] - mean * own[0, c]) * inverse_std
-        slope = (mean * sums[0, c] - sums[1, c]) * share * scale * inverse_std * inverse_std
-        norm.grad_factors[0, 0, c] = scale
-        norm.grad_factors[0, 1, c] = slope
-        norm.grad_factors[0, 2, c] = -scale * sums[0, c] * share - slope * mean
+    grad = a.row_grads[1]
+    x, out = _find_output(code, a, k), _find_grad(code, a, k)
+    with code.loop(out.shape[0]) as at:
+        sums = _RowSums(code)
+        maxima = a.pooled[at].shifted(code.width).row()
+        sum_grads = [each * cell_share(a) for each in grad[at].row()]
+        maximum_grads = [Accumulator(each) for each in grad[at].shifted(code.width).row()]
+        for cell, values in _loop_values(code, x, at, out):
+            results = list[Vector]()
+            terms = zip(values, maxima, sum_grads, maximum_grads, strict=True)
+            for value, maximum, sum_grad, maximum_grad in terms:
+                # As in PyTorch, only the first of equal maxima receives the maximum's gradient.
+                before = maximum_grad.load()
+                maximum_grad.store(after := before.keep_where_less(value, maximum))
+                results.append((sum_grad + (before - after)).keep_where_less(code.zero, value))
+            out[at][cell].store_row(results)
+            sums.add(results, x.first[at][cell].row())
+        sums.store(a.totals[at])

@@ -6,9 +6,10 @@ of vectors become registers. LLVM splits vectors that are too wide for the CPU, 
 portable.
 """
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+import math
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, cast
 
 import llvmlite.ir
@@ -25,13 +26,20 @@ Floats = NDArray[np.float32]
 Integers = NDArray[np.int64]
 Scalar = Any
 """An integer or a float that is known only when the kernel runs."""
-Tile = tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...]]
+Tile = tuple[tuple[int, ...], ...]
 """A register tile shape: (rows, vectors per row, lanes per vector).
+
+An optional fourth size is the number of tiles across a network's channels. See `tile.fix_width`.
 
 Each size is encoded as a tuple's length, because numba knows tuple lengths at compile time.
 """
 
+CACHE_LINE_FLOATS = 16
+_INDEX = ir.IntType(64)
 _FLOAT_BYTES = 4
+_MAX_EXPONENT = 32.0
+_EXP_SQUARINGS = 6
+_EXP_DEGREE = 7
 _FMA_FLAGS = ("contract",)  # allow fused multiply-add
 
 
@@ -43,6 +51,7 @@ class Emitter:
     rows: int
     vectors: int
     lanes: int
+    strips: int = 0
 
     @property
     def vector_type(self) -> Any:
@@ -53,6 +62,17 @@ class Emitter:
     def columns(self) -> range:
         """The offsets of the vectors in a tile row. `stop` is the row's width."""
         return range(0, self.vectors * self.lanes, self.lanes)
+
+    @property
+    def width(self) -> int:
+        """The number of channels, which the tile must have fixed."""
+        assert self.strips, "expected a tile from `fix_width`"
+        return self.strips * self.columns.stop
+
+    @property
+    def channels(self) -> range:
+        """The offsets of the vectors in a row of `width` channels."""
+        return range(0, self.width, self.lanes)
 
     @property
     def zero(self) -> "Vector":
@@ -67,6 +87,27 @@ class Emitter:
         order = ir.VectorType(lane, self.lanes)([0] * self.lanes)
         return Vector(self.build, self.build.shuffle_vector(first, first, order))
 
+    def constant(self, number: float) -> "Vector":
+        """Return a vector with a compile-time constant in every lane."""
+        return Vector(self.build, self.vector_type([number] * self.lanes))
+
+    def minimum(self, first: Scalar, second: Scalar) -> Scalar:
+        """Return the smaller of two integers."""
+        second = _to_index(second)
+        return self.build.select(self.build.icmp_signed("<", first, second), first, second)
+
+    def maximum(self, first: Scalar, second: Scalar) -> Scalar:
+        """Return the larger of two integers."""
+        second = _to_index(second)
+        return self.build.select(self.build.icmp_signed(">", first, second), first, second)
+
+    def branch(self, condition: Scalar) -> Iterator[bool]:
+        """Yield True and False. The code emitted for each runs if `condition` has that value."""
+        with self.build.if_else(condition) as blocks:
+            for outcome, block in zip((True, False), blocks, strict=True):
+                with block:
+                    yield outcome
+
     def switch(self, number: Scalar, cases: Iterable[int]) -> Iterator[int]:
         """Yield each case. The code emitted for a case runs only if `number` equals it."""
         for case in cases:
@@ -79,14 +120,20 @@ class Emitter:
 
         The last chunk overlaps the previous one to stay in bounds, so `length` must be >= `step`.
         """
-        build, index = self.build, length.type
-        last = build.sub(length, index(step))
-        with cgutils.for_range_slice(build, index(0), length, index(step)) as (start, _):
-            yield (
-                build.select(build.icmp_signed(">", start, last), last, start)
-                if step > 1
-                else start
-            )
+        last = self.build.sub(_to_index(length), _INDEX(step))
+        with self.count(length, step) as start:
+            yield self.minimum(start, last) if step > 1 else start
+
+    @contextmanager
+    def count(self, stop: Scalar, step: Scalar) -> Generator[Scalar]:
+        """Emit a runtime loop over `range(0, stop, step)`."""
+        limits = _INDEX(0), _to_index(stop), _to_index(step)
+        with cgutils.for_range_slice(self.build, *limits) as (start, _):
+            yield start
+
+
+def _to_index(number: Scalar) -> Scalar:
+    return _INDEX(number) if isinstance(number, int) else number
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,10 +154,33 @@ class Vector:
         factor = other.value if isinstance(other, Vector) else kind([other] * kind.count)
         return Vector(self.build, self.build.fmul(self.value, factor, flags=_FMA_FLAGS))
 
+    def __truediv__(self, other: "Vector") -> "Vector":
+        return Vector(self.build, self.build.fdiv(self.value, other.value))
+
     def clamp_min(self, floor: "Vector") -> "Vector":
         """Clamp each lane to at least `floor`, preserving NaNs."""
         below = self.build.fcmp_ordered("<", self.value, floor.value)
         return Vector(self.build, self.build.select(below, floor.value, self.value))
+
+    def exp(self) -> "Vector":
+        """Return the exponential within a relative 1e-5, after clamping to [-32, 32]."""
+
+        def constant(number: float) -> Vector:
+            return Vector(self.build, self.value.type([number] * self.value.type.count))
+
+        floor = constant(-_MAX_EXPONENT)
+        small = (self.clamp_min(floor) * -1.0).clamp_min(floor) * -(0.5**_EXP_SQUARINGS)
+        result = constant(1 / math.factorial(_EXP_DEGREE))
+        for power in reversed(range(_EXP_DEGREE)):
+            result = result * small + constant(1 / math.factorial(power))
+        for _ in range(_EXP_SQUARINGS):
+            result *= result
+        return result
+
+    def find_differences(self, other: "Vector") -> Scalar:
+        """Return an integer with a bit for each lane, which is set unless the lanes are equal."""
+        differs = self.build.fcmp_unordered("!=", self.value, other.value)
+        return self.build.bitcast(differs, ir.IntType(differs.type.count))
 
     def keep_where_less(self, left: "Vector", right: "Vector") -> "Vector":
         """Keep the lanes where `left < right`, and set the others to 0."""
@@ -127,7 +197,11 @@ class Accumulator:
 
     def add(self, more: Vector) -> None:
         """Add a vector to the sum."""
-        self._build.store((self.load() + more).value, self._variable)
+        self.store(self.load() + more)
+
+    def store(self, vector: Vector) -> None:
+        """Replace the sum."""
+        self._build.store(vector.value, self._variable)
 
     def load(self) -> Vector:
         """Return the current sum."""
@@ -149,9 +223,38 @@ class Array:
     def shifted(self, index: Scalar) -> "Array":
         """Return a view that starts at `index` on the first axis. `shape` is not adjusted."""
         build = self.code.build
-        index = ir.IntType(64)(index) if isinstance(index, int) else index
-        pointer = build.gep(self.pointer, [build.mul(index, self.strides[0])], inbounds=True)
-        return Array(self.code, pointer, self.shape, self.strides)
+        offset = build.mul(_to_index(index), self.strides[0])
+        return replace(self, pointer=build.gep(self.pointer, [offset]))
+
+    def limit(self, length: Scalar) -> "Array":
+        """Return a view whose first axis has the given length."""
+        return replace(self, shape=[_to_index(length), *self.shape[1:]])
+
+    def view(self, *shape: Scalar) -> "Array":
+        """View contiguous memory in another shape. Constant sizes make addressing cheaper."""
+        sizes = [_to_index(size) for size in shape]
+        strides = [_INDEX(1)]
+        for size in reversed(sizes[1:]):
+            strides.insert(0, self.code.build.mul(size, strides[0]))
+        return Array(self.code, self.pointer, sizes, strides)
+
+    def fix_width(self) -> "Array":
+        """View a contiguous array whose last axis has the emitter's `width`."""
+        return self.view(*self.shape[:-1], self.code.width)
+
+    def transpose(self) -> "Array":
+        """Swap the first two axes."""
+        shape, strides = ([axes[1], axes[0], *axes[2:]] for axes in (self.shape, self.strides))
+        return Array(self.code, self.pointer, shape, strides)
+
+    def row(self) -> list[Vector]:
+        """Load the emitter's `width` channels."""
+        return [self[channel].vector() for channel in self.code.channels]
+
+    def store_row(self, vectors: Iterable[Vector]) -> None:
+        """Store the emitter's `width` channels."""
+        for channel, vector in zip(self.code.channels, vectors, strict=True):
+            self[channel].store(vector)
 
     def scalar(self) -> Scalar:
         """Load the first element."""
@@ -178,6 +281,33 @@ class Array:
         return self.code.build.bitcast(self.pointer, self.code.vector_type.as_pointer())
 
 
+class Prefetcher:
+    """Requests consecutive cache lines of several arrays, a few at a time, for the L2 cache.
+
+    Stepping it inside an arithmetic loop hides the memory latency of the next pass. It may run
+    past the end of an array, because a prefetch never faults.
+    """
+
+    def __init__(self, code: Emitter, arrays: Sequence[Array], floats_per_step: int) -> None:
+        self._build = code.build
+        self._lines = -(-floats_per_step // CACHE_LINE_FLOATS)
+        self._arrays = [array.view(0, CACHE_LINE_FLOATS) for array in arrays]
+        self._done = cgutils.alloca_once_value(code.build, _INDEX(0))
+
+    def step(self) -> None:
+        """Request the next lines of each array."""
+        build, flag, address = self._build, ir.IntType(32), ir.IntType(8).as_pointer()
+        kind = ir.FunctionType(ir.VoidType(), [address, flag, flag, flag])
+        prefetch = cgutils.get_or_insert_function(build.module, kind, "llvm.prefetch.p0")
+        read_data_into_l2 = flag(0), flag(2), flag(1)
+        done = build.load(self._done)
+        for array in self._arrays:
+            for line in range(self._lines):
+                pointer = build.bitcast(array.shifted(done)[line].pointer, address)
+                build.call(prefetch, [pointer, *read_data_into_l2])
+        build.store(build.add(done, _INDEX(self._lines)), self._done)
+
+
 def simd_intrinsic(write: Callable[..., None]) -> Callable[..., None]:
     """Wrap `write(emitter, *args)` as an intrinsic that kernels call as `write(tile, *args)`."""
 
@@ -194,13 +324,19 @@ def simd_intrinsic(write: Callable[..., None]) -> Callable[..., None]:
 
 
 def _wrap_argument(context: Any, code: Emitter, kind: Any, value: Any) -> Array | Scalar:
+    if hasattr(kind, "layout") and hasattr(kind, "fields"):  # a NamedTuple: see `by_address`
+        fields = (
+            (field, context.get_getattr(kind, name)(context, code.build, kind, value, name))
+            for name, field in zip(kind.names, kind.fields, strict=True)
+        )
+        return kind.kind(*(_wrap_argument(context, code, *field) for field in fields))
     if not hasattr(kind, "ndim"):
         return value
-    array, index = context.make_array(kind)(context, code.build, value), ir.IntType(64)
+    array = context.make_array(kind)(context, code.build, value)
     shape, strides = (
         cgutils.unpack_tuple(code.build, field) for field in (array.shape, array.strides)
     )
     element_strides = [
-        code.build.udiv(each, index(kind.dtype.bitwidth // 8)) for each in strides[:-1]
+        code.build.udiv(each, _INDEX(kind.dtype.bitwidth // 8)) for each in strides[:-1]
     ]
-    return Array(code, array.data, shape, [*element_strides, index(1)])
+    return Array(code, array.data, shape, [*element_strides, _INDEX(1)])

@@ -33,6 +33,8 @@ The points are 0 (if the side is even), then each magnitude with both signs, the
 """
 POINTS = max(_MAGNITUDES) ** 2
 """The maximum number of interpolation points."""
+CHUNK_PATCHES = 24
+"""Patches that are convolved together. They fill tiles of 4, 6 or 8 rows and fit the L2 cache."""
 _UNUSED = -1
 _Transform = Callable[[Sequence[Vector]], list[Vector]]
 
@@ -151,10 +153,11 @@ def _transform_line(
             target[channel].store(value)
 
 
-def _emit_to_points(code: Emitter, x: Array, patch: Array, values: Array, margin: int) -> None:
+def emit_to_points(code: Emitter, x: Array, patch: Array, values: Array, margin: int) -> None:
     """Transform one patch of `x` [cells + 1, channels] into `values` [points, channels].
 
-    `margin` is 0 to transform the whole patch, or 1 to transform its inner cells.
+    `margin` is 0 to transform the whole patch, or 1 to apply the transposed output transform,
+    which weight gradients need, to its inner cells.
     """
     build, index, width = code.build, patch.shape[0].type, x.shape[1]
     transform = _transform_inner_1d if margin else _transform_input_1d
@@ -173,20 +176,22 @@ def _emit_to_points(code: Emitter, x: Array, patch: Array, values: Array, margin
 
 @simd_intrinsic
 def _transform_input_patch(code: Emitter, x: Array, patch: Array, values: Array) -> None:
-    _emit_to_points(code, x, patch, values, margin=0)
+    emit_to_points(code, x, patch, values, margin=0)
 
 
-@simd_intrinsic
-def _transform_inner_patch(code: Emitter, x: Array, patch: Array, values: Array) -> None:
-    _emit_to_points(code, x, patch, values, margin=1)
-
-
-@simd_intrinsic
-def _transform_output_patch(
-    code: Emitter, values: Array, patch: Array, out: Array, bias: Array, floor: Scalar
+def emit_from_points(
+    code: Emitter,
+    values: Array,
+    patch: Array,
+    out: Array,
+    bias: Array | None = None,
+    floor: Scalar | None = None,
 ) -> None:
-    """Transform `values` [points, channels], overwriting them, into one patch of `out`."""
-    index, width, lower = patch.shape[0].type, out.shape[1], code.broadcast(floor)
+    """Transform `values` [points, channels], overwriting them, into one patch of `out`.
+
+    The off-board cell of `out` becomes undefined.
+    """
+    index, width = patch.shape[0].type, out.shape[1]
     for side in code.switch(patch.shape[0], _MAGNITUDES):
         with code.loop(index(side)) as column:
             line = [values.shifted(column)[side * i] for i in range(side)]
@@ -195,10 +200,15 @@ def _transform_output_patch(
             cells = [out[patch.shifted(1)[row][column].scalar()] for column in range(1, side - 1)]
             points = values.shifted(code.build.mul(row, index(side)))
             with code.loop(width, code.lanes) as channel:
-                offset = bias[channel].vector()
                 results = _transform_output_1d([points[i][channel].vector() for i in range(side)])
+                if bias is not None:
+                    offset, lower = bias[channel].vector(), code.broadcast(floor)
+                    results = [(result + offset).clamp_min(lower) for result in results]
                 for cell, result in zip(cells, results, strict=True):
-                    cell[channel].store((result + offset).clamp_min(lower))
+                    cell[channel].store(result)
+
+
+_transform_output_patch = simd_intrinsic(emit_from_points)
 
 
 @kernel
@@ -208,15 +218,6 @@ def transform_inputs(tile: Tile, patches: Integers, x: Floats, values: Floats) -
     for position in range(len(x)):
         for i in range(count):
             _transform_input_patch(tile, x[position], patches[i], values[position * count + i, 1:])
-
-
-@kernel
-def transform_inner_cells(tile: Tile, patches: Integers, x: Floats, values: Floats) -> None:
-    """Apply the transposed output transform, which weight gradients need, to all patches of `x`."""
-    count = len(patches)
-    for position in range(len(x)):
-        for i in range(count):
-            _transform_inner_patch(tile, x[position], patches[i], values[position * count + i])
 
 
 @kernel
@@ -266,10 +267,7 @@ def convolve_patches(
 
 
 def choose_chunk_size(patches: Integers, tile: Tile) -> int:
-    """Return the number of positions to convolve together, so that they share each weight load.
-
-    About 24 patches fill whole tiles of 4, 6 or 8 rows and fit in the L2 cache.
-    """
-    fewest = max(1, round(24 / len(patches)))
+    """Return the number of positions to convolve together, so that they share each weight load."""
+    fewest = max(1, round(CHUNK_PATCHES / len(patches)))
     rows = len(tile[0])
     return min((fewest, fewest + 1), key=lambda n: -n * len(patches) % rows / n)

@@ -52,6 +52,7 @@ from ringrift.train.games.player import baseline
 from ringrift.train.network import initial_network
 from ringrift.train.network.bitboards import is_wide
 from ringrift.train.network.features import compute_features, new_lookahead_scratch
+from ringrift.train.network.flat_state import flatten_state
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork
 from ringrift.train.network.fused_training import FusedTraining
@@ -247,7 +248,10 @@ def _compile_gradients(t: Tables) -> None:
         eliminations=torch.zeros(1, t.players),
     )
     network = initial_network(_CONFIG, 0, "scout", owner=True)
-    compute_fused_losses(FusedTraining(network), batch, np.array(WEIGHTS))
+    state = flatten_state(network)
+    fused = FusedTraining(network, state)
+    compute_fused_losses(fused, batch, np.array(WEIGHTS))
+    fused.backward(torch.zeros_like(state.parameters))
 
 
 class _SearchArguments:

@@ -9,35 +9,12 @@ from collections.abc import Sequence
 
 import numpy as np
 import torch
-from torch import Tensor, nn
+from torch import Tensor
+
+from ringrift.train.network.flat_state import split_like
 
 _BETAS = 0.9, 0.999  # PyTorch's defaults
 _CLIP_EPSILON = 1e-6  # as in `nn.utils.clip_grad_norm_`
-
-
-def flatten_state(module: nn.Module) -> list[Tensor]:
-    """Move a module's parameters, float buffers and counters into three flat tensors."""
-    saved = module.state_dict().keys()
-    buffers = [buffer for name, buffer in module.named_buffers() if name in saved]
-    floats = [buffer for buffer in buffers if buffer.is_floating_point()]
-    counters = [buffer for buffer in buffers if not buffer.is_floating_point()]
-    return [_flatten(group) for group in (list(module.parameters()), floats, counters)]
-
-
-def _flatten(tensors: Sequence[Tensor]) -> Tensor:
-    flat = torch.empty(sum(tensor.numel() for tensor in tensors), dtype=tensors[0].dtype)
-    for tensor, view in zip(tensors, _split_like(flat, tensors), strict=True):
-        tensor.data = view.copy_(tensor.detach())
-    return flat
-
-
-def _split_like(flat: Tensor, tensors: Sequence[Tensor]) -> list[Tensor]:
-    """Return consecutive views of `flat` with the shapes and memory formats of `tensors`."""
-    parts = torch.split(flat, [tensor.numel() for tensor in tensors])
-    return [
-        part.as_strided(tensor.shape, tensor.stride())
-        for part, tensor in zip(parts, tensors, strict=True)
-    ]
 
 
 class FlatAdamW:
@@ -55,7 +32,7 @@ class FlatAdamW:
         self._eps = eps
         self._weight_decay = weight_decay
         self.grad = torch.zeros_like(flat)
-        for parameter, view in zip(parameters, _split_like(self.grad, parameters), strict=True):
+        for parameter, view in zip(parameters, split_like(self.grad, parameters), strict=True):
             parameter.grad = view
         self._grad = self.grad.numpy()
         self._moments = np.zeros((2, len(flat)), np.float32)
@@ -91,7 +68,7 @@ class FlatAdamW:
         return True
 
     def _bind_state(self) -> None:
-        firsts, seconds = (_split_like(torch.as_tensor(m), self._parameters) for m in self._moments)
+        firsts, seconds = (split_like(torch.as_tensor(m), self._parameters) for m in self._moments)
         for parameter, first, second in zip(self._parameters, firsts, seconds, strict=True):
             if (given := self.state.get(parameter)) is not None:
                 first.copy_(given["exp_avg"])

@@ -26,9 +26,10 @@ from torch.optim.swa_utils import get_ema_multi_avg_fn
 from ringrift.train.base.cuda import upload
 from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network, Outputs
+from ringrift.train.network.flat_state import flatten_state
 from ringrift.train.network.fused_training import FusedTraining, can_fuse_training
 from ringrift.train.training.distributed import ProcessGroup, synchronize_batch_norms
-from ringrift.train.training.flat_optimizer import FlatAdamW, flatten_state
+from ringrift.train.training.flat_optimizer import FlatAdamW
 from ringrift.train.training.fused_losses import compute_fused_losses
 
 _LOSS_WEIGHTS = {
@@ -200,9 +201,12 @@ class Learner:
         self.optimiser: torch.optim.Optimizer | FlatAdamW
         if precision == "float32" and can_fuse_training(self.network, team.device):
             averaged, raw = flatten_state(self.average), flatten_state(self.network)
-            self.optimiser = FlatAdamW(self._parameters, raw[0], _ADAM_EPSILON, _WEIGHT_DECAY)
-            self._fused = FusedTraining(self.network, team.all_reduce if team.size > 1 else None)
-            self._fused_average = FusedTraining(self.average)
+            self.optimiser = FlatAdamW(
+                self._parameters, raw.parameters, _ADAM_EPSILON, _WEIGHT_DECAY
+            )
+            all_reduce = team.all_reduce if team.size > 1 else None
+            self._fused = FusedTraining(self.network, raw, all_reduce)
+            self._fused_average = FusedTraining(self.average, averaged)
         else:
             averaged, raw = map(_parameters_and_buffers, (self.average, self.network))
             self.optimiser = torch.optim.AdamW(
@@ -263,7 +267,9 @@ class Learner:
         factors = np.array(WEIGHTS) / np.maximum(counts, 1)
         sums = np.zeros_like(counts)
         for batch in batches:
-            sums += compute_fused_losses(fused, batch, factors if learning else None)
+            sums += compute_fused_losses(fused, batch, factors)
+            if learning:
+                fused.backward(self.optimiser.grad)
         self._all_reduce(sums)
         if learning:
             self.team.all_reduce([self.optimiser.grad])
@@ -309,7 +315,8 @@ class Learner:
         if self._fused is not None and self._fused_average is not None:
             self._fused.release_buffers()
             counts = np.array(_count_targets(batch)) * _list_present_heads(self.average)
-            return np.stack([compute_fused_losses(self._fused_average, batch), counts])
+            sums = compute_fused_losses(self._fused_average, batch, np.zeros(len(TERMS)))
+            return np.stack([sums, counts])
         with torch.inference_mode(), self._autocast():
             sums, present = loss_sums(_predict_targets(self.average, batch), batch, selected=True)
         counts = upload(loss_counts(batch), present.device) * present
@@ -354,10 +361,17 @@ class Learner:
 
     def _update_average(self, rows: int) -> None:
         half_life = min(AVERAGE_HALF_LIFE_ROWS, EARLY_HALF_LIFE_FRACTION * self.rows)
+        decay = 0.5 ** (rows / half_life)
         pairs = self._averaged_pairs
+        if self._fused is not None:  # NumPy has less overhead for these three flat tensors
+            *moving, (counters, raw_counters) = ((a.numpy(), b.numpy()) for a, b in pairs)
+            for mean, raw in moving:
+                mean += (1 - decay) * (raw - mean)
+            counters[...] = raw_counters
+            return
         moving = [pair for pair in pairs if pair[0].is_floating_point()]
         means, raw = map(list, zip(*moving, strict=True))
-        get_ema_multi_avg_fn(0.5 ** (rows / half_life))(means, raw, 0)
+        get_ema_multi_avg_fn(decay)(means, raw, 0)
         for mean, tensor in pairs:
             if not mean.is_floating_point():
                 mean.copy_(tensor)
