@@ -7,6 +7,8 @@ import select
 import stat
 from pathlib import Path
 
+from ringrift.base.format import format_limit
+
 KIB = 1 << 10
 MIB = 1 << 20
 GIB = 1 << 30
@@ -75,15 +77,7 @@ def read_bounded(path: Path, max_bytes: int, *, pipes: bool = False) -> bytes:
 
 def too_large_error(max_bytes: int, path: Path | None = None) -> UnsuitableFileError:
     """Return the error for a file that exceeds `max_bytes`."""
-    return UnsuitableFileError(f"file is too large; the limit is {format_size(max_bytes)}", path)
-
-
-def format_size(size: int) -> str:
-    """Format a number of bytes in the largest binary unit that fits."""
-    for unit, name in ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
-        if size >= unit:
-            return f"{size / unit:.4g} {name}"
-    return f"{size} bytes"
+    return UnsuitableFileError(f"file is too large; the limit is {format_limit(max_bytes)}", path)
 
 
 def _wait_for_writer(pipe: io.BufferedReader, path: Path) -> None:

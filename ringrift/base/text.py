@@ -15,7 +15,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final, TextIO, cast
 
-from ringrift.bounded import MIB, UnsuitableFileError, format_size, open_bounded, too_large_error
+from ringrift.base.format import format_limit
+from ringrift.bounded import MIB, UnsuitableFileError, open_bounded, too_large_error
 
 MAX_RECORD_BYTES = 16 * MIB
 """Maximum size of a line or record. A long game on the largest board takes less than 1 MiB."""
@@ -76,7 +77,7 @@ def bounded_lines(text: TextIO) -> Iterator[str]:
     """Yield the lines of `text`. Raises UnsuitableFileError if a line is too long."""
     while line := text.readline(MAX_RECORD_BYTES + 1):
         if len(line) > MAX_RECORD_BYTES:
-            raise UnsuitableFileError(f"a line is longer than {format_size(MAX_RECORD_BYTES)}")
+            raise UnsuitableFileError(f"a line is longer than {format_limit(MAX_RECORD_BYTES)}")
         yield line
 
 

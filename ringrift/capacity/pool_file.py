@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
+from ringrift.base.format import parse_duration
 from ringrift.base.text import read_text
 from ringrift.base.toml import TomlError, parse_toml
 from ringrift.bounded import KIB
@@ -14,7 +15,6 @@ from ringrift.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
 from ringrift.wire.decoding import convert
 
 MAX_FILE_BYTES: Final = 64 * KIB
-UNIT_SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 DURATION_LIMITS: Final = {
     "max_duration": ("10m", "30d"),
     "join_timeout": ("1m", "1d"),
@@ -93,18 +93,11 @@ def parse_pool(table: dict[str, Any]) -> Pool:
 
 def _parse_duration(field: str, value: object) -> int:
     minimum, maximum = DURATION_LIMITS[field]
-    seconds = _to_seconds(value) if isinstance(value, str) else -1
-    if not _to_seconds(minimum) <= seconds <= _to_seconds(maximum):
-        raise PoolError(
-            f'{field}: invalid duration {value!r}: expected "{minimum}" to "{maximum}", as a whole '
-            "number followed by s, m, h or d"
-        )
-    return seconds
-
-
-def _to_seconds(text: str) -> int:
-    match = re.fullmatch(r" *([0-9]{1,8}) *([smhd]) *", text.lower())
-    return int(match[1]) * UNIT_SECONDS[match[2]] if match else -1
+    try:
+        text = value if isinstance(value, str) else ""
+        return parse_duration(text, minimum=minimum, maximum=maximum)
+    except ValueError as error:
+        raise PoolError(f"{field}: invalid duration {value!r}: {error}") from error
 
 
 def _describe_error(message: str) -> str:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, BinaryIO
 
 from cyclopts import Parameter
 
+from ringrift.base.format import format_size
 from ringrift.base.writing import PRIVATE, atomic_write
 from ringrift.cli.target import (
     LOCAL_NODE,
@@ -41,7 +42,6 @@ def debug(
     target: Target = LOCAL_NODE,
 ) -> None:
     """Write a support archive, and report anything that could not be collected."""
-    from ringrift.bounded import format_size
     from ringrift.cli.support_archive import SupportArchive
     from ringrift.cli.support_sources import collect_all
 

@@ -13,6 +13,7 @@ import httpx
 import msgspec
 from cyclopts import Parameter
 
+from ringrift.base.format import plural
 from ringrift.capacity.api_keys import KEY_VARIABLES, ApiKeyError
 from ringrift.capacity.cluster import ClusterConnection, read_current_status
 from ringrift.capacity.provider_checks import Comparison, Match, compare, find_tailscale_problems
@@ -129,7 +130,7 @@ def _check(
     for client in clients:
         try:
             instances = listed[client.provider] = client.list_instances()
-            summaries[client.provider] = f"{len(instances)} instance{'s' * (len(instances) != 1)}"
+            summaries[client.provider] = plural(len(instances), "instance")
         except ProviderError as error:
             errors[client.provider], summaries[client.provider] = str(error), "unreachable"
     with closing(ClusterConnection(lambda: connect(target))) as cluster:

@@ -13,6 +13,7 @@ import httpx
 import msgspec
 from cyclopts import Parameter
 
+from ringrift.base.format import format_duration, plural
 from ringrift.capacity.api_keys import ApiKeyError, read_api_key
 from ringrift.capacity.autoscaler import Action, Autoscaler, Round
 from ringrift.capacity.backend import Backend
@@ -230,7 +231,7 @@ def _describe_state(launch: Launch) -> str | None:
 
 def _format_size(pool: Pool, ledger: Ledger) -> str:
     count = sum(launch.condition != "ended" for launch in ledger.launches)
-    return f"Pool {pool.name}: {count} instance{'s' * (count != 1)}, target {pool.target}"
+    return f"Pool {pool.name}: {plural(count, 'instance')}, target {pool.target}"
 
 
 def _format_totals(pool: Pool, ledger: Ledger) -> str:
@@ -251,7 +252,7 @@ def _format_workers(ledger: Ledger) -> list[str]:
             launch.provider or "unknown",
             launch.instance_id or "unknown",
             "unknown" if launch.price is None else f"{launch.price:.2f}",
-            f"{_format_duration(launch.billed_s)} of {_format_duration(launch.duration_s)}",
+            f"{format_duration(launch.billed_s)} of {format_duration(launch.duration_s)}",
             launch.condition + retiring,
         ]
 
@@ -259,14 +260,9 @@ def _format_workers(ledger: Ledger) -> list[str]:
     return format_table(header, map(format_row, ledger.launches), right={"$/HOUR"})
 
 
-def _format_duration(seconds: float) -> str:
-    hours, minutes = divmod(int(seconds) // 60, 60)
-    return f"{hours}h{minutes:02}m" if hours else f"{minutes}m"
-
-
 def _format_action(action: Action, *, is_dry_run: bool) -> str:
     if action.duration_s is not None:
-        subject = f"{action.name or 'a worker'} for at most {_format_duration(action.duration_s)}"
+        subject = f"{action.name or 'a worker'} for at most {format_duration(action.duration_s)}"
     else:
         subject = f"{action.name} ({REASONS[action.reason or 'ended']})"
     if action.error is not None:

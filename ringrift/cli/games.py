@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
+from ringrift.base.format import format_size, plural
 from ringrift.cli.export_file import Force
 from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
 from ringrift.cli.submit import (
@@ -125,7 +126,6 @@ def export(
     Works through any node, which fetches the files if needed. Requires the node's Unix socket or
     the operator role. If the local node is a stopped voter, reads its data directory.
     """
-    from ringrift.bounded import format_size
     from ringrift.cli.game_exporter import check_export_path, export_games
 
     check_export_path(out, force=force)
@@ -137,8 +137,8 @@ def export(
         print_json(result)
         return
     skipped = f" Skipped {result.skipped:,} unavailable games." if result.skipped else ""
-    noun = "game" if result.games == 1 else "games"
-    print(f"Exported {result.games:,} {noun} to {out} ({format_size(result.bytes)}).{skipped}")
+    games = plural(result.games, "game")
+    print(f"Exported {games} to {out} ({format_size(result.bytes)}).{skipped}")
 
 
 @Parameter(name="*")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from msgspec import UNSET
 
+from ringrift.base.format import format_size
 from ringrift.client import Client, ClientError, RefusedError
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.deduplication import Deduplicator, ShardContents, UnverifiableError
@@ -228,8 +229,9 @@ class Importer:
         free = shutil.disk_usage(self.store.directory).free
         if free - size < self._floor_bytes:
             raise NotImportedError(
-                f"The node's disk has {free / 1e9:.1f} GB free and must keep "
-                f"{self._floor_bytes / 1e9:.1f} GB free. Free some space and import it again.",
+                f"The node's disk has {format_size(free, precise=True)} free and must keep "
+                f"{format_size(self._floor_bytes, precise=True)} free. "
+                "Free some space and import it again.",
                 RETRYABLE,
             )
 

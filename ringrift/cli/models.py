@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift import builtin
+from ringrift.base.format import format_size
 from ringrift.cli.export_file import Force, create_output_file
 from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
 from ringrift.cli.model_transfer import transfer
@@ -142,7 +143,6 @@ def export(
     """
     import msgspec
 
-    from ringrift.bounded import format_size
     from ringrift.registry import parse_reference
     from ringrift.registry.evidence import obtain_certificate
     from ringrift.registry.lineage import build_export_metadata
@@ -183,7 +183,6 @@ app.command(verify)
 
 
 def _export_builtin(model: "ModelFile", out: Path | None, *, force: bool, as_json: bool) -> None:
-    from ringrift.bounded import format_size
 
     path = _choose_output_path(out, f"{model.config}-{builtin.NAME}")
     with create_output_file(path, force=force) as file:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 from rich.cells import cell_len
 
+from ringrift.base.format import plural
 from ringrift.cli.game_stats import format_game_stats
 from ringrift.cli.status_summary import (
     Topic,
@@ -130,7 +131,7 @@ def _split_table(noun: str, table: Block, total: int) -> _Section:
 
 def _format_omissions(sections: Sequence[_Section], columns: int) -> Block:
     omitted = [
-        text.plural(section.total - section.shown, section.noun)
+        plural(section.total - section.shown, section.noun)
         for section in sections
         if section.total > section.shown
     ]
@@ -163,7 +164,7 @@ def _fit_problem(problem: ProblemView, columns: int, fix_lines: int) -> Block:
             fix = _wrap_fix(problem, columns)
         else:
             fix = _wrap_fix(replace(problem, fix=problem.fix[:steps], cure=""), columns)
-            omitted = text.plural(len(problem.fix) - steps, "more step" if steps else "step")
+            omitted = plural(len(problem.fix) - steps, "more step" if steps else "step")
             fix.append(f"… {omitted} in `ringrift health`")
         if count_screen_lines((FIX_INDENT + line for line in fix), columns) <= fix_lines:
             break
@@ -208,7 +209,7 @@ def _format_next_training(config: ConfigView) -> str:
     if config.waits_for is not None:
         return f"waits for {config.waits_for}"
     if config.fine_tuning_games_due is not None:
-        return f"waits for {text.plural(config.fine_tuning_games_due, 'game')}"
+        return f"waits for {plural(config.fine_tuning_games_due, 'game')}"
     if config.new_rows is None or not config.rows_due:
         return text.UNKNOWN
     if config.new_rows >= config.rows_due:

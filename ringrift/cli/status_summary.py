@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from ringrift.base.format import plural
 from ringrift.tui import text
 from ringrift.tui.fleet import describe_cost, describe_upgrade, get_upgrade_label
 from ringrift.tui.summary import summarize_health
@@ -54,9 +55,9 @@ def list_node_conditions(node: NodeView) -> list[str]:
     if node.quarantined:
         conditions.append("quarantined")
     if node.sick_loops:
-        conditions.append(text.plural(len(node.sick_loops), "failing loop"))
+        conditions.append(plural(len(node.sick_loops), "failing loop"))
     if node.circuits:
-        conditions.append(text.plural(len(node.circuits), "open circuit breaker"))
+        conditions.append(plural(len(node.circuits), "open circuit breaker"))
     if node.memory_pressure_tier not in CALM_MEMORY_TIERS:
         conditions.append("low on memory")
     if node.mode != "active":
@@ -111,7 +112,7 @@ def _describe_throughput(status: StatusView) -> Iterator[str]:
         speeds = [config.games_per_s for config in status.configs if config.games_per_s is not None]
         speed = sum(speeds) if speeds else None
     yield "speed not measured yet" if speed is None else text.rate(speed, " games")
-    yield f"{text.plural(sum(config.games for config in status.configs), 'game')} in total"
+    yield f"{plural(sum(config.games for config in status.configs), 'game')} in total"
 
 
 def _describe_queue(status: StatusView) -> Iterator[str]:
@@ -150,14 +151,14 @@ def _describe_internals(status: StatusView) -> Iterator[str]:
     elif status.healthy is False:
         yield status.reason
     if tripped := sum(circuit.state != "closed" for circuit in status.circuits or ()):
-        yield text.plural(tripped, "open circuit breaker")
+        yield plural(tripped, "open circuit breaker")
     if replicas := status.replicas:
         if replicas.unavailable:
-            yield f"{text.plural(replicas.unavailable, 'file')} unavailable"
+            yield f"{plural(replicas.unavailable, 'file')} unavailable"
         elif replicas.under_replicated:
-            yield f"{text.plural(replicas.under_replicated, 'file')} under-replicated"
+            yield f"{plural(replicas.under_replicated, 'file')} under-replicated"
         elif replicas.fewest is not None:
-            yield f"at least {text.plural(replicas.fewest, 'replica')} per file"
+            yield f"at least {plural(replicas.fewest, 'replica')} per file"
     healthy = sum(loop.healthy is True for loop in status.loops)
     yield f"{healthy}/{len(status.loops)} loops healthy"
     if status.backups:

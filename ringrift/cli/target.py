@@ -4,7 +4,6 @@ import os
 import shlex
 import socket
 import sys
-import unicodedata
 from collections.abc import Generator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, NoReturn
 
 from cyclopts import Parameter, Token, validators
 
+from ringrift.base import format as formatting
 from ringrift.base.writing import write_private_file
 from ringrift.wire.text import printable_lines
 
@@ -90,23 +90,13 @@ class Target:
 
 LOCAL_NODE = Target()
 
-UNIT_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
-
 
 def parse_duration(text: str, option: str, *, minimum: str, maximum: str) -> int:
     """Parse a duration such as `30m` into seconds. Exit with code 2 if invalid or out of range."""
-    bounds = [int(bound[:-1]) * UNIT_SECONDS[bound[-1]] for bound in (minimum, maximum)]
-    normalized = unicodedata.normalize("NFKC", text).lower().replace(" ", "")
-    number, unit = normalized[:-1], normalized[-1:]
-    is_valid = number.isascii() and number.isdigit() and len(number) <= 8 and unit in UNIT_SECONDS
-    seconds = int(number) * UNIT_SECONDS[unit] if is_valid else -1
-    if not bounds[0] <= seconds <= bounds[1]:
-        fail(
-            f"Invalid {option} {text!r}: expected a whole number followed by s, m, h or d, from "
-            f"{minimum} to {maximum}",
-            2,
-        )
-    return seconds
+    try:
+        return formatting.parse_duration(text, minimum=minimum, maximum=maximum)
+    except ValueError as error:
+        fail(f"Invalid {option} {text!r}: {error}", 2)
 
 
 def print_json(value: object) -> None:

@@ -6,6 +6,7 @@ from typing import Final, TypeVar
 import httpx
 import msgspec
 
+from ringrift.base.format import format_limit
 from ringrift.client.addresses import Address, Remote
 from ringrift.client.errors import InvalidResponseError, NotRunningError, RefusedError
 from ringrift.wire.decoding import json_decoder
@@ -50,7 +51,7 @@ class DownloadVerifier:
         self._digest.update(chunk)
         self._bytes += len(chunk)
         if self._bytes > MAX_FILE_BYTES:
-            raise InvalidResponseError(f"The node sent more than {MAX_FILE_BYTES >> 20} MiB.")
+            raise InvalidResponseError(f"The node sent more than {format_limit(MAX_FILE_BYTES)}.")
         return chunk
 
     def __enter__(self) -> None:
@@ -72,7 +73,7 @@ def append_limited(body: bytearray, chunk: bytes) -> None:
     body += chunk
     if len(body) > MAX_BODY_BYTES:
         raise InvalidResponseError(
-            f"The node's response is longer than {MAX_BODY_BYTES >> 20} MiB."
+            f"The node's response is longer than {format_limit(MAX_BODY_BYTES)}."
         )
 
 

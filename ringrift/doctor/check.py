@@ -113,17 +113,6 @@ def format_list(items: Sequence[str], separator: str = ", ") -> str:
     return separator.join([*items[:MAX_LISTED], *([f"and {rest} more"] if rest > 0 else [])])
 
 
-def format_count(number: int, noun: str) -> str:
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
-
-
-def format_duration(seconds: float) -> str:
-    for unit, length in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds / length:.0f} {unit}"
-    return f"{seconds:.0f} s"
-
-
 def once(function: Callable[[], T]) -> Callable[[], T]:
     """Wrap a function so that all threads share the result or exception of its first call."""
     lock, outcome = threading.Lock(), Future[T]()

@@ -4,12 +4,11 @@ import statistics
 from collections import defaultdict
 from collections.abc import Sequence
 
+from ringrift.base.format import format_duration, plural
 from ringrift.build import build_id
 from ringrift.doctor.check import (
     Finding,
     failed,
-    format_count,
-    format_duration,
     format_list,
     not_applicable,
     ok,
@@ -173,7 +172,7 @@ def check_versions(context: Context) -> Finding:
         )
     if active is None:
         return unknown(f"the state format is {OLDER_NODE}")
-    value = f"{build} on {format_count(len(live), 'node')}, state format {active}"
+    value = f"{build} on {plural(len(live), 'node')}, state format {active}"
     return _report_partial(value, [node for node in live if node.version is None])
 
 
@@ -185,7 +184,7 @@ def check_workers(context: Context) -> Finding:
     counts = {kind: sum(kind in (node.kinds or ()) for node in active) for kind in WORK_KINDS}
     missing = [kind for kind, count in counts.items() if not count]
     if not missing:
-        return ok(", ".join(f"{kind} on {format_count(n, 'node')}" for kind, n in counts.items()))
+        return ok(", ".join(f"{kind} on {plural(n, 'node')}" for kind, n in counts.items()))
     if not status.nodes:
         return unknown("the node has not registered yet")
     if unreported := [node for node in active if node.kinds is None]:

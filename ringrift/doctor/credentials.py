@@ -7,14 +7,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ringrift.base.format import format_duration, plural
 from ringrift.bounded import MIB, read_bounded
 from ringrift.client import NODE_SCHEME
 from ringrift.doctor.check import (
     CONNECTION,
     Finding,
     failed,
-    format_count,
-    format_duration,
     not_applicable,
     ok,
     warning,
@@ -191,7 +190,7 @@ def check_key_permissions(context: Context) -> Finding:
         return not_applicable(f"{context.paths.tls} holds no private keys")
     exposed = [path for path, mode in modes.items() if mode & GROUP_AND_OTHERS]
     if not exposed:
-        return ok(f"{format_count(len(modes), 'private key')}, accessible only to the owner")
+        return ok(f"{plural(len(modes), 'private key')}, accessible only to the owner")
     return warning(
         ", ".join(f"{path.name} has mode {modes[path]:04o}" for path in exposed),
         cause="a user who can read a private key can act as this member",

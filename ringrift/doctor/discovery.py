@@ -12,12 +12,12 @@ from contextlib import suppress
 import msgspec
 import psutil
 
+from ringrift.base.format import format_duration
 from ringrift.base.subprocesses import RunError, run_command
 from ringrift.doctor.check import (
     Finding,
     PrerequisiteError,
     failed,
-    format_duration,
     not_applicable,
     ok,
     unknown,

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import msgspec
 
+from ringrift.base.format import plural
 from ringrift.doctor.check import (
     Finding,
     ScriptError,
     failed,
-    format_count,
     format_list,
     ok,
     run_script,
@@ -142,7 +142,7 @@ def check_kernel_cache(
     repair = partial(_rebuild_cache, data, report)
     if report.damaged:
         names = format_list([Path(path).name for path in report.damaged])
-        value = f"{format_count(len(report.damaged), 'damaged file')} in {report.cache}"
+        value = f"{plural(len(report.damaged), 'damaged file')} in {report.cache}"
         return warning(value, cause=f"corrupt or incomplete: {names}", fix=fix, repair=repair)
     value = f"{report.groups - len(report.missing)} of {report.groups} kernel groups compiled"
     if report.missing and needs_all():
@@ -155,7 +155,7 @@ def _rebuild_cache(data: Path, report: EngineReport) -> Iterator[str]:
     for path in report.damaged:
         discard_file(Path(path))
     if report.damaged:
-        yield f"removed {format_count(len(report.damaged), 'damaged file')} from {report.cache}"
+        yield f"removed {plural(len(report.damaged), 'damaged file')} from {report.cache}"
     environment = build_cache_environment(os.environ, NodePaths(data).cache)
     run_script(COMPILE_SCRIPT, timeout_s=COMPILE_TIMEOUT_S, environment=environment)
     yield f"compiled any missing kernels into {report.cache}"

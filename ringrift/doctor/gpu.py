@@ -4,7 +4,8 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from ringrift.doctor.check import Finding, failed, format_count, not_applicable, ok, warning
+from ringrift.base.format import format_size, plural
+from ringrift.doctor.check import Finding, failed, not_applicable, ok, warning
 from ringrift.doctor.context import Context
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.gpu_features import FALLBACKS, GpuCheckReport, list_disabled_features
@@ -39,7 +40,7 @@ def check_self_test(context: Context) -> Finding:
 
 def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:
     """Convert the self-test's outcome to a finding."""
-    value = f"{len(gpus) - len(report.unusable)} of {format_count(len(gpus), 'GPU')} passed"
+    value = f"{len(gpus) - len(report.unusable)} of {plural(len(gpus), 'GPU')} passed"
     if report.flops:
         flops = min(report.flops.values())
         positions = flops / (2 * PARAMETERS["v3"] * _HEX8_CELLS)
@@ -72,7 +73,7 @@ def check_shared_memory(
     if len(list_gpus()) < 2:
         return not_applicable("the machine has fewer than two NVIDIA GPUs")
     free = measure(SHARED_MEMORY)
-    value = f"{free / 1e6:,.0f} MB free in {SHARED_MEMORY}"
+    value = f"{format_size(free)} free in {SHARED_MEMORY}"
     if free < MIN_SHARED_MEMORY_BYTES:
         cause = "multi-GPU training may fail with less than 1 GB, and then uses one GPU"
         return warning(value, cause=cause, fix="start the container with --shm-size=1g")

@@ -3,13 +3,13 @@
 import json
 from collections.abc import Mapping
 
+from ringrift.base.format import plural
 from ringrift.client import ClientError
 from ringrift.doctor.check import (
     CONNECTION,
     Finding,
     State,
     failed,
-    format_count,
     format_list,
     not_applicable,
     ok,
@@ -163,7 +163,7 @@ def check_architecture(context: Context) -> Finding:
     if pinned not in CPU_PRESETS:
         return ok(pinned or values.get("pipeline.gpu_network") or "chosen automatically")
     return warning(
-        f"{format_count(gpu_count, 'NVIDIA GPU')} found, but models are CPU-sized",
+        f"{plural(gpu_count, 'NVIDIA GPU')} found, but models are CPU-sized",
         cause=f"pipeline.network pins {pinned}, so no larger model is trained",
         fix=context.format_command("config", "set", "pipeline.network="),
     )

@@ -8,6 +8,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
+from ringrift.base.format import plural
 from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, warning
 from ringrift.engine.caches import (
     CacheError,
@@ -183,7 +184,7 @@ def check_torch(
         cause = f"a test convolution has an error of {result['error']:.2g}"
         return failed(value, cause=cause, fix=fix)
     if result["device"] == "cpu" and (idle := list_gpus()):
-        cause = f"{len(idle)} NVIDIA GPU{'s' if len(idle) > 1 else ''} cannot be used: "
+        cause = f"{plural(len(idle), 'NVIDIA GPU')} cannot be used: "
         if result["cuda"] is None:
             cause += "this is a CPU-only build of PyTorch"
         else:

@@ -6,12 +6,12 @@ import ssl
 from collections.abc import Mapping, Sequence
 from typing import cast
 
+from ringrift.base.format import plural
 from ringrift.client import NODE_SCHEME, CredentialsError, Remote
 from ringrift.doctor.check import (
     CONNECTION,
     Finding,
     failed,
-    format_count,
     format_list,
     not_applicable,
     ok,
@@ -73,7 +73,7 @@ def check_voters(context: Context) -> Finding:
         return skipped(str(error))
     errors = trio.run(_dial_voters, voters, tls, _find_proxy(context))
     noun = "voter" if context.url or status is None else "other voter"
-    value = f"connected to {len(voters) - len(errors)} of {format_count(len(voters), noun)}"
+    value = f"connected to {len(voters) - len(errors)} of {plural(len(voters), noun)}"
     if status is None:
         value += ", at the addresses saved when joining"
     if not errors:

@@ -5,8 +5,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from ringrift.base.format import plural
 from ringrift.doctor.catalog import CheckSpec
-from ringrift.doctor.check import State, format_count
+from ringrift.doctor.check import State
 from ringrift.doctor.runner import CheckResult
 from ringrift.wire.text import printable_lines
 
@@ -41,7 +42,7 @@ def format_report(results: Sequence[CheckResult]) -> str:
 
     counts = {state: sum(result.state == state for result in results) for state in SYMBOLS}
     totals = ", ".join(f"{number} {state}" for state, number in counts.items() if number)
-    lines.append(f"\n{format_count(len(results), 'check')}: {totals}.")
+    lines.append(f"\n{plural(len(results), 'check')}: {totals}.")
     if ids := [each.id for each in results if each.repairable and not _has_repair_outcome(each)]:
         lines.append(f"Add --fix to repair: {', '.join(ids)}.")
     return printable_lines("\n".join(lines)) + "\n"

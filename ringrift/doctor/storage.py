@@ -1,10 +1,9 @@
 """Check that the cluster's games and models are replicated and backed up."""
 
+from ringrift.base.format import format_duration, plural
 from ringrift.doctor.check import (
     Finding,
     failed,
-    format_count,
-    format_duration,
     format_list,
     not_applicable,
     ok,
@@ -27,7 +26,7 @@ def check_replicas(context: Context) -> Finding:
         return unknown(f"not counted yet, or {OLDER_NODE}")
     if not replicas.files:
         return not_applicable("no games or models are stored yet")
-    live, total = list_live_nodes(status), format_count(replicas.files, "file")
+    live, total = list_live_nodes(status), plural(replicas.files, "file")
     down = format_list([node.name for node in status.nodes if node not in live])
     if replicas.unavailable:
         restore = "restore them from a backup: docs/guides/backup.md"
@@ -37,7 +36,7 @@ def check_replicas(context: Context) -> Finding:
             fix=f"start {down}, or {restore}" if down else restore,
             explains=["copies", "files_missing", "files_unavailable"],
         )
-    target = format_count(replicas.wanted, "replica")
+    target = plural(replicas.wanted, "replica")
     # The target itself drops when nodes are down.
     if down and replicas.fewest == 1:
         cause = "games or models are lost if another disk fails"

@@ -2,6 +2,7 @@
 
 from typing import Final, Literal
 
+from ringrift.base.format import plural
 from ringrift.tui import text
 from ringrift.tui.model_index import was_champion
 from ringrift.wire.panels import Certificate
@@ -28,9 +29,7 @@ def describe_basis(model: ModelView) -> str:
     """Return whether a promotion is certified and how many nodes a verdict rests on, if known."""
     verdict = model.verdict
     nodes = (
-        ""
-        if verdict is None or not verdict.nodes
-        else f"rests on {text.plural(verdict.nodes, 'node')}"
+        "" if verdict is None or not verdict.nodes else f"rests on {plural(verdict.nodes, 'node')}"
     )
     if (certificate := model.get_certificate()) is not None:
         return f"certified by {describe_approvals(certificate)}; {nodes}"

@@ -1,5 +1,6 @@
 """Describe costs and upgrade progress, for the dashboard and the CLI."""
 
+from ringrift.base.format import plural
 from ringrift.tui import text
 from ringrift.wire.views import StatusView
 
@@ -21,7 +22,7 @@ def describe_cost(status: StatusView) -> str:
     if (cost := status.cost) is None:
         return ""
     total = f"{format_price(cost.per_hour)}/h"
-    return f"{total} + {text.plural(cost.unknown, 'unknown cost')}" if cost.unknown else total
+    return f"{total} + {plural(cost.unknown, 'unknown cost')}" if cost.unknown else total
 
 
 def is_upgrading(status: StatusView) -> bool:

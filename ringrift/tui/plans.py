@@ -5,7 +5,8 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from ringrift.tui import queries, text
+from ringrift.base.format import plural
+from ringrift.tui import queries
 from ringrift.tui.setting_values import format_value
 from ringrift.tui.state import ClusterData
 from ringrift.wire import actions as api
@@ -75,7 +76,7 @@ def _name_members(data: ClusterData, members: Sequence[str]) -> str:
 def _describe_running_jobs(data: ClusterData, nodes: Sequence[str]) -> str:
     unreachable = [node for node in nodes if data.nodes[node].alive is False]
     jobs = sum(data.nodes[node].items for node in nodes if node not in unreachable)
-    impact = f"{text.plural(jobs, 'running job')} will save partial results and stop."
+    impact = f"{plural(jobs, 'running job')} will save partial results and stop."
     if unreachable:
         delay = (
             f"The request takes effect on {_name_members(data, unreachable)} after reconnection."
@@ -103,7 +104,7 @@ def plan_undrain(data: ClusterData, nodes: Sequence[str]) -> Plan:
     return Plan(
         [api.SetNodeMode(node=node, mode="active") for node in nodes],
         f"Undrain {_name_members(data, nodes)}?",
-        f"Claiming resumes, with {text.plural(pending, 'pending item')} in the queue.",
+        f"Claiming resumes, with {plural(pending, 'pending item')} in the queue.",
     )
 
 
@@ -142,7 +143,7 @@ def plan_add_voter(data: ClusterData, members: Sequence[str]) -> Plan:
     return Plan(
         [api.ChangeRole(member=member, role="voter") for member in members],
         f"Give {_name_members(data, members)} the voter role?",
-        f"The change needs a restart, which is automatic. With {text.plural(voters, 'voter')}, "
+        f"The change needs a restart, which is automatic. With {plural(voters, 'voter')}, "
         f"quorum is {voters // 2 + 1}.",
     )
 
@@ -152,7 +153,7 @@ def plan_remove_voter(data: ClusterData, members: Sequence[str]) -> Plan:
     return Plan(
         [api.ChangeRole(member=member, role="node") for member in members],
         f"Remove the voter role from {_name_members(data, members)}?",
-        f"A non-voter restarts and keeps running jobs. With {text.plural(voters, 'voter')}, "
+        f"A non-voter restarts and keeps running jobs. With {plural(voters, 'voter')}, "
         f"quorum is {voters // 2 + 1}.",
     )
 
@@ -194,7 +195,7 @@ def plan_reset_everywhere(data: ClusterData, _: Sequence[str]) -> Plan:
     nodes = [node.id for node in data.status.nodes]
     return Plan(
         [api.ResetCircuits(node=node) for node in nodes],
-        f"Reset all circuit breakers on {text.plural(len(nodes), 'node')}?",
+        f"Reset all circuit breakers on {plural(len(nodes), 'node')}?",
         "Suspended operations are retried immediately. Running jobs are not affected.",
     )
 
@@ -227,7 +228,7 @@ def plan_training(_: ClusterData, configs: Sequence[str]) -> Plan:
 
 def plan_cancel(data: ClusterData, items: Sequence[str]) -> Plan:
     running = sum(data.work[item].state == "claimed" for item in items)
-    stopped = f"{text.plural(running, 'running job')} will be stopped. " if running else ""
+    stopped = f"{plural(running, 'running job')} will be stopped. " if running else ""
     return Plan(
         [api.CancelWork(item=int(item)) for item in items],
         f"Cancel {_name_items(data, items)}?",
@@ -346,6 +347,6 @@ def plan_setting_undo(data: ClusterData, names: Sequence[str]) -> Plan:
     values = tuple((s.name, s.undo_value) for s in settings if s.undo_value is not None)
     return Plan(
         [api.ShareSettings(values=values)],
-        f"Undo the last change to {text.plural(len(settings), 'setting')}?",
+        f"Undo the last change to {plural(len(settings), 'setting')}?",
         f"{_join_names(changes)}, for the whole cluster.",
     )

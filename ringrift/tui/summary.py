@@ -3,6 +3,7 @@
 from collections import Counter
 from typing import Final, Literal, NamedTuple
 
+from ringrift.base.format import plural
 from ringrift.tui import text
 from ringrift.wire import job
 from ringrift.wire.fixes import format_fix
@@ -43,11 +44,11 @@ def summarize_health(status: StatusView) -> list[Verdict]:
     warnings = len(status.problems) - problems
     verdicts: list[Verdict] = []
     if problems:
-        verdicts.append(Verdict(f"▲ {text.plural(problems, 'problem')}", "bad"))
+        verdicts.append(Verdict(f"▲ {plural(problems, 'problem')}", "bad"))
     elif reason := find_unsettled_reason(status):
         verdicts.append(Verdict(f"○ {reason}", "warn"))
     if warnings:
-        verdicts.append(Verdict(f"△ {text.plural(warnings, 'warning')}", "warn"))
+        verdicts.append(Verdict(f"△ {plural(warnings, 'warning')}", "warn"))
     if verdicts:
         return verdicts
     level = None if status.health is None else status.health.level
@@ -81,7 +82,7 @@ def format_progress(progress: ProgressView) -> str:
     if progress.rate:
         parts.append(text.rate(progress.rate))
     if kernels := progress.figures.get("kernels"):
-        parts.append(text.plural(int(kernels), "kernel"))
+        parts.append(plural(int(kernels), "kernel"))
     if (score := progress.figures.get("score")) is not None:
         parts.append(f"score {text.percent(100 * score)}")
     elif decisions := progress.figures.get("decisions"):

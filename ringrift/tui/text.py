@@ -3,6 +3,7 @@
 import time
 from typing import Final
 
+from ringrift.base.format import format_duration, format_size
 from ringrift.wire.views import MatchView, MetricValue, RatingView
 
 UNKNOWN: Final = "–"
@@ -11,16 +12,7 @@ _HEX = frozenset("0123456789abcdef")
 
 def age(seconds: float | None) -> str:
     """Format a duration in up to two units, such as `4 min` or `2 h 05 min`."""
-    if seconds is None:
-        return UNKNOWN
-    whole = int(seconds)
-    if whole < 60:
-        return f"{whole} s"
-    if whole < 3600:
-        return f"{whole // 60} min"
-    if whole < 86_400:
-        return f"{whole // 3600} h {whole % 3600 // 60:02d} min"
-    return f"{whole // 86_400} d {whole % 86_400 // 3600} h"
+    return UNKNOWN if seconds is None else format_duration(seconds)
 
 
 def about(seconds: float | None) -> str:
@@ -38,11 +30,6 @@ def about(seconds: float | None) -> str:
 def count(number: int | None) -> str:
     """Format an integer with thousands separators."""
     return UNKNOWN if number is None else f"{number:,}"
-
-
-def plural(number: int, noun: str) -> str:
-    """Format a count with a regular noun, such as `1 node` or `2 nodes`."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def abbreviate(number: float) -> str:
@@ -74,14 +61,7 @@ def percent(value: float | None) -> str:
 
 def size(byte_count: int | None) -> str:
     """Format a size in decimal units, such as `1.5 GB`."""
-    if byte_count is None:
-        return UNKNOWN
-    value, unit = float(byte_count), "B"
-    for larger in ("kB", "MB", "GB", "TB"):
-        if value < 1000:
-            break
-        value, unit = value / 1000, larger
-    return f"{value:.0f} {unit}" if value >= 10 or unit == "B" else f"{value:.1f} {unit}"
+    return UNKNOWN if byte_count is None else format_size(byte_count)
 
 
 def elo(rating: RatingView | None) -> str:

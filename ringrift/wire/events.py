@@ -10,15 +10,9 @@ from typing import ClassVar, Final, Literal
 
 import msgspec
 
+from ringrift.base.format import format_duration
 from ringrift.wire.logs import LogLevel
 from ringrift.wire.setting_names import display_name
-
-
-def format_duration(seconds: float) -> str:
-    """Format a duration in seconds, minutes or hours."""
-    if seconds < 120:
-        return f"{seconds:.0f} s"
-    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="event"):

@@ -104,7 +104,7 @@ def test_spending_survives_restarts(reports: list[FleetReport], monkeypatch) -> 
     running = scale("--apply", "--once")
     assert (running["actions"], running["spent"], running["cost_per_hour"]) == ([], 1, 2)
     assert [instance.cost_per_hour for instance in reports[-1].instances] == [1, 1]
-    assert fleet("scale", "pool.toml").stdout.count("30m of 1h00m") == 2
+    assert fleet("scale", "pool.toml").stdout.count("30 min of 1 h") == 2
 
     replace_sleep(monkeypatch, lambda _: None)
     assert scale("--apply", "--size", "0")["workers"] == []

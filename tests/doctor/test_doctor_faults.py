@@ -235,7 +235,7 @@ def signing_key_belongs_to_another_certificate(site: Site) -> None:
     (site.paths.tls / "signer.key").write_bytes((site.paths.tls / "node.key").read_bytes())
 
 
-@fault("credentials", "warning", "expires in 30 days")
+@fault("credentials", "warning", "expires in 30 d")
 def signing_certificate_expires_soon(site: Site) -> None:
     site.reissue(signer_age_days=700)
 
@@ -279,7 +279,7 @@ def tailscale_is_needed_but_logged_out(site: Site) -> None:
     site.install_tailscale(BackendState="NeedsLogin")
 
 
-@fault("tailscale", "warning", "expires in 3 days")
+@fault("tailscale", "warning", "expires in 3 d")
 def tailscale_key_expires_soon(site: Site) -> None:
     site.install_tailscale(Self={"KeyExpiry": days_ago(-3).isoformat()})
 
@@ -474,7 +474,7 @@ def node_crashed_recently(site: Site) -> None:
     site.serve_sentinel(last_restart_age_s=20.0)
 
 
-@fault("certificates", "warning", "crucible expires in 4 days")
+@fault("certificates", "warning", "crucible expires in 4 d")
 def peer_does_not_renew(site: Site) -> None:
     site.update_node("crucible", certificate_expires_s=4 * DAY_S)
     site.add_problem("loop_fails", about="crucible-1", loops=("credentials",))
@@ -497,18 +497,18 @@ def only_signer_is_down(site: Site) -> None:
     site.update_node("bellows", alive=False)
 
 
-@fault("clocks", "warning", "crucible is 5 minutes behind")
+@fault("clocks", "warning", "crucible is 5 min behind")
 def peer_clock_is_behind(site: Site) -> None:
     site.update_node("crucible", clock_offset_s=-300.0)
 
 
-@fault("clocks", "failed", "anvil is 2 hours ahead")
+@fault("clocks", "failed", "anvil is 2 h ahead")
 def own_clock_is_ahead(site: Site) -> None:
     site.update_node("bellows", "crucible", clock_offset_s=-7200.0)
-    site.fail_loop("credentials", "this machine's clock is 2 hours ahead of other nodes")
+    site.fail_loop("credentials", "this machine's clock is 2 h ahead of other nodes")
 
 
-@fault("clocks", "warning", "this machine is 10 minutes ahead")
+@fault("clocks", "warning", "this machine is 10 min ahead")
 def operator_clock_is_ahead(site: Site) -> None:
     site.become_operator()
     site.update(at=time.time() - 600)
@@ -570,12 +570,12 @@ def cluster_has_no_backups(site: Site) -> None:
     site.update(backups=())
 
 
-@fault("backups", "warning", "3 hours old on anvil")
+@fault("backups", "warning", "3 h old on anvil")
 def backup_is_overdue(site: Site) -> None:
     site.update(backups=(replace(site.status.backups[0], age_s=3 * 3600.0),))
 
 
-@fault("backups", "failed", "3 days old")
+@fault("backups", "failed", "3 d old")
 def backup_is_days_old(site: Site) -> None:
     site.update(backups=(replace(site.status.backups[0], age_s=3 * DAY_S),))
 

@@ -43,9 +43,9 @@ def test_majority_of_clocks_determines_skew(theirs: list[int], ahead_s: float, s
 def test_skew_is_described_until_peer_is_removed() -> None:
     clocks = ClockSkew()
     clocks.record("a", 0, YEARS_MS)
-    assert "730 days ahead" in clocks.describe_skew()
+    assert "730 d ahead" in clocks.describe_skew()
     clocks.record("a", 150_000, 0)
-    assert "2 minutes behind" in clocks.describe_skew()
+    assert "2 min behind" in clocks.describe_skew()
     clocks.forget("a")
     assert clocks.describe_skew() == ""
 
@@ -73,7 +73,7 @@ async def test_clock_reports_require_protocol_2(tmp_path: Path, protocol: int) -
                     await trio.sleep(0.01)
                 signing.require_signer()
                 server.peers.clocks.record("w", reported[0].at_ms - YEARS_MS, reported[0].at_ms)
-                with pytest.raises(RequestError, match="730 days ahead"):
+                with pytest.raises(RequestError, match="730 d ahead"):
                     signing.require_signer()
         finally:
             await trio.aclose_forcefully(peer)

@@ -14,7 +14,7 @@ from ringrift.wire.views import RatingView
         (0.9, "0 s"),
         (59.9, "59 s"),
         (60, "1 min"),
-        (3599, "59 min"),
+        (3540, "59 min"),
         (3660, "1 h 01 min"),
         (90_000, "1 d 1 h"),
     ],

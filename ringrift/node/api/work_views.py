@@ -7,6 +7,7 @@ from itertools import chain, islice
 from msgspec import UNSET
 from msgspec.structs import asdict
 
+from ringrift.base.format import format_size
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.running import RunningWork
 from ringrift.node.health.waiting import QueueExplainer
@@ -182,7 +183,7 @@ def _format_parameters(item: Item) -> dict[str, str]:
     values |= {
         "timeout": f"{item.timeout_s} s",
         "requires_gpu": "yes" if item.needs.gpu else None,
-        "requires_memory": f"{memory / 1e9:.1f} GB"
+        "requires_memory": format_size(memory, precise=True)
         if (memory := item.needs.memory_bytes)
         else None,
         "depends_on": ", ".join(f"#{other}" for other in item.waits_for) or None,

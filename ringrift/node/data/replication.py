@@ -12,6 +12,7 @@ from itertools import islice
 
 import trio
 
+from ringrift.base.format import plural
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.placement import (
     ReplicaPlacement,
@@ -246,7 +247,7 @@ class Replication:
             return f"{len(scan.lacks)} files are missing from {self.store.directory}"
         if scan.unavailable:
             files = " and ".join(
-                f"{count} {FILE_KIND_LABELS[kind]}{'' if count == 1 else 's'}"
+                plural(count, FILE_KIND_LABELS[kind])
                 for kind, count in sorted(scan.unavailable.items())
             )
             return f"no reachable replica of {files}; start the unreachable nodes"

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 
 import msgspec
 
+from ringrift.base.format import format_duration
 from ringrift.node.health.alert_ledger import Alert
-from ringrift.wire.events import format_duration
 from ringrift.wire.text import printable
 
 MAX_LISTED_ALERTS = 10

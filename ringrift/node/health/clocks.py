@@ -5,6 +5,8 @@ A node with a wrong clock would sign certificates whose validity period other no
 
 from statistics import median_low
 
+from ringrift.base.format import format_duration
+
 SKEW_TOLERANCE_S = 60.0
 """Smallest clock offset that counts as skew. Message delay can explain smaller offsets."""
 MAX_SIGNING_SKEW_S = 3600.0
@@ -51,13 +53,6 @@ class ClockSkew:
             return ""
         direction = "ahead of" if offset > 0 else "behind"
         return (
-            f"this machine's clock is {_format_duration(abs(offset))} {direction} other nodes: "
+            f"this machine's clock is {format_duration(abs(offset))} {direction} other nodes: "
             "synchronize the clocks"
         )
-
-
-def _format_duration(seconds: float) -> str:
-    for unit, length in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds / length:.0f} {unit}"
-    return f"{seconds:.0f} seconds"

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 import psutil
 
+from ringrift.base.format import format_size
 from ringrift.base.subprocesses import RunError, run_command
 from ringrift.node.health.resilience import MemoryEmergency, MemoryPressure, Tier
 from ringrift.node.runtime.clock import BlockingRunner, Clock
@@ -195,7 +196,7 @@ def diagnose_host(
         free = None if used is None or size is None else size - used
         if free is not None and free < MIN_GPU_FREE_BYTES:
             return (
-                f"{device.name} has {free / 1e9:.1f} GB of free memory, too little for another "
+                f"{device.name} has {format_size(free)} of free memory, too little for another "
                 "job: stop other programs that use it, or lower worker.slots"
             )
     if open_files >= MAX_OPEN_FILES_FRACTION * open_file_limit:

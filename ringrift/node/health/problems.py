@@ -12,6 +12,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from ringrift.base.format import format_size
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.collapse import find_collapses
 from ringrift.node.health.failing_nodes import find_failing_nodes
@@ -457,7 +458,7 @@ def _describe_disk_shortage(soft: SoftState) -> str:
     use_default = soft.hindered is None or len(blocked) == len(WORK_KINDS)
     free = soft.disk_free_bytes
     return (
-        f"{free / 1e9:.1f} GB free"
+        f"{format_size(free, precise=True)} free"
         if use_default and free is not None and free < DEFAULT_DISK_FLOOR_BYTES
         else ""
     )

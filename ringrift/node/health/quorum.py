@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from ringrift.base.format import inflect
 from ringrift.node.health.names import join_names, member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.reachability import FIRST_CONTACT_S, SILENCE_S
@@ -132,7 +133,7 @@ def diagnose_unreachable_node(
         total, spare = len(state.voters), compute_failure_tolerance(state, observed)
         effect = (
             f"{spare + total // 2 + 1} of {total} voters are up, which tolerates "
-            f"{spare or 'no'} more failure{'' if spare == 1 else 's'}"
+            f"{spare or 'no'} more {inflect(spare, 'failure')}"
         )
         critical = spare == 0 and total > 1
         demote = ("operator", "role", name, "node")

@@ -5,6 +5,7 @@ The cluster score is derived from replicated state and gossip, so it is similar 
 
 from collections.abc import Iterable
 
+from ringrift.base.format import inflect
 from ringrift.node.health.loop_failures import find_ignored_loops
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum, is_planned_outage
@@ -104,7 +105,7 @@ def _score_quorum(state: ClusterState, observed: Observation) -> ScoreComponentV
     elif observed.leader_id is None:
         summary += ", but there is no leader"
     elif voters > 1:
-        summary += f", which tolerates {spare or 'no'} failure{'' if spare == 1 else 's'}"
+        summary += f", which tolerates {spare or 'no'} {inflect(spare, 'failure')}"
     return ScoreComponentView(name="quorum", weight=0.4, value=value, reason=summary)
 
 

@@ -7,6 +7,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from ringrift.base.format import plural
 from ringrift.node.health.codes import BlockCode
 from ringrift.node.health.learning_problems import find_learning_problems
 from ringrift.node.health.names import member_names
@@ -280,7 +281,7 @@ def _detect_failure(
         severity="warning" if last.kind == "evaluation" else "problem",
         what=STALL_TITLES[last.kind].format(last.config),
         because=f"{last.kind} #{last.id} failed permanently: {last.error or 'unknown error'}",
-        so=f"it was abandoned after {last.attempts} attempt{'' if last.attempts == 1 else 's'}",
+        so=f"it was abandoned after {plural(last.attempts, 'attempt')}",
         fix=fix,
         subject="work",
         about=str(last.id),

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from ringrift.base.format import format_size
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
@@ -116,8 +117,8 @@ _PRESSURES: dict[BlockCode | None, Obstacle] = {
 _REJECTIONS: dict[Rejection | None, tuple[Obstacle, str]] = {
     "unable": (Obstacle.NO_NODE, "does not run {kind}"),
     "gpu": (Obstacle.NO_GPU, "has no GPU"),
-    "memory": (Obstacle.NO_MEMORY, "has less than {memory_gb:.1f} GB of memory"),
-    "gpu_memory": (Obstacle.NO_MEMORY, "has less than {gpu_memory_gb:.1f} GB of GPU memory"),
+    "memory": (Obstacle.NO_MEMORY, "has less than {memory} of memory"),
+    "gpu_memory": (Obstacle.NO_MEMORY, "has less than {gpu_memory} of GPU memory"),
     "slow": (Obstacle.TOO_SLOW, "is too slow to finish it within the time limit"),
     "excluded": (Obstacle.FAILED_ON_NODE, "already failed this item"),
     "same": (Obstacle.ONE_PER_NODE, "already runs {kind} for {config}"),
@@ -305,8 +306,8 @@ class QueueExplainer:
         detail = template.format(
             kind=item.kind,
             config=item.config,
-            memory_gb=item.needs.memory_bytes / 1e9,
-            gpu_memory_gb=(item.needs.gpu_memory_bytes or 0) / 1e9,
+            memory=format_size(item.needs.memory_bytes, precise=True),
+            gpu_memory=format_size(item.needs.gpu_memory_bytes or 0, precise=True),
         )
         return _Verdict(obstacle, detail)
 

@@ -3,10 +3,10 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from ringrift.base.format import format_duration
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import WorkerSettings
-from ringrift.wire.events import format_duration
 
 POLL_INTERVAL_S = 1.0
 

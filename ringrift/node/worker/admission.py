@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
+from ringrift.base.format import format_size
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.resilience import TIERS, Tier
 from ringrift.node.state.work import Kind
@@ -82,8 +83,9 @@ def decide_admission(
     if not active:
         return Admission((), BlockReason(BlockCode.DRAINING).encode(), draining=stop_jobs)
     if disk_free_bytes is not None and disk_free_bytes < disk_floor_bytes:
-        free = f"{disk_free_bytes / 1e9:.1f} GB free, {disk_floor_bytes / 1e9:.1f} GB needed"
-        return Admission((), BlockReason(BlockCode.DISK, free).encode())
+        free = format_size(disk_free_bytes, precise=True)
+        needed = format_size(disk_floor_bytes, precise=True)
+        return Admission((), BlockReason(BlockCode.DISK, f"{free} free, {needed} needed").encode())
     if tier is None or TIERS.index(tier) < TIERS.index("WARNING"):
         return Admission(kinds)
     reason = BlockReason(BlockCode.MEMORY, tier).encode()

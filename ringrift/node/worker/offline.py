@@ -17,6 +17,7 @@ import msgspec
 import structlog
 import trio
 
+from ringrift.base.format import format_size
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.pipeline.selfplay import build_selfplay_item
 from ringrift.node.pipeline.training import count_selfplay_samples
@@ -66,7 +67,7 @@ def find_blocker(
     if leaderless_s > settings.autonomy_after_s + settings.autonomy_for_s:
         return f"no leader for {leaderless_s / 3600:.0f} h: offline self-play time limit reached"
     if pending_bytes >= settings.autonomy_bytes:
-        return f"offline self-play size limit reached: {pending_bytes / 1e9:.1f} GB unregistered"
+        return f"offline self-play size limit reached: {format_size(pending_bytes)} unregistered"
     return None
 
 

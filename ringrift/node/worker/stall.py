@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import psutil
 
-from ringrift.wire.events import format_duration
+from ringrift.base.format import format_duration
 from ringrift.wire.job import COMPILING, Progress
 
 COMPILE_TIMEOUT_FACTOR = 6

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from math import inf, log
 from typing import Final
 
+from ringrift.base.format import plural
 from ringrift.tui import text
 from ringrift.tui.draw.lines import Line, Span, dim, good, join, strong, warn
 from ringrift.tui.draw.table import Column, Table
@@ -41,7 +42,7 @@ def describe_signal(view: FeedbackView) -> str:
             return f"{signal:+.0f} Elo per slot-hour"
         case "promotion":
             return (
-                f"{text.plural(round(signal), 'rejection')} in a row"
+                f"{plural(round(signal), 'rejection')} in a row"
                 if signal
                 else view.cause or "last candidate promoted"
             )

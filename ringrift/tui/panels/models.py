@@ -3,6 +3,7 @@
 from itertools import chain
 from typing import Final
 
+from ringrift.base.format import plural
 from ringrift.tui import certification, text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
@@ -99,7 +100,7 @@ def describe_verdict(models: ModelIndex, model: ModelView, width: int, *, full: 
             else:
                 table += [join(name, required if full else ""), join("  ", result)]
     if hidden := len(checks) - len(shown):
-        table.append(join(good("✓"), dim(f" {text.plural(hidden, 'sample size check')} passed")))
+        table.append(join(good("✓"), dim(f" {plural(hidden, 'sample size check')} passed")))
     return [*lines, [], *table]
 
 

@@ -1,5 +1,6 @@
 """Format the state, load and voting role of nodes."""
 
+from ringrift.base.format import plural
 from ringrift.tui import text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
@@ -72,7 +73,7 @@ def describe_quorum(data: ClusterData) -> Span:
     if status.leader_id is None or not status.voter_quorum_ok:
         return bad("no quorum" if spare < 0 else "no leader")
     if count_live_voters(data) < len(status.voters):
-        return warn(f"tolerates {text.plural(spare, 'failure') if spare > 0 else 'no failures'}")
+        return warn(f"tolerates {plural(spare, 'failure') if spare > 0 else 'no failures'}")
     return Span(f"leader {data.get_name(status.leader_id)}")
 
 
@@ -121,7 +122,7 @@ def describe_hardware(node: NodeView) -> str:
     """List a node's GPUs, cores and memory, as far as they are known."""
     parts = [
         f"{len(node.cards)} × {node.cards[0].name}" if node.cards else "",
-        "" if node.cores is None else text.plural(node.cores, "core"),
+        "" if node.cores is None else plural(node.cores, "core"),
         "" if node.memory_bytes is None else text.size(node.memory_bytes),
     ]
     return " · ".join(filter(None, parts))

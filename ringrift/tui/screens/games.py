@@ -3,6 +3,7 @@
 from functools import partial
 from typing import Final
 
+from ringrift.base.format import plural
 from ringrift.tui import queries, text
 from ringrift.tui.board import SEAT_COLORS, board_size, render_legend
 from ringrift.tui.draw import theme
@@ -148,7 +149,7 @@ def _draw_candidates(game: GameView, step: int, width: int) -> list[Line]:
         [
             strong(f"▸ {each.move}") if each.played else f"  {each.move}",
             join(draw_bar(each.policy, 12), f" {100 * each.policy:3.0f} %"),
-            dim(text.plural(each.visits, "visit")),
+            dim(plural(each.visits, "visit")),
         ]
         for each in shown
     ]

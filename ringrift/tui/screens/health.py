@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Any, Final
 
+from ringrift.base.format import plural
 from ringrift.tui import queries, text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import Samples, draw_bar, draw_sparkline
@@ -143,7 +144,7 @@ def _draw_data_safety(data: ClusterData, width: int) -> list[Line]:
                 f"{view.under_replicated:,} of {view.files:,} files below {view.wanted}"
             )
         else:
-            replicas = f"{text.plural(view.files, 'file')} × {view.wanted}"
+            replicas = f"{plural(view.files, 'file')} × {view.wanted}"
     backup: Content = dim(text.UNKNOWN if status.backups is None else "not configured")
     if status.backups:
         ages = [each.age_s for each in status.backups if each.age_s is not None]
@@ -151,7 +152,7 @@ def _draw_data_safety(data: ClusterData, width: int) -> list[Line]:
     rows: list[list[Content]] = [[dim("replicas"), replicas], [dim("backup"), backup]]
     signers = [node for node in status.nodes if node.signer]
     if signers:
-        count = text.plural(len(signers), "signer")
+        count = plural(len(signers), "signer")
         rows.append(
             [dim("certificates"), warn(count) if len(signers) == 1 < len(status.voters) else count]
         )

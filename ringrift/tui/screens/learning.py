@@ -3,6 +3,7 @@
 from math import ceil
 from typing import Final
 
+from ringrift.base.format import plural
 from ringrift.tui import text
 from ringrift.tui.draw.charts import draw_bar
 from ringrift.tui.draw.lines import (
@@ -164,7 +165,7 @@ def _draw_training_status(
     elif config.waits_for is not None:
         rows.append([dim("state"), f"waiting for a model from {config.waits_for}"])
     elif config.fine_tuning_games_due is not None:
-        games = text.plural(config.fine_tuning_games_due, "more game")
+        games = plural(config.fine_tuning_games_due, "more game")
         rows.append([dim("state"), f"fine-tuning waits for {games}"])
     elif config.new_rows is not None and config.rows_due:
         samples = join(f" {config.new_rows:,}", dim(f" of {config.rows_due:,}"))
@@ -172,7 +173,7 @@ def _draw_training_status(
             [dim("samples"), join(draw_bar(config.new_rows / config.rows_due, 10), samples)]
         )
         if missing := estimate_missing_games(config):
-            rows.append([dim("next job"), f"after about {text.plural(missing, 'more game')}"])
+            rows.append([dim("next job"), f"after about {plural(missing, 'more game')}"])
     else:
         rows.append([dim("new games"), text.count(config.games_since_training)])
     rows.append(

@@ -3,6 +3,7 @@
 from functools import partial
 from typing import Final
 
+from ringrift.base.format import plural
 from ringrift.tui import queries, text
 from ringrift.tui.certification import classify_promotion
 from ringrift.tui.draw import theme
@@ -131,7 +132,7 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
         ],
         rows=models[::-1],
         key=lambda model: model.sha256,
-        note=f"{text.plural(len(models), 'model')} · Elo ± 95% interval",
+        note=f"{plural(len(models), 'model')} · Elo ± 95% interval",
         empty="No models yet" if is_loaded else data.explain_missing(queries.MODELS),
         subjects=lambda model: {"model": model.sha256, "config": model.config},
         search=lambda m: (
@@ -151,7 +152,7 @@ def _draw_details(frame: Frame, model: ModelView, width: int, height: int) -> li
         [
             text.architecture(each.name),
             format_rating(each.newest_rating),
-            dim(text.plural(each.networks, "model")),
+            dim(plural(each.networks, "model")),
             dim(f"{text.age(each.slot_s)} of slot time"),
         ]
         for each in frame.data.status.architectures or ()

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
+from ringrift.base.format import plural
 from ringrift.tui import queries, text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import LEVELS, Samples, draw_area, draw_sparkline, pick
@@ -91,7 +92,7 @@ def _number_column(
 
 def _summarize_nodes(data: ClusterData, width: int) -> Line:
     """Total the nodes, their cost and, if it fits beside the title, their capacity."""
-    brief = separate([dim(text.plural(len(data.nodes), "node")), describe_cost(data.status)])
+    brief = separate([dim(plural(len(data.nodes), "node")), describe_cost(data.status)])
     full = separate([brief, nodes.summarize_capacity(data)])
     return full if measure(full) <= width - TITLE_WIDTH else brief
 
@@ -201,7 +202,7 @@ def _build_member_table(data: ClusterData) -> Table[MemberView]:
         ],
         rows=sorted(members, key=lambda m: (m.revoked or m.left, not m.machine, m.name, m.id)),
         key=lambda member: member.id,
-        note=join(dim(f"{text.plural(len(members), 'member')} · "), nodes.describe_quorum(data)),
+        note=join(dim(f"{plural(len(members), 'member')} · "), nodes.describe_quorum(data)),
         subjects=list_subjects,
     )
 
@@ -221,7 +222,7 @@ def _draw_preview(frame: Frame, node: NodeView, window: Window, height: int) -> 
     jobs = jobs[: max(0, min(MAX_JOBS_LISTED, height - len(lines) - 1))]
     body: list[Content] = list(list_running_jobs(jobs, width - 1))
     if node.items > len(jobs):
-        body.append(dim(f"+ {text.plural(node.items - len(jobs), 'running job')}"))
+        body.append(dim(f"+ {plural(node.items - len(jobs), 'running job')}"))
     if height < 14:
         lines += [join(" ", line) for line in body or [dim("No running jobs")]]
     else:

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from ringrift.base.format import inflect, plural
 from ringrift.tui import queries, text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_sparkline
@@ -239,7 +240,7 @@ def _draw_events(frame: Frame, width: int, height: int) -> list[Line]:
     data = frame.data
     games = sum(config.games for config in data.status.configs)
     models = sum(config.generation for config in data.status.configs)
-    totals = f"{text.plural(games, 'game')} · {text.plural(models, 'model')}"
+    totals = f"{plural(games, 'game')} · {plural(models, 'model')}"
     events = frame.fetch(queries.NOTABLE) or ()
     table = build_event_table(
         data, events, "NOTABLE EVENTS", totals, compact=True, source=queries.NOTABLE
@@ -270,7 +271,7 @@ def _draw_work(data: ClusterData, width: int, height: int) -> list[Line]:
 
 def _summarize_hidden_jobs(count: int, kinds: Sequence[str]) -> Line:
     noun = "self-play job" if set(kinds) == {"selfplay"} else "more job"
-    return join(dim("+ "), strong(f"{count:,}"), dim(f" {noun}{'s' * (count > 1)}"))
+    return join(dim("+ "), strong(f"{count:,}"), dim(f" {inflect(count, noun)}"))
 
 
 PAGE: Final = Page(

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from ringrift.base.format import plural
 from ringrift.tui import queries, text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_sparkline
@@ -181,7 +182,7 @@ def _summarize_fold(items: Sequence[WorkView]) -> Span:
         reason = "" if first.waiting is None else f" · {first.waiting.text}"
         return dim(f"+ {len(items):,} more pending {work.format_kind(first)}{reason}")
     if first.state == "claimed":
-        nodes = text.plural(len({item.node for item in items}), "node")
+        nodes = plural(len({item.node for item in items}), "node")
         return dim(f"+ {len(items):,} more running {work.format_kind(first)} · {nodes}")
     only_failed = all(item.state == "failed" for item in items)
     return dim(f"+ {len(items):,} more {'failed' if only_failed else 'finished'}")

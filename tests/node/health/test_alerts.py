@@ -38,6 +38,7 @@ class Node:
     def __init__(self, fleet: "Fleet", name: str, min_severity: str) -> None:
         self.fleet, self.name, self.scope = fleet, name, trio.CancelScope()
         self.is_isolated = self.webhook_fails = False
+        self.retry_after_s = 0.0
         self.views = SimpleNamespace(
             status=replace(STATUS, node_id=name),
             is_stale=False,
@@ -81,7 +82,7 @@ class Node:
     async def post(self, body: bytes) -> None:
         self.fleet.attempts += 1
         if self.webhook_fails:
-            raise WebhookError("the webhook responded with HTTP status 500")
+            raise WebhookError("the webhook responded with HTTP status 503", self.retry_after_s)
         self.fleet.messages.append(json.loads(body))
 
     def ready(self) -> None:
@@ -309,6 +310,16 @@ async def test_failed_delivery_backs_off_and_is_reported(
     node.webhook_fails = False
     await trio.sleep(alert_notifier.MAX_RETRY_S)
     assert (fleet.received, node.healthy) == ([ENDED], True)
+
+
+async def test_delay_that_the_server_requests_is_obeyed(fleet, autojump_clock):
+    await fleet.start("a")
+    fleet.nodes["a"].webhook_fails = True
+    fleet.nodes["a"].retry_after_s = 600
+    await fleet.see(FULL, for_s=500)
+    assert fleet.attempts == 1
+    await fleet.see(FULL, for_s=500)
+    assert fleet.attempts == 2
 
 
 async def test_problem_that_returns_before_its_end_is_delivered_keeps_its_id(

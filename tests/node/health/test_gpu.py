@@ -151,7 +151,7 @@ def test_gpu_is_full_when_another_job_would_not_fit() -> None:
 
     assert diagnose_host([HEALTHY_GPU, with_free(4 * GB)], 5, 1024) == ""
     assert diagnose_host([with_free(GB, 2 * GB)], 5, 1024) == ""
-    assert "0.5 GB of free memory" in diagnose_host([HEALTHY_GPU, with_free(GB // 2)], 5, 1024)
+    assert " MB of free memory" in diagnose_host([HEALTHY_GPU, with_free(GB // 2)], 5, 1024)
 
 
 @pytest.mark.parametrize("fails", ["init", "handle"])

@@ -130,7 +130,7 @@ async def test_node_with_skewed_clock_renews_through_peers_using_their_time(
     await trio.sleep(120)
     assert len(harness.requests) == 1
     assert harness.holder.credentials is not before
-    assert "2 hours ahead" in harness.reporter.reason
+    assert "2 h ahead" in harness.reporter.reason
 
 
 @pytest.mark.parametrize("signs", [False, True])

@@ -7,6 +7,7 @@ from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from ringrift.base.format import format_size
 from ringrift.base.writing import atomic_write, fsync_directory
 from ringrift.node.data.backup.store import (
     BackupError,
@@ -66,7 +67,7 @@ class FolderStore:
         with self._map_errors():
             self._check_mounted()
             if shutil.disk_usage(self._root).free - size < MIN_FREE_BYTES:
-                raise BackupError(f"{self._root} has less than {MIN_FREE_BYTES / 1e9:.0f} GB free")
+                raise BackupError(f"{self._root} has less than {format_size(MIN_FREE_BYTES)} free")
             self._create_directory(target.parent)
             with atomic_write(target) as file:
                 file.writelines(blocks)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, fields
 from statistics import median_low
 from typing import Any
 
+from ringrift.base.format import plural
 from ringrift.node.pipeline.expiry import ClaimKey
 from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.sim.checkers.clients import (
@@ -75,7 +76,7 @@ def find_coverage_gaps(seeds: Sequence[CoverageCounts]) -> list[str]:
         if count["in_median"]:
             actual, where, minimum = median, "in the median seed", count["floor"]
         else:
-            actual, where = total, f"over {len(seeds)} seed{'' if len(seeds) == 1 else 's'}"
+            actual, where = total, f"over {plural(len(seeds), 'seed')}"
             # Scale by the number of seeds, rounding up.
             minimum = max(1, min(count["floor"], -(-count["floor"] * len(seeds) // FULL_RUN_SEEDS)))
         if actual < minimum:
