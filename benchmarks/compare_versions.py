@@ -21,7 +21,6 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
@@ -78,12 +77,10 @@ def measure_selfplay(job: Message, seconds: float, checkout: Path) -> Cost:
         closing(run_job(checkout, job | {"out_dir": out})) as messages,
     ):
         for message, usage in messages:
-            if rate := message.get("figures", {}).get("evaluations_per_s"):
-                now = time.monotonic()
-                first = first or (now, usage.cpu_s)
+            if evaluations := message.get("figures", {}).get("evaluations"):
+                first = first or (evaluations, usage.cpu_s)
                 if (cpu_s := usage.cpu_s - first[1]) >= seconds:
-                    # The job reports a wall-clock rate.
-                    return Cost(1e6 * cpu_s / (rate * (now - first[0])), usage.megabytes)
+                    return Cost(1e6 * cpu_s / (evaluations - first[0]), usage.megabytes)
     sys.exit(f"The self-play job in {checkout} exited early.")
 
 
