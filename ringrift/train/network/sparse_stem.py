@@ -35,8 +35,8 @@ from ringrift.train.network.vectors import (
 
 _MASK_BITS = 16
 _WORD_BITS = 64
-_PREFETCHED_TILES = 2
-"""A position's planes are about twice as large as its output."""
+PLANES_PER_OUTPUT = 2
+"""A position's planes are about twice as large as its output, which prefetching allows for."""
 
 
 class SparseStem(NamedTuple):
@@ -121,7 +121,7 @@ def _multiply_cells(
     floats = code.rows * code.columns.stop
     prefetchers = (
         Prefetcher(code, [each.shifted(1)[at] for each in (by_cell, x)], floats),
-        Prefetcher(code, [planes.shifted(1)[at]], _PREFETCHED_TILES * floats),
+        Prefetcher(code, [planes.shifted(1)[at]], PLANES_PER_OUTPUT * floats),
     )
     strips = view_strips(weight.shifted(planes.shape[1]).limit(CELL_FEATURES))
     emit_multiply(code, by_cell[at], strips, x[at], bias[0], prefetchers=prefetchers)

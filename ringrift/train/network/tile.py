@@ -90,12 +90,13 @@ def emit_multiply(
     bias: Array | None = None,
     floor: Scalar | None = None,
     prefetchers: Sequence[Prefetcher] = (),
+    input_prefetchers: Sequence[Prefetcher] = (),
 ) -> None:
     """Compute out = max(x @ weight + bias, floor).
 
     `x` must have at least as many rows as the tile and must not overlap `out`. `weight` comes from
-    `split_into_strips`, and `bias` and `out` must be padded to match it. Each of the
-    `prefetchers` steps once for each tile.
+    `split_into_strips`, and `bias` and `out` must be padded to match it. The `prefetchers` step
+    once for each tile, and the `input_prefetchers` once for each of a tile's inputs.
     """
     strips, inputs, width = weight.shape
     columns = code.columns
@@ -106,6 +107,8 @@ def emit_multiply(
         biases = [code.zero if bias is None else bias.shifted(left)[c].vector() for c in columns]
         sums = [[Accumulator(first) for first in biases] for _ in range(code.rows)]
         with code.loop(inputs) as i:
+            for prefetcher in input_prefetchers:
+                prefetcher.step()
             weights = [weight[strip][i][column].vector() for column in columns]
             for row, totals in enumerate(sums):
                 number = code.broadcast(x.shifted(top)[row][i].scalar())

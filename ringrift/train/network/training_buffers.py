@@ -26,10 +26,10 @@ from ringrift.train.network.tile import (
 )
 from ringrift.train.network.vectors import CACHE_LINE_FLOATS, Floats, Integers
 from ringrift.train.network.winograd import (
+    CHUNK_PATCHES,
     POINTS,
     build_patches,
     build_weight_transform,
-    choose_chunk_size,
 )
 
 Indices = NDArray[np.int32]
@@ -306,7 +306,7 @@ class PaddedNetwork:
         transform = build_weight_transform(patches.shape[1])
         transform = transform[:, 1:-1] if board.hexagonal else transform
         points, taps = transform.shape
-        at_points = choose_chunk_size(patches, self.tile), len(patches), POINTS + 1, width
+        at_points = max(1, CHUNK_PATCHES // len(patches)), len(patches), POINTS + 1, width
         return Workspace(
             patches,
             to_points=aligned_copy(transform),

@@ -14,6 +14,8 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from ringrift.engine.jit import kernel
+from ringrift.train.network.features import CELL_FEATURES
+from ringrift.train.network.sparse_stem import PLANES_PER_OUTPUT
 from ringrift.train.network.tile import emit_multiply, emit_outer_products, view_strips
 from ringrift.train.network.training_buffers import Activations, Layers, Workspace
 from ringrift.train.network.vectors import (
@@ -27,13 +29,10 @@ from ringrift.train.network.vectors import (
     simd_intrinsic,
 )
 from ringrift.train.network.winograd import (
-    CHUNK_PATCHES,
     POINTS,
     emit_from_points,
     emit_to_points,
 )
-
-_STEM_PREFETCH_FLOATS = 256
 
 Arrays = Any
 """A NamedTuple of `training_buffers` as an intrinsic receives it, with `Array` fields."""
@@ -178,22 +177,32 @@ class _Chunk:
         code, work, width = self._code, self._work, self._code.width
         values, inner = (x.view(self._rows, POINTS + 1, width).transpose() for x in self._values)
         weights, grads = (x.view(0, width, width) for x in (work.weights, work.weight_grads))
-        tile_floats = code.rows * code.columns.stop
         # Every board has more than two points for each cell.
-        activations = Prefetcher(code, upcoming, tile_floats // 2)
+        prefetcher = Prefetcher(code, upcoming, code.rows * code.columns.stop // 2)
         with code.loop(work.weights.shape[0]) as point:
             x = values.shifted(1)[point]
             if gradients:
                 emit_outer_products(code, x, inner.shifted(1)[point], grads[point])
-            following = [each.shifted(1)[point] for each in (weights, grads)[: 1 + gradients]]
-            prefetchers = (
-                activations,
-                Prefetcher(code, following, tile_floats * width // CHUNK_PATCHES),
-            )
             # Overwrite the previous point's inputs, which are still in the L1 cache.
             x = x.limit(code.maximum(self._rows, code.rows))
-            strips = view_strips(weights[point])
-            emit_multiply(code, x, strips, values[point], prefetchers=prefetchers)
+            _multiply_rows(code, x, view_strips(weights[point]), values[point], prefetcher)
+
+
+def _multiply_rows(
+    code: Emitter, x: Array, strips: Array, out: Array, prefetcher: Prefetcher
+) -> None:
+    """Call `emit_multiply`, but with a shorter last tile if that recomputes fewer rows."""
+    build, rows = code.build, x.shape[0]
+    short = replace(code, rows=2 * code.rows // 3)
+    rest = build.urem(rows, rows.type(code.rows))
+    # This is false if the rest is 0, because the subtraction wraps around.
+    fits = build.icmp_unsigned("<", build.sub(rest, rest.type(1)), rest.type(short.rows))
+    whole = x.limit(build.select(fits, build.sub(rows, rest), rows))
+    emit_multiply(code, whole, strips, out, prefetchers=[prefetcher])
+    with build.if_then(fits):
+        top = build.sub(rows, rows.type(short.rows))
+        last = x.shifted(top).limit(short.rows)
+        emit_multiply(short, last, strips, out.shifted(top), prefetchers=[prefetcher])
 
 
 def _loop_chunks(code: Emitter, work: Arrays, batch: Scalar) -> Iterator[_Chunk]:
@@ -312,11 +321,15 @@ def backpropagate_cell_features(
     """Write the stem's gradient for position `at` to `scratch[0]`, and by_cell.T @ it to `out`."""
     grad, raw_grad = _find_raw_grad(code, a, at.type(0)), work.scratch.fix_width()[0]
     grad.write(at, raw_grad, relu=False)
-    upcoming = [each.shifted(1)[at] for each in (grad.first, grad.second, by_cell, planes)]
-    # This product has few tiles, each of which covers all cells.
-    prefetcher = Prefetcher(code, upcoming, _STEM_PREFETCH_FLOATS)
+    # The product has few tiles, each of which steps through all cells.
+    tiles = -(-CELL_FEATURES // code.rows) * code.strips
+    floats = -(-code.width // tiles)
+    prefetchers = (
+        Prefetcher(code, [each.shifted(1)[at] for each in (*grad[:2], by_cell)], floats),
+        Prefetcher(code, [planes.shifted(1)[at]], PLANES_PER_OUTPUT * floats),
+    )
     strips = view_strips(on_board(raw_grad))
-    emit_multiply(code, by_cell[at].transpose(), strips, out, prefetchers=[prefetcher])
+    emit_multiply(code, by_cell[at].transpose(), strips, out, input_prefetchers=prefetchers)
 
 
 def _loop_values(

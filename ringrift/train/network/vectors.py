@@ -290,8 +290,8 @@ class Prefetcher:
 
     def __init__(self, code: Emitter, arrays: Sequence[Array], floats_per_step: int) -> None:
         self._build = code.build
-        self._lines = -(-floats_per_step // CACHE_LINE_FLOATS)
-        self._arrays = [array.view(0, CACHE_LINE_FLOATS) for array in arrays]
+        self._floats = floats_per_step
+        self._arrays = [array.view(0) for array in arrays]
         self._done = cgutils.alloca_once_value(code.build, _INDEX(0))
 
     def step(self) -> None:
@@ -302,10 +302,10 @@ class Prefetcher:
         read_data_into_l2 = flag(0), flag(2), flag(1)
         done = build.load(self._done)
         for array in self._arrays:
-            for line in range(self._lines):
-                pointer = build.bitcast(array.shifted(done)[line].pointer, address)
+            for offset in range(0, self._floats, CACHE_LINE_FLOATS):
+                pointer = build.bitcast(array.shifted(done)[offset].pointer, address)
                 build.call(prefetch, [pointer, *read_data_into_l2])
-        build.store(build.add(done, _INDEX(self._lines)), self._done)
+        build.store(build.add(done, _INDEX(self._floats)), self._done)
 
 
 def simd_intrinsic(write: Callable[..., None]) -> Callable[..., None]:
