@@ -10,7 +10,7 @@ DRIVER = $(shell nvidia-smi --query-gpu=driver_version --format=csv,noheader 2>/
 TORCH ?= $(if $(shell d='$(DRIVER)'; [ "$${d:-0}" -ge 525 ] && [ "$$d" -lt 580 ] && echo old),$(TORCH_CUDA_12))
 TORCH_CUDA_12 = --extra-index-url https://download.pytorch.org/whl/cu126 $(shell grep '^torch==' constraints.txt)+cu126
 
-.PHONY: up test integration check lint docs nightly soak wheel clean
+.PHONY: up test integration check lint generate docs nightly soak wheel clean
 
 # The tests start hundreds of Python processes, which load faster from cached bytecode.
 test: export PYTHONDONTWRITEBYTECODE =
@@ -28,8 +28,14 @@ integration: $(VENV)/.dev  ## run the tests that use network namespaces and real
 lint: $(VENV)/.dev  ## check formatting, lint rules, types and import layers
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
+	$(BIN)/ruff check --config tools/base_layer.toml ringrift
+	$(BIN)/python -m tools.generate_client --check
 	$(BIN)/basedpyright
 	$(BIN)/lint-imports
+
+generate: $(VENV)/.dev  ## regenerate the synchronous client, then the reference pages
+	@$(BIN)/python -m tools.generate_client
+	@$(MAKE) --no-print-directory docs
 
 docs: $(VENV)/.dev  ## regenerate the reference pages in docs/reference
 	@$(BIN)/python -m tools.docgen

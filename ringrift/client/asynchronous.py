@@ -55,9 +55,13 @@ _MAX_CACHED_MODEL_QUERIES = 4
 
 
 class AsyncClient:
-    """An asynchronous `Client` for asyncio and trio. Use `async with` or call `aclose`.
+    """An asynchronous client for one node, for asyncio and trio.
 
-    Its methods raise the same errors as those of `Client`.
+    Use `async with`, or call `aclose`.
+
+    Every request can raise `NotRunningError` if the node is unreachable, `RefusedError` for an HTTP
+    error, or `InvalidResponseError` for an undecodable response. Catch `ClientError` to handle
+    these and TLS failures.
 
     Args:
         address: The `Path` of a Unix socket, a loopback URL or a `Remote`.

@@ -1,3 +1,4 @@
+# Generated from asynchronous.py by `make generate`. Do not edit.
 """The synchronous client for one node."""
 
 from collections.abc import Generator, Iterator, Sequence
@@ -55,7 +56,9 @@ _MAX_CACHED_MODEL_QUERIES = 4
 
 
 class Client:
-    """A synchronous client for one node. Use it as a context manager or call `close`.
+    """A synchronous client for one node.
+
+    Use `with`, or call `close`.
 
     Every request can raise `NotRunningError` if the node is unreachable, `RefusedError` for an HTTP
     error, or `InvalidResponseError` for an undecodable response. Catch `ClientError` to handle
@@ -149,21 +152,6 @@ class Client:
             limit=limit, after=after, match=match or None, names=",".join(names) or None
         )
         return self._call("GET", "/events/recent", EventsView, params=params).events
-
-    def audit(self, limit: int = 100) -> tuple[AuditLineView, ...]:
-        """Return the latest audit log entries.
-
-        Args:
-            limit: The maximum number of entries, from 1 to 1000.
-
-        Returns:
-            The entries, oldest first.
-        """
-        return self._call("GET", "/audit", AuditView, params={"limit": limit}).lines
-
-    def tokens(self) -> tuple[TokenView, ...]:
-        """Return the unexpired join tokens, without secrets. Not available on loopback."""
-        return self._call("GET", "/tokens", TokensView).tokens
 
     def settings(self) -> SettingsView:
         """Return the effective cluster settings and their history."""
@@ -291,7 +279,23 @@ class Client:
             RefusedError: The action failed. With status 503, it may still be applied.
             OutcomeUnknownError: The action was sent, but no response arrived.
         """
-        return self._call("POST", "/actions", ActionReply, content=msgspec.json.encode(request))
+        content = msgspec.json.encode(request)
+        return self._call("POST", "/actions", ActionReply, content=content)
+
+    def audit(self, limit: int = 100) -> tuple[AuditLineView, ...]:
+        """Return the latest audit log entries.
+
+        Args:
+            limit: The maximum number of entries, from 1 to 1000.
+
+        Returns:
+            The entries, oldest first.
+        """
+        return self._call("GET", "/audit", AuditView, params={"limit": limit}).lines
+
+    def tokens(self) -> tuple[TokenView, ...]:
+        """Return the unexpired join tokens, without secrets. Not available on loopback."""
+        return self._call("GET", "/tokens", TokensView).tokens
 
     def report_fleet(self, report: FleetReport) -> None:
         """Publish instances and findings to every node. Requires the socket or the operator role.

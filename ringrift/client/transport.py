@@ -5,6 +5,7 @@ from typing import Any, Final
 
 import httpx
 
+from ringrift.base.format import format_duration
 from ringrift.client.addresses import Address, Remote
 from ringrift.client.errors import ClientError, NotRunningError, OutcomeUnknownError
 
@@ -61,7 +62,9 @@ def map_transport_error(error: httpx.TransportError, address: Address, path: str
     if isinstance(error, httpx.ProxyError):
         return NotRunningError(f"Cannot connect to {address} through {error}.")
     if isinstance(error, httpx.ReadTimeout | httpx.WriteTimeout):
-        return NotRunningError(f"The node at {address} did not respond within 5 s.")
+        phase = "read" if isinstance(error, httpx.ReadTimeout) else "write"
+        limit = format_duration(error.request.extensions["timeout"][phase])
+        return NotRunningError(f"The node at {address} did not respond within {limit}.")
     if isinstance(address, Remote):
         if explanation := address.explain_tls_error(error):
             return ClientError(explanation)

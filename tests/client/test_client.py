@@ -7,6 +7,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import dashboard
+import httpx
 import msgspec
 import pytest
 from fake_node import FakeNode, fake_node
@@ -24,6 +25,7 @@ from ringrift.client import (
     RefusedError,
     node_socket_path,
 )
+from ringrift.client.transport import map_transport_error
 from ringrift.wire.actions import SetConfigMode
 from ringrift.wire.backup import BackupRequest
 from tests.node.net.peer_server import reserve_closed_port
@@ -91,9 +93,12 @@ async def test_unchanged_models_keep_the_connection_open(
     assert len(accepted) == 2
 
 
-def test_async_client_has_every_client_method() -> None:
-    public = {name for name in vars(Client) if not name.startswith("_")}
-    assert public - set(vars(AsyncClient)) == {"close"}
+@pytest.mark.parametrize(("timeout_s", "reported"), [(5, "5 s"), (300, "5 min")])
+def test_timeout_error_states_the_limit_that_applied(timeout_s, reported):
+    extensions = {"timeout": httpx.Timeout(1, read=timeout_s).as_dict()}
+    request = httpx.Request("GET", "http://127.0.0.1/files", extensions=extensions)
+    error = map_transport_error(httpx.ReadTimeout("", request=request), Path("sock"), "/files")
+    assert str(error).endswith(f"within {reported}.")
 
 
 async def test_async_client_reads_administrative_routes(node: FakeNode, data: Path) -> None:
