@@ -106,7 +106,9 @@ CHECKS = (
         "machine",
         "free disk",
         "There is enough free disk space for the data directory.",
-        lambda context: machine.check_disk(context.data),
+        lambda context: machine.check_disk(
+            context.data, context.require_settings().node.disk_floor_bytes
+        ),
     ),
     CheckSpec(
         "cache-directory",

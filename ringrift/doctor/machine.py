@@ -8,7 +8,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
-from ringrift.base.format import plural
+from ringrift.base.format import format_size, plural
 from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, warning
 from ringrift.engine.caches import (
     CacheError,
@@ -22,8 +22,8 @@ from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memo
 GB = 1_000_000_000
 MIN_MEMORY_BYTES = 2 * GB  # A job process needs about 1 GB with PyTorch loaded.
 RECOMMENDED_MEMORY_BYTES = 4 * GB
-MIN_DISK_BYTES = 2 * GB  # below this a node claims no work (node.disk_floor_bytes)
-RECOMMENDED_DISK_BYTES = 10 * GB
+RECOMMENDED_DISK_HEADROOM_BYTES = 8 * GB
+"""Free space above `node.disk_floor_bytes` below which a node may soon stop claiming work."""
 
 
 def check_memory(
@@ -42,17 +42,18 @@ def check_memory(
 
 
 def check_disk(
-    data: Path, measure: Callable[[Path], int] = hardware.get_free_disk_bytes
+    data: Path, floor_bytes: int, measure: Callable[[Path], int] = hardware.get_free_disk_bytes
 ) -> Finding:
     """Check the free disk space for the data directory, which need not exist yet."""
     free = measure(data)
-    value = f"{free / GB:.1f} GB at {data}"
+    value = f"{format_size(free, precise=True)} at {data}"
     fix = "free some disk space, or choose another disk with --data"
-    if free < MIN_DISK_BYTES:
-        cause = f"a node claims no work with less than {MIN_DISK_BYTES / GB:.0f} GB free"
+    if free < floor_bytes:
+        floor = format_size(floor_bytes)
+        cause = f"a node claims no work with less than {floor} free (node.disk_floor_bytes)"
         return failed(value, cause=cause, fix=fix)
-    if free < RECOMMENDED_DISK_BYTES:
-        cause = f"less than {RECOMMENDED_DISK_BYTES / GB:.0f} GB can fill up within days"
+    if free < floor_bytes + RECOMMENDED_DISK_HEADROOM_BYTES:
+        cause = f"the {format_size(free - floor_bytes)} that a node may use can fill up within days"
         return warning(value, cause=cause, fix=fix)
     return ok(value)
 

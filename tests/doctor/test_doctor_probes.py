@@ -53,7 +53,9 @@ CASES: list[tuple[Callable[[], Finding], str, str]] = [
     (partial(check_packages, stub(["a[x]>=1"]), stub(None)), "failed", "a is missing"),
     (partial(check_cpu, stub((40.0, 64, 2))), "ok", "2 of 64 cores"),
     (partial(check_memory, stub(3 * GB)), "warning", "RINGRIFT_WORKER_SLOTS=1"),
-    (partial(check_disk, DATA, stub(5 * GB)), "warning", "within days"),
+    (partial(check_disk, DATA, GB // 2, stub(GB)), "warning", "within days"),
+    (partial(check_disk, DATA, 10 * GB, stub(5 * GB)), "failed", "less than 10 GB"),
+    (partial(check_disk, DATA, 2 * GB, stub(10 * GB)), "ok", "10.0 GB"),
     (partial(check_cache, DATA, stub(DATA / "cache")), "ok", "home directory is not writable"),
     (partial(check_cache, DATA, stub(CacheError("no place"))), "failed", "no place"),
     (
