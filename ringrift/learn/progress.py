@@ -93,7 +93,6 @@ class Progress:
     training_rows: int | None = None
     duplicate_shards: int = 0
     lost_games: int = 0
-    training_failures: int = 0
     shards: dict[str, ShardAdded] = field(default_factory=dict[str, ShardAdded])
     candidates: list[Candidate] = field(default_factory=list[Candidate])
     champion: str | None = None
@@ -161,7 +160,6 @@ class Progress:
             case MatchFailed():
                 self.candidate(event.candidate).match_failure = event
             case TrainingFailed():
-                self.training_failures += 1
                 self.training_rows = None
             case ShardLost():
                 self._remove_shard(event.sha256)

@@ -64,9 +64,7 @@ def render_page(
     """Render the status page: about 25 lines of at most 100 columns."""
     rated = compute_ratings(progress)
     lines = [_format_title(progress, at_s, limit_s), ""]
-    lines += [
-        f"  core {core}  {_format_activity(work)}" for core, work in sorted(activities.items())
-    ]
+    lines += [f"  #{item}  {_format_activity(work)}" for item, work in sorted(activities.items())]
     lines += ["", *_format_totals(progress), "", *_format_model_roles(progress, rated), ""]
     lines += _format_candidate_table(progress, rated)
     return [line if len(line) <= _COLUMNS else f"{line[: _COLUMNS - 1]}…" for line in lines]
