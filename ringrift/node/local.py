@@ -242,12 +242,13 @@ class LocalNode:
 
     def build_soft_state(self) -> SoftState:
         """Return the status that this node gossips to its peers."""
-        slots, loops = self._node.worker.slots, self._node.supervisor.views()
+        slots = self._node.worker.slots
+        unhealthy = self._node.supervisor.list_unhealthy()
         marks, lag_ms = self._node.replica.state.marks, self._node.watchdog.lag_ms
         blocked = find_blocked_kinds(self._node.base.settings.worker.kinds, self.check_admission())
         supported = self._node.replica.state.all_nodes_support
         soft = build_soft_state(
-            self._node.host.host, loops, lag_ms, slots.total, slots.busy, marks,
+            self._node.host.host, unhealthy, lag_ms, slots.total, slots.busy, marks,
             blocked if supported(GOSSIPED_BLOCKERS) else None,
         )  # fmt: skip
         if not supported(GOSSIPED_CIRCUITS):

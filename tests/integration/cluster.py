@@ -107,9 +107,13 @@ class Cluster:
         hosts = {voter.name: voter for voter in self.voters}
         voters = {node: hosts[state.members.rows[node].name] for node in state.voters}
         return [
-            sha256
-            for sha256, _, holders in state.needed_files()
-            if not any(has_intact_file(voters[node], sha256) for node in holders if node in voters)
+            file.sha256
+            for file in state.needed_files()
+            if not any(
+                has_intact_file(voters[node], file.sha256)
+                for node in file.holders
+                if node in voters
+            )
         ]
 
     def start_worker(self, host: Host, profile: str = "h100") -> None:

@@ -2,7 +2,7 @@
 
 import os
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from importlib import import_module
@@ -22,7 +22,6 @@ from ringrift.node.runtime.settings import NodeSettings
 from ringrift.processes import PYTHON, existing_cwd
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE
 from ringrift.wire.peer import MAX_GPUS, MAX_REASON_CHARS, MAX_UNHEALTHY_LOOPS, Gpu, SoftState
-from ringrift.wire.views import LoopView
 
 MAX_GPU_NAME_CHARS = 64
 TEMPERATURE_GPU, THRESHOLD_SLOWDOWN = 0, 1
@@ -206,7 +205,7 @@ def diagnose_host(
 
 def build_soft_state(
     host: SoftState,
-    loops: Iterable[LoopView],
+    unhealthy_loops: Sequence[str],
     loop_lag_ms: float | None,
     slots: int,
     slots_busy: int,
@@ -221,13 +220,12 @@ def build_soft_state(
     reasons = None
     if hindered is not None:
         reasons = tuple((kind, reason[:MAX_REASON_CHARS]) for kind, reason in hindered.items())
-    unhealthy = [loop.name for loop in loops if loop.healthy is False]
     return msgspec.structs.replace(
         host,
         loop_lag_ms=loop_lag_ms,
         slots=slots,
         slots_busy=slots_busy,
-        sick_loops=tuple(unhealthy[:MAX_UNHEALTHY_LOOPS]),
+        sick_loops=tuple(unhealthy_loops[:MAX_UNHEALTHY_LOOPS]),
         mark=max(marks.items(), default=None),
         hindered=reasons,
     )

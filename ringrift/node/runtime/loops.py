@@ -284,6 +284,15 @@ class Supervisor:
         now = self._clock.now()
         return tuple(self._build_view(loop, now) for loop in self._loops)
 
+    def list_unhealthy(self) -> list[str]:
+        """Return the names of the unhealthy loops. This is much cheaper than `views`."""
+        now = self._clock.now()
+        return [
+            loop.name
+            for loop in self._loops
+            if check_loop_health(loop, self._records[loop.name], now)[0] is False
+        ]
+
     def _build_view(self, loop: Loop, now: float) -> LoopView:
         view = build_loop_view(loop, self._records[loop.name], now)
         healthy, since = self._health_since.get(loop.name, (view.healthy, now))
