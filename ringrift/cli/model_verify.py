@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
+from ringrift.base.text import read_text
 from ringrift.cli.table import format_fields, format_table
 from ringrift.cli.target import AsJson, fail, print_json
 
@@ -99,7 +100,6 @@ def verify(
 
 def _read_root(path: Path) -> bytes:
     """Return the PEM root certificate in a data directory, PEM file or token file, or exit."""
-    from ringrift.bounded import read_bounded
     from ringrift.node.net import certificates
     from ringrift.node.runtime.directory import NodePaths
     from ringrift.wire.join import PREFIX, read_token
@@ -110,9 +110,8 @@ def _read_root(path: Path) -> bytes:
     if exists and path.is_dir():
         path = NodePaths(path).tls / "root.pem"
     try:
-        pem = read_bounded(path, MAX_ROOT_BYTES)
-        if b"-----BEGIN" not in pem:
-            pem = read_token(pem.decode(errors="replace")).root.encode()
+        text = read_text(path, MAX_ROOT_BYTES)
+        pem = (text if "-----BEGIN" in text else read_token(text).root).encode(errors="replace")
         certificates.read_root(pem)
     except OSError as error:
         fail(f"Cannot read the root certificate {path}: {error.strerror or error}", 2)

@@ -10,7 +10,8 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from ringrift.bounded import KIB, read_bounded
+from ringrift.base.text import read_text
+from ringrift.bounded import KIB
 from ringrift.cli.engine import announce_compilation
 from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry
 from ringrift.cli.play_setup import exit_without_cleanup, load_resolved_model
@@ -104,7 +105,7 @@ def read_token(file: Path | None) -> str | None:
     """Return the token from `file` or the environment, if any. Exit with code 2 if invalid."""
     if file is not None:
         try:
-            token = read_bounded(file, 4 * KIB, pipes=True).decode("utf-8-sig", "replace").strip()
+            token = read_text(file, 4 * KIB).strip()
         except OSError as error:
             fail(f"--token-file: {file} cannot be read ({error.strerror}).", 2)
     elif TOKEN_VARIABLE in os.environ:
