@@ -7,6 +7,7 @@ from typing import Final
 
 # Old module -> current module. A module that was split lists every part, separated by spaces.
 MODULES: Final = {
+    "bounded": "base.bounded",
     "engine.errors": "engine.config",
     "engine.kernels.bitmaps": "engine.kernels.board",
     "engine.kernels.hashing": "engine.kernels.symmetry",
@@ -33,6 +34,7 @@ MODULES: Final = {
     "engine.text.cells": "engine.notation",
     "engine.text.moves": "engine.notation",
     "engine.text.states": "engine.notation",
+    "processes": "base.processes",
     "remote": "client",
     "train.arena": "train.games.match train.games.openings train.games.evaluation",
     "train.artifacts": "train.base.artifacts",
@@ -122,6 +124,9 @@ MODULES: Final = {
 # Current module -> {old name: current name}. An old method is written `CurrentClass.old_method`.
 # A name that moved to another module is written `module:name`.
 NAMES: Final[dict[str, dict[str, str]]] = {
+    "base.bounded": {
+        "format_size": "base.format:format_limit",
+    },
     "base.text": {
         "as_typed": "normalize_input",
         "text_of": "decode_stream",

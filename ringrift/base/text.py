@@ -15,8 +15,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final, TextIO, cast
 
+from ringrift.base.bounded import MIB, UnsuitableFileError, open_bounded, too_large_error
 from ringrift.base.format import format_limit
-from ringrift.bounded import MIB, UnsuitableFileError, open_bounded, too_large_error
 
 MAX_RECORD_BYTES = 16 * MIB
 """Maximum size of a line or record. A long game on the largest board takes less than 1 MiB."""

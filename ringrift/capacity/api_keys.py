@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from ringrift.base.bounded import KIB
 from ringrift.base.text import read_text
-from ringrift.bounded import KIB
 
 KEY_VARIABLES: Final = {
     "dstack": "DSTACK_TOKEN",

@@ -9,8 +9,8 @@ from typing import Final
 
 import msgspec
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory
-from ringrift.bounded import MIB, read_bounded
 from ringrift.capacity.ledger import Ledger, create_ledger
 from ringrift.capacity.pool import Pool
 from ringrift.node.runtime.disk import RealDisk, write_atomically

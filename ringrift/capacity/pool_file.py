@@ -7,10 +7,10 @@ from typing import Any, Final
 
 import msgspec
 
+from ringrift.base.bounded import KIB
 from ringrift.base.format import parse_duration
 from ringrift.base.text import read_text
 from ringrift.base.toml import TomlError, parse_toml
-from ringrift.bounded import KIB
 from ringrift.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
 from ringrift.wire.decoding import convert
 

@@ -11,7 +11,7 @@ from typing import Annotated, Final, Literal, TypeVar
 import httpx
 import msgspec
 
-from ringrift.bounded import MIB
+from ringrift.base.bounded import MIB
 from ringrift.capacity.api_keys import KEY_VARIABLES, ApiKeyError, read_api_key
 from ringrift.wire.decoding import json_decoder
 

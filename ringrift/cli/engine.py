@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.bounded import UnsuitableFileError
+from ringrift.base.bounded import UnsuitableFileError
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, number, print_json
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
 from ringrift.wire.text import printable

@@ -12,8 +12,8 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from ringrift.base.bounded import KIB
 from ringrift.base.text import decode_text, read_text
-from ringrift.bounded import KIB
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, Token, TokenFormatError, read_token
 
 MAX_FILE_BYTES = 64 * KIB

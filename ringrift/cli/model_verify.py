@@ -125,7 +125,7 @@ def _read_root(path: Path) -> bytes:
 
 
 def _read_members(path: Path) -> "list[MemberView]":
-    from ringrift.bounded import open_bounded
+    from ringrift.base.bounded import open_bounded
     from ringrift.wire.decoding import json_decoder
     from ringrift.wire.views import MemberView
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
 from ringrift import builtin
-from ringrift.bounded import open_bounded
+from ringrift.base.bounded import open_bounded
 from ringrift.cli.model_file import open_registry
 from ringrift.cli.target import Target
 from ringrift.engine.config import CONFIGS, EngineError

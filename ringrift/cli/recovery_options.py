@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
+from ringrift.base.bounded import MIB
 from ringrift.base.text import read_text
-from ringrift.bounded import MIB
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
     AsJson,

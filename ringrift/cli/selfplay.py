@@ -16,7 +16,7 @@ from typing import Annotated, TextIO
 import msgspec
 from cyclopts import Parameter
 
-from ringrift.bounded import UnsuitableFileError, read_bounded
+from ringrift.base.bounded import UnsuitableFileError, read_bounded
 from ringrift.cli.model_file import MODEL_HELP, ModelName, load_model
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, print_json
 from ringrift.train.base.context import JobContext, StopFlag

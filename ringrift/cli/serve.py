@@ -10,8 +10,8 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from ringrift.base.bounded import KIB
 from ringrift.base.text import read_text
-from ringrift.bounded import KIB
 from ringrift.cli.engine import announce_compilation
 from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry
 from ringrift.cli.play_setup import exit_without_cleanup, load_resolved_model

@@ -11,6 +11,7 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from ringrift.base.processes import absolute_path
 from ringrift.cli.join_token import TokenSource
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
@@ -32,7 +33,6 @@ from ringrift.deploy.service_spec import (
     get_own_account,
     validate_name,
 )
-from ringrift.processes import absolute_path
 from ringrift.wire.join import PREFIX
 
 Name = Annotated[str, Parameter(help="Name of the service. Each node on a machine needs its own.")]

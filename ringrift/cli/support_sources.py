@@ -14,7 +14,8 @@ from pathlib import Path
 
 import psutil
 
-from ringrift.bounded import MIB, open_bounded
+from ringrift.base.bounded import MIB, open_bounded
+from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.build import build_id
 from ringrift.cli.local_logs import LocalLogs
 from ringrift.cli.support_archive import CollectionError, SupportArchive, sanitize_file_name
@@ -25,7 +26,6 @@ from ringrift.node.runtime.log_reader import read_log
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import redact_settings
 from ringrift.node.state.formats import NEWEST
-from ringrift.processes import PYTHON, existing_cwd
 from ringrift.wire.logs import MAX_LOG_LINES, LogLineView
 from ringrift.wire.redaction import REDACTOR, find_secrets
 from ringrift.wire.views import StatusView, WorkView

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 from cyclopts import Parameter
 
+from ringrift.base.processes import PYTHON
 from ringrift.cli.join_token import JoinFile, TokenSource
 from ringrift.cli.startup import check_start, join_if_needed
 from ringrift.cli.target import (
@@ -28,7 +29,6 @@ from ringrift.cli.target import (
     resolve_directory,
     warn,
 )
-from ringrift.processes import PYTHON
 from ringrift.tui import text
 from ringrift.wire.events import event_level
 from ringrift.wire.views import EventView, ModelQuery, ModelsView, ModelView, StatusView

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from ringrift.base.bounded import MIB
 from ringrift.base.text import read_text
 from ringrift.base.toml import TomlError, parse_toml
-from ringrift.bounded import MIB
 from ringrift.deploy.inventory import Inventory, InventoryError, build_inventory
 from ringrift.deploy.inventory_legacy import convert_legacy, rename_fields
 from ringrift.node.runtime.settings import SettingsError

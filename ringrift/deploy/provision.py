@@ -5,9 +5,9 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.text import decode_text
 from ringrift.base.writing import write_private_file
-from ringrift.bounded import MIB, read_bounded
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
 from ringrift.deploy.inventory import Inventory

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
-from ringrift.bounded import MIB, read_bounded
 from ringrift.build import COMMIT_FILE
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
 

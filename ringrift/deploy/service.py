@@ -12,7 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from ringrift.bounded import MIB, read_bounded
+from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.processes import PYTHON
 from ringrift.deploy import service_systemd
 from ringrift.deploy.service_launchd import Launchd
 from ringrift.deploy.service_spec import (
@@ -25,7 +26,6 @@ from ringrift.deploy.service_spec import (
 )
 from ringrift.deploy.service_systemd import Systemd
 from ringrift.node.runtime.disk import RealDisk, write_atomically
-from ringrift.processes import PYTHON
 
 
 class InstallResult(msgspec.Struct, frozen=True):

@@ -17,7 +17,7 @@ from typing import IO, Any, Final
 
 import msgspec
 
-from ringrift.bounded import KIB, MIB
+from ringrift.base.bounded import KIB, MIB
 from ringrift.deploy import agent
 from ringrift.deploy.agent.server import GREETING
 from ringrift.deploy.host import HostError, UnreachableError

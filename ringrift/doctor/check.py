@@ -9,9 +9,9 @@ from typing import Any, Literal, TypeVar, cast
 
 import msgspec
 
+from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
 from ringrift.client import Remote
-from ringrift.processes import PYTHON, existing_cwd
 
 T = TypeVar("T")
 MAX_LISTED = 5

@@ -15,7 +15,7 @@ import httpx
 import msgspec
 import psutil
 
-from ringrift.bounded import MIB, read_bounded
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.client import Client, ClientError, NotRunningError, Remote
 from ringrift.doctor.check import (
     Finding,

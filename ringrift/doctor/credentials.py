@@ -7,8 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.format import format_duration, plural
-from ringrift.bounded import MIB, read_bounded
 from ringrift.client import NODE_SCHEME
 from ringrift.doctor.check import (
     CONNECTION,

@@ -15,8 +15,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import atomic_write
-from ringrift.bounded import MIB, read_bounded
 
 MAX_FILE_BYTES = 256 * MIB
 _CHECKSUM_BYTES = hashlib.sha256().digest_size

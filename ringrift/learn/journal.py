@@ -13,8 +13,8 @@ from pathlib import Path
 
 import msgspec
 
+from ringrift.base.bounded import GIB, read_bounded
 from ringrift.base.writing import create_directory, fsync_descriptor, fsync_path
-from ringrift.bounded import GIB, read_bounded
 from ringrift.learn.events import Event
 from ringrift.wire.decoding import json_decoder
 

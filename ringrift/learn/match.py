@@ -13,9 +13,9 @@ from pathlib import Path
 import msgspec
 import trio
 
+from ringrift.base.processes import PYTHON
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.worker.process import JobProcess, ProcessLimits
-from ringrift.processes import PYTHON
 from ringrift.wire.job import (
     GAMES_UNIT,
     EvaluationDone,

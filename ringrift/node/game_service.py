@@ -17,7 +17,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ringrift.bounded import open_bounded, read_bounded
+from ringrift.base.bounded import open_bounded, read_bounded
 from ringrift.engine.config import CONFIGS
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.lifecycle.bootstrap import Bootstrap

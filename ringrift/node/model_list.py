@@ -7,7 +7,7 @@ matches, and the reader fits the ratings, so that a worker never has to.
 import msgspec
 from msgspec.structs import asdict, replace
 
-from ringrift.bounded import MIB, read_bounded
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.node.pipeline.ratings import (
     RegistrySnapshot,
     apply_ratings,

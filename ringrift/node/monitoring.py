@@ -10,8 +10,8 @@ import trio
 from msgspec.structs import replace
 from starlette.routing import Route
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import write_private_file
-from ringrift.bounded import MIB, read_bounded
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.health.alert_ledger import MAX_ALERTS, Alert
 from ringrift.node.health.alert_message import encode_notification

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from ringrift.bounded import GIB
+from ringrift.base.bounded import GIB
 from ringrift.engine.caches import CACHE_HOME_VARIABLE, CacheError, cache_directory
 from ringrift.node.data.blobs import BlobError, verify_file
 from ringrift.registry.errors import ModelUnavailableError

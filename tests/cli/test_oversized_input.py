@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from ringrift import bounded
-from ringrift.base import text
-from ringrift.bounded import GIB, MIB, UnsuitableFileError, read_bounded
+from ringrift.base import bounded, text
+from ringrift.base.bounded import GIB, MIB, UnsuitableFileError, read_bounded
 from ringrift.cli.main import build_parser
 
 COMMANDS = [

@@ -13,13 +13,13 @@ import msgspec
 import psutil
 
 from ringrift.base.format import format_size
+from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.subprocesses import RunError, run_command
 from ringrift.node.health.resilience import MemoryEmergency, MemoryPressure, Tier
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.limits import detect_usable_memory, get_open_file_limit
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import NodeSettings
-from ringrift.processes import PYTHON, existing_cwd
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE
 from ringrift.wire.peer import MAX_GPUS, MAX_REASON_CHARS, MAX_UNHEALTHY_LOOPS, Gpu, SoftState
 

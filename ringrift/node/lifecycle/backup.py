@@ -6,8 +6,8 @@ from pathlib import Path
 
 import msgspec
 
+from ringrift.base.bounded import GIB, MIB, open_bounded
 from ringrift.base.writing import PRIVATE, atomic_write
-from ringrift.bounded import GIB, MIB, open_bounded
 from ringrift.node.data.backup.snapshots import Snapshot, decode_snapshot
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.state.formats import FormatError

@@ -8,8 +8,8 @@ could not decode.
 from dataclasses import dataclass
 from pathlib import Path
 
+from ringrift.base.bounded import read_bounded
 from ringrift.base.text import decode_text
-from ringrift.bounded import read_bounded
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state import formats

@@ -8,8 +8,8 @@ from typing import Final
 
 import msgspec
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import write_private_file
-from ringrift.bounded import MIB, read_bounded
 from ringrift.node.runtime.directory import NodePaths, PathError
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import JoinReply, Token

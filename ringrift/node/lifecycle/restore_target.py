@@ -8,8 +8,8 @@ from pathlib import Path
 
 import msgspec
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory, fsync_path
-from ringrift.bounded import MIB, read_bounded
 from ringrift.node.data.backup.receipt import RECEIPT_FILE
 from ringrift.node.data.backup.snapshots import SnapshotId
 from ringrift.node.lifecycle.recovery import RecoveryError

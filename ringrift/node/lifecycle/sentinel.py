@@ -24,6 +24,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.engine.caches import CacheError, build_cache_environment
 from ringrift.node.api.metrics import SentinelCollector, build_metrics_response
 from ringrift.node.api.probes import build_probe_response
@@ -51,7 +52,6 @@ from ringrift.node.runtime.profile import absolute_profile, load_settings
 from ringrift.node.runtime.reporting import logging_to, print_error, print_warning
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.node.runtime.variables import list_variable_warnings
-from ringrift.processes import PYTHON, existing_cwd
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import NodeView, SentinelView, StatusView
 

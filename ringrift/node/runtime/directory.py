@@ -12,12 +12,12 @@ from typing import Annotated
 
 import msgspec
 
+from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.processes import absolute_path
 from ringrift.base.writing import create_directory
-from ringrift.bounded import MIB, read_bounded
 from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.lock import DirectoryLock, LockError
 from ringrift.node.runtime.profile import absolute_profile, is_path
-from ringrift.processes import absolute_path
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Timing
 

@@ -13,9 +13,9 @@ from typing import Final
 import msgspec
 import trio
 
+from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.node.runtime.gpu_features import GpuCheckReport, summarize_results
 from ringrift.node.runtime.reporting import signal_name
-from ringrift.processes import PYTHON, existing_cwd
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE, build_rank_environment
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.gpu_check import REQUIRED_STAGES, Stage, StageResult

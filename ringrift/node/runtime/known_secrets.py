@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import msgspec
 
-from ringrift.bounded import MIB, read_bounded
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.settings import SECTIONS, Settings
 from ringrift.wire.redaction import find_secrets

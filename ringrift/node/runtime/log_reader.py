@@ -16,7 +16,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 import msgspec
 
-from ringrift.bounded import open_bounded
+from ringrift.base.bounded import open_bounded
 from ringrift.node.runtime.log_files import FILES_KEPT
 from ringrift.node.runtime.log_records import decode_record
 from ringrift.wire.logs import LogLevel, LogLineView

@@ -15,9 +15,10 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from ringrift.base.bounded import MIB
+from ringrift.base.processes import absolute_path
 from ringrift.base.text import normalize_input, read_text
 from ringrift.base.toml import TomlError, parse_toml
-from ringrift.bounded import MIB
 from ringrift.engine.config import CONFIGS
 from ringrift.node.runtime.settings import (
     SECTIONS,
@@ -28,7 +29,6 @@ from ringrift.node.runtime.settings import (
     validate_settings,
 )
 from ringrift.node.runtime.variables import find_setting_variables
-from ringrift.processes import absolute_path
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import ConfigName
 from ringrift.wire.setting_names import display_field, stored_field

@@ -23,6 +23,7 @@ import trio
 import trio._core._run as run
 from trio.testing import MockClock
 
+from ringrift.base.processes import safe_spawning
 from ringrift.node.sim.checkers.history import unwrap_error_group
 from ringrift.node.sim.checkers.monitor import CoverageCounts, find_coverage_gaps, format_coverage
 from ringrift.node.sim.network import Action, EventQueue
@@ -32,7 +33,6 @@ from ringrift.node.sim.pipeline.simulation import run_plan
 from ringrift.node.sim.process import CoreProcess, DriverProcess
 from ringrift.node.sim.simulation import FAULT_FREE_S, RUN_DURATION_S, SeedResult, Simulation, Tier
 from ringrift.node.sim.trace import Detail
-from ringrift.processes import safe_spawning
 
 
 @contextmanager

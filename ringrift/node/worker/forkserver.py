@@ -10,10 +10,10 @@ from typing import Final
 import structlog
 import trio
 
+from ringrift.base.processes import PYTHON
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
 from ringrift.node.worker.helpers import open_helper, wait_for_exit
-from ringrift.processes import PYTHON
 from ringrift.train.runner import launch
 
 SOCKET: Final = "template.sock"

@@ -13,12 +13,12 @@ from typing import Final
 import structlog
 import trio
 
+from ringrift.base.processes import PYTHON
 from ringrift.node.net.server import bind_unix
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE, GpuAllocator
 from ringrift.node.worker.helpers import open_helper, wait_for_exit
-from ringrift.processes import PYTHON
 from ringrift.train.inference.serving import socket_name
 
 COMMAND: Final = (*PYTHON, "-m", "ringrift.train.inference.serving", "cuda")

@@ -17,8 +17,8 @@ from typing import BinaryIO, Final, Literal, cast
 
 import zstandard
 
+from ringrift.base.bounded import GIB, MIB, read_bounded
 from ringrift.base.writing import PRIVATE, atomic_write, create_directory, fsync_path, pending_file
-from ringrift.bounded import GIB, MIB, read_bounded
 from ringrift.train.base.header import remove_export_entry
 
 MAX_ARTIFACT_BYTES = GIB

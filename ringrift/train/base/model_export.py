@@ -14,7 +14,7 @@ from typing import BinaryIO
 
 import msgspec
 
-from ringrift.bounded import MIB, open_bounded
+from ringrift.base.bounded import MIB, open_bounded
 from ringrift.engine.config import Config
 from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES, write_artifact
 from ringrift.train.base.header import (

@@ -27,8 +27,8 @@ import numpy as np
 from msgspec.structs import asdict
 from numpy.typing import NDArray
 
+from ringrift.base.bounded import read_bounded
 from ringrift.base.writing import fsync_path
-from ringrift.bounded import read_bounded
 from ringrift.engine.rng import Rng, randbelow, seed_rng, uniform
 from ringrift.engine.state import (
     PART,

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from ringrift.bounded import open_bounded, too_large_error
+from ringrift.base.bounded import open_bounded, too_large_error
 from ringrift.engine.config import Config, EngineError
 from ringrift.train.base.artifacts import MAX_ARTIFACT_BYTES, MAX_SEALED_BYTES, hash_in_name
 from ringrift.train.base.header import MAX_HEADER_BYTES, HeaderError, read_header

@@ -18,9 +18,9 @@ from typing import Annotated, Literal, cast
 
 import msgspec
 
+from ringrift.base.bounded import MIB, open_bounded
 from ringrift.base.text import json_lines, open_text
 from ringrift.base.writing import atomic_write, create_directory, fsync_descriptor, fsync_path
-from ringrift.bounded import MIB, open_bounded
 from ringrift.engine.config import Config
 from ringrift.train.stats.rating import Match, Rating, fit_ratings, head_to_head_difference
 from ringrift.train.stats.scores import Score, build_histogram, check_diversity, confidence_interval

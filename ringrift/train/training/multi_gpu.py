@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from ringrift.processes import PYTHON
+from ringrift.base.processes import PYTHON
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.gpus import (
     PROCESS_GROUP_VARIABLE,

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import structlog
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory, write_private_file
-from ringrift.bounded import MIB, read_bounded
 from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.net import credentials
 from ringrift.node.net.certificates import CertificateError

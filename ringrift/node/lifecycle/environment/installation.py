@@ -15,10 +15,10 @@ from pathlib import Path
 import trio
 
 import ringrift
+from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import LoopReporter
-from ringrift.processes import PYTHON, existing_cwd
 from ringrift.wire.redaction import REDACTOR
 
 POLL_INTERVAL_S = 10.0

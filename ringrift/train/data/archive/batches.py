@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringrift.bounded import MIB
+from ringrift.base.bounded import MIB
 from ringrift.train.data.archive.conversion import ConvertedGame
 from ringrift.train.data.shards import PackedGame, ShardFile, ShardHeader, write_packed_shard
 from ringrift.wire.archive import ARCHIVE_RUN_SUFFIX

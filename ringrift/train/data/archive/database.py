@@ -13,8 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from ringrift.base.bounded import MIB
 from ringrift.base.text import MAX_RECORD_BYTES
-from ringrift.bounded import MIB
 from ringrift.engine.config import quote_truncated
 from ringrift.train.data.archive.entries import Entry, open_decompressed
 from ringrift.train.data.archive.errors import RejectedGameError, SourceError, UnrelatedFileError

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from ringrift.bounded import MIB, UnsuitableFileError, open_bounded
+from ringrift.base.bounded import MIB, UnsuitableFileError, open_bounded
 from ringrift.train.data.archive.errors import RejectedGameError, SourceError
 from ringrift.train.data.archive.records import RecordedGame
 
