@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from ringrift import builtin
+from ringrift.base.format import plural
 from ringrift.cli.import_destination import ClusterDestination, DryRunDestination
 from ringrift.cli.import_games import GameImporter, defer_interrupts
 from ringrift.cli.import_report import GameCounts, ProgressLine
@@ -38,6 +39,8 @@ from ringrift.train.runner.scan import find_artifacts, find_other_files
 from ringrift.wire.text import printable
 
 MAX_SOURCE_CHARS: Final = 200
+MAX_NAMED_FILES: Final = 10
+"""Ignored files that are listed in the text output. `--json` lists them all."""
 INTERRUPTED: Final = 130
 
 
@@ -78,6 +81,8 @@ class ImportRun:
         self._source = normalize_label(source or "")[:MAX_SOURCE_CHARS]
         self._origins: dict[Path, _Origin] = {}
         self._game_files: dict[Path, Format | None] = {}  # None is an archive shard.
+        self._ignored: dict[Path, None] = {}
+        self._earlier_labels = set[str]() if importer is None else importer.list_labels()
         self._restored: dict[Path, Path] = {}
         self._counts: list[GameCounts] = []
         self._progress = ProgressLine()
@@ -114,9 +119,12 @@ class ImportRun:
                 self._report_error(f"{error.filename} cannot be read ({error.strerror}).")
 
         found = list(find_artifacts(directory, report_unreadable))
-        others = [
-            path for path in find_other_files(directory, lambda _: None) if _may_hold_games(path)
-        ]
+        others: list[Path] = []
+        for path in find_other_files(directory, lambda _: None):
+            if _may_hold_games(path):
+                others.append(path)
+            elif not _is_side_file(path):
+                self._ignored[path] = None
         # Importing the node's own files would bring back models and games that it has removed.
         own = set[Path]()
         if self._importer is not None:
@@ -261,6 +269,11 @@ class ImportRun:
             self._report_error("None of the files holds a game that can be imported.")
         if self._importer is not None:
             self._print_labels(self._importer, games)
+        ignored = [printable(str(path)) for path in self._ignored if path not in self._origins]
+        if ignored:
+            more = len(ignored) - MAX_NAMED_FILES
+            names = ", ".join(ignored[:MAX_NAMED_FILES]) + (f" and {more:,} more" * (more > 0))
+            print(f"Ignored {plural(len(ignored), 'file')} of an unknown format: {names}")
         skipped = f" Skipped {self._skipped}." if self._skipped else ""
         verb = "would be imported" if dry_run else "imported"
         print(f"{self._imported} of {len(self._origins)} files {verb}.{skipped}")
@@ -268,6 +281,7 @@ class ImportRun:
             "files": len(self._origins),
             "imported": self._imported,
             "skipped": self._skipped,
+            "ignored": ignored,
             "errors": self._errors,
             "dry_run": dry_run,
             "games": games.to_json(),
@@ -278,6 +292,11 @@ class ImportRun:
         if games.imported:
             label = repr(min(labels)) if len(labels) == 1 else "each file's name or directory"
             print(f"Source label for `ringrift games drop --import`: {label}")
+            for shared in sorted(labels & self._earlier_labels):
+                print(
+                    f"An earlier import has the same label, so dropping {shared!r} drops its games "
+                    "too. To keep imports apart, label them with --from."
+                )
         for label in sorted(labels & importer.list_dropped_labels()):
             print(
                 "Dropped games count as duplicates. To train on them again, run "
@@ -305,6 +324,12 @@ class ImportRun:
         print(printable(message + ending), file=sys.stderr)
         self._errors.append((message + ending).encode(errors="replace").decode())
         self.exit_code = max(self.exit_code, code)
+
+
+def _is_side_file(path: Path) -> bool:
+    """Return whether SQLite reads a file together with the database that it is named after."""
+    database, _, suffix = str(path).rpartition("-")
+    return suffix in ("wal", "shm", "journal") and os.path.lexists(database)
 
 
 def _may_hold_games(path: Path) -> bool:

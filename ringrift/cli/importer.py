@@ -117,6 +117,10 @@ class Importer:
             f"`ringrift config set pipeline.configs={wanted}{self.options}` and repeat the import."
         )
 
+    def list_labels(self) -> set[str]:
+        """Return the source labels of all imported games."""
+        return {row.imported_from for row in self._state.shards.rows.values() if row.imported_from}
+
     def list_dropped_labels(self) -> set[str]:
         """Return the source labels of imported games that are currently dropped."""
         dropped = (row for row in self._state.shards.rows.values() if row.dropped)

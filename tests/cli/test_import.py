@@ -2,8 +2,10 @@
 
 import dataclasses
 import gzip
+import lzma
 import shutil
 import signal
+import tarfile
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
@@ -447,3 +449,27 @@ def test_games_before_the_damage_in_a_file_are_imported(node, data, ledger, game
     path.write_bytes(gzip.compress(path.read_bytes())[:-200])
     assert [run_import(path, data=data) for _ in range(2)] == [2, 2]
     assert 0 < total_games(ledger) < 10
+
+
+def test_every_file_in_a_directory_is_accounted_for(data, games, tmp_path):
+    lines = write_jsonl(tmp_path / "whole.jsonl", games[:3]).read_bytes()
+    (tmp_path / "cut.jsonl").write_bytes(write_jsonl(data / "rest", games[3:6]).read_bytes()[90:])
+    (tmp_path / "games.xz").write_bytes(lzma.compress(lines))
+    with tarfile.open(tmp_path / "games.tar.gz", "w:gz") as archive:
+        archive.add(tmp_path / "whole.jsonl")
+    write_database(tmp_path / "games.db", games[6:])
+    (tmp_path / "games.db-journal").touch()
+    (tmp_path / "notes.txt").write_text("unrelated")
+    done = ringrift("import", tmp_path, "--dry-run", "--json")
+    result = msgspec.json.decode(done.stdout)
+    assert (done.returncode, result["imported"], result["skipped"]) == (0, 3, 2)
+    assert result["ignored"] == [str(tmp_path / "notes.txt")]
+    assert (result["games"]["imported"], result["games"]["rejected"]) == (9, 1)
+
+
+def test_label_that_an_earlier_import_used_is_pointed_out(node, data, games, tmp_path, capsys):
+    for number, is_shared in enumerate((False, True)):
+        (tmp_path / str(number)).mkdir()
+        path = write_jsonl(tmp_path / str(number) / "games.jsonl", [games[number]])
+        assert run_import(path, data=data) == 0
+        assert ("--from" in capsys.readouterr().out) == is_shared

@@ -22,6 +22,7 @@ from legacy_games import (
 )
 from msgspec.structs import replace
 
+from ringrift.base.text import MAX_RECORD_BYTES
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.game import Game
 from ringrift.engine.terminal import trace
@@ -230,11 +231,8 @@ def test_malformed_line_does_not_stop_the_file(games, tmp_path):
     assert [isinstance(game, RejectedGameError) for game in read(path)] == [True, False, True]
 
 
-def test_line_length_and_decompression_are_bounded(games, tmp_path, monkeypatch):
+def test_decompression_is_bounded(games, tmp_path, monkeypatch):
     line = write_jsonl(tmp_path / "games", games[:1]).read_bytes()
-    (tmp_path / "long").write_bytes(line + b" " * (17 << 20))
-    with pytest.raises(SourceError, match="16 MiB"):
-        read(tmp_path / "long")
     monkeypatch.setattr(entries, "RATIO_EXEMPT_BYTES", 0)
     for start in (line, b"SQLite format 3\0"):
         (tmp_path / "bomb").write_bytes(gzip.compress(start + b" " * (8 << 20)))
@@ -360,3 +358,37 @@ def test_pending_games_stay_within_the_memory_budget(games):
             assert batch.size <= batches.MAX_SHARD_BYTES
             held -= len(batch.games)
         assert held * (3 << 20) <= batches.MAX_PENDING_BYTES
+
+
+def test_oversized_record_is_located_and_skipped(games, tmp_path):
+    records = [json.dumps(build_record(game)) for game in games[:2]]
+    records.insert(1, json.dumps({"note": "x" * (MAX_RECORD_BYTES + 1)}))
+    (tmp_path / "lines").write_text("\n".join(records))
+    with closing(sqlite3.connect(tmp_path / "database")) as connection, connection:
+        connection.execute("CREATE TABLE games (board_type, num_players, metadata_json)")
+        connection.executemany("INSERT INTO games VALUES ('hex8', 2, ?)", zip(records))
+    for path, location in ((tmp_path / "lines", "line 2"), (tmp_path / "database", "row 2")):
+        found = list(read_entries(path, detect_format(path)))
+        rejected = [it.location for it in found if isinstance(it.game, RejectedGameError)]
+        assert (len(found), rejected) == (3, [location])
+
+
+@pytest.mark.parametrize("players", [2.0, "2"])
+def test_own_record_accepts_other_spellings_of_the_player_count(games, players):
+    start = trace.new_start("hex8_2p", swap=False)
+    record = trace.build_record(start, [*notation(games[0])], seats=(), seed=1, resigned=None)
+    assert convert(record | {"players": players}).config == "hex8_2p"
+    assert reject(record | {"players": 2.5}) == "malformed"
+
+
+def test_copied_database_with_a_log_is_read_without_leaving_files(games, tmp_path):
+    live = write_database(tmp_path / "live", games[:1])
+    copy = tmp_path / "copy"
+    copy.mkdir()
+    with closing(sqlite3.connect(live)) as connection:
+        insert_games(connection, games[1:3])
+        for suffix in ("", "-wal"):
+            (copy / f"games{suffix}").write_bytes(Path(f"{live}{suffix}").read_bytes())
+    before = {path: path.read_bytes() for path in copy.iterdir()}
+    assert len(read(copy / "games")) == 3
+    assert {path: path.read_bytes() for path in copy.iterdir()} == before

@@ -17,7 +17,12 @@ from ringrift.base.bounded import MIB
 from ringrift.base.text import MAX_RECORD_BYTES
 from ringrift.engine.config import quote_truncated
 from ringrift.train.data.archive.entries import Entry, open_decompressed
-from ringrift.train.data.archive.errors import RejectedGameError, SourceError, UnrelatedFileError
+from ringrift.train.data.archive.errors import (
+    RejectedGameError,
+    SourceError,
+    UnrelatedFileError,
+    oversized_record_error,
+)
 from ringrift.train.data.archive.records import (
     MAX_MOVES,
     LegacyMove,
@@ -83,22 +88,37 @@ def _open_database(path: Path) -> Generator[sqlite3.Connection]:
 def _connect_in_place(path: Path) -> sqlite3.Connection | None:
     """Return a read-only connection, or None if reading requires write access."""
     uses_wal, has_wal = _check_header(path, path), _get_side_file(path, "-wal").exists()
-    # Without a -wal file, nothing has the database open, and `mode=ro` would leave files behind.
+    # Without a -shm file, no process shares the database, and `mode=ro` would leave one behind.
     try:
-        return _connect(path, "immutable=1" if uses_wal and not has_wal else "mode=ro")
+        if not uses_wal or (has_wal and _get_side_file(path, "-shm").exists()):
+            return _connect(path, "mode=ro")
+        return _connect_without_shared_memory(path) if has_wal else _connect(path, "immutable=1")
     except sqlite3.Error as error:
         if _get_primary_code(error) in (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY):
             return None
         raise
 
 
-def _connect(path: Path, option: str) -> sqlite3.Connection:
+def _connect_without_shared_memory(path: Path) -> sqlite3.Connection:
+    """Read a write-ahead log in exclusive mode, in which SQLite keeps its index in memory."""
+    exclusive = "PRAGMA locking_mode = EXCLUSIVE"
+    try:
+        return _connect(path, "mode=ro", exclusive)
+    except sqlite3.Error as error:
+        if _get_primary_code(error) != sqlite3.SQLITE_IOERR:
+            raise
+    # No other process holds the lock, but a read-only file cannot take it either.
+    return _connect(path, "mode=ro&vfs=unix-none", exclusive)
+
+
+def _connect(path: Path, option: str, *pragmas: str) -> sqlite3.Connection:
     uri = f"{path.resolve().as_uri()}?{option}"
     connection = sqlite3.connect(uri, LOCK_TIMEOUT_S, isolation_level=None, uri=True)
     try:
         connection.text_factory = partial(bytes.decode, errors="replace")
         connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_RECORD_BYTES)
-        connection.execute("PRAGMA trusted_schema = OFF")
+        for pragma in (*pragmas, "PRAGMA trusted_schema = OFF"):
+            connection.execute(pragma)
         connection.execute("SELECT count(*) FROM sqlite_master").fetchall()
     except sqlite3.Error:
         connection.close()
@@ -196,17 +216,28 @@ class _GameTables:
         execute = self._connection.execute
         (last,) = execute("SELECT max(rowid) FROM games").fetchone()
         position = -(2**63) if after is None else after
-        query = f"SELECT rowid, {self._columns} FROM games WHERE rowid > ? ORDER BY rowid LIMIT 1"
+        query = "SELECT rowid FROM games WHERE rowid > ? ORDER BY rowid LIMIT 1"
         while rows := execute(query, (position,)).fetchall():
-            position, *values = rows[0]
-            row = dict[str, Any](zip(_GAME_COLUMNS, values, strict=True))
+            (position,) = rows[0]
+            location = f"row {position}"
             try:
+                row = self._read_row(position)
+                if row["game_id"] is not None:
+                    location = f"game {quote_truncated(str(row['game_id']), 64)}"
                 game = self._parse_game(row)
             except RejectedGameError as error:
                 game = error
-            name = position if row["game_id"] is None else row["game_id"]
+            except sqlite3.DataError:  # A value exceeds the connection's limit.
+                game = oversized_record_error()
             fraction = min(1.0, max(0, position) / max(1, last or 0))
-            yield Entry(position, f"game {quote_truncated(str(name), 64)}", fraction, game)
+            yield Entry(position, location, fraction, game)
+
+    def _read_row(self, position: int) -> dict[str, Any]:
+        query = f"SELECT {self._columns} FROM games WHERE rowid = ?"
+        rows = self._connection.execute(query, (position,)).fetchall()
+        if not rows:
+            raise RejectedGameError("no_moves", "it was deleted during the import")
+        return dict(zip(_GAME_COLUMNS, rows[0], strict=True))
 
     def _parse_game(self, row: dict[str, Any]) -> RecordedGame:
         moves = self._read_moves(row["game_id"])
@@ -236,5 +267,5 @@ class _GameTables:
                 texts.append(text or b"null")
                 size += len(texts[-1])
                 if size > MAX_RECORD_BYTES:
-                    raise RejectedGameError("malformed", "the moves take more than 16 MiB")
+                    raise oversized_record_error()
         return decode(b"[%b]" % b",".join(texts), list[LegacyMove | str])

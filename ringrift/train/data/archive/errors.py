@@ -2,6 +2,9 @@
 
 from typing import Final, Literal
 
+from ringrift.base.format import format_limit
+from ringrift.base.text import MAX_RECORD_BYTES
+
 Reason = Literal[
     "illegal_move",
     "missing_payment",
@@ -29,6 +32,11 @@ class RejectedGameError(Exception):
     def __init__(self, reason: Reason, detail: str = "") -> None:
         super().__init__(detail)
         self.reason: Reason = reason
+
+
+def oversized_record_error() -> RejectedGameError:
+    """Return the error for a game that is skipped because of its size."""
+    return RejectedGameError("malformed", f"the record exceeds {format_limit(MAX_RECORD_BYTES)}")
 
 
 class SourceError(Exception):

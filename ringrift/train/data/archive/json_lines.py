@@ -1,17 +1,24 @@
 """Read games from JSON Lines files, or from JSON files that hold one game."""
 
 import os
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, TextIO
 
-from ringrift.base.text import bounded_lines, decode_stream, json_lines
+from ringrift.base.text import MAX_RECORD_BYTES, decode_stream, json_lines
 from ringrift.train.data.archive.entries import Entry, open_decompressed
-from ringrift.train.data.archive.errors import RejectedGameError, SourceError, UnrelatedFileError
+from ringrift.train.data.archive.errors import (
+    RejectedGameError,
+    SourceError,
+    UnrelatedFileError,
+    oversized_record_error,
+)
 from ringrift.train.data.archive.records import Record, decode, parse_record
 
 MAX_MALFORMED_RECORDS: Final = 1_000
 """Number of consecutive malformed records after which the rest of a file is not read."""
+_OVERSIZED: Final = "{oversized}"
+"""Stands for a line that is too long to read, which keeps the numbers of the other lines."""
 
 
 def read_json_lines(path: Path, after: int | None) -> Generator[Entry]:
@@ -49,11 +56,23 @@ def read_json_lines(path: Path, after: int | None) -> Generator[Entry]:
 def _read_entries(path: Path, after: int) -> Generator[Entry]:
     with open_decompressed(path) as (content, file), decode_stream(content) as text:
         size = max(1, os.fstat(file.fileno()).st_size)
-        for line, record in json_lines(bounded_lines(text)):
+        for line, record in json_lines(_replace_oversized_lines(text)):
             if line <= after:
                 continue
             try:
+                if record == _OVERSIZED:
+                    raise oversized_record_error()
                 game = parse_record(decode(record, Record))
             except RejectedGameError as error:
                 game = error
             yield Entry(line, f"line {line}", min(1.0, file.tell() / size), game)
+
+
+def _replace_oversized_lines(text: TextIO) -> Iterator[str]:
+    while line := text.readline(MAX_RECORD_BYTES + 1):
+        if len(line) <= MAX_RECORD_BYTES:
+            yield line
+            continue
+        while line and not line.endswith("\n"):
+            line = text.readline(MAX_RECORD_BYTES)
+        yield _OVERSIZED

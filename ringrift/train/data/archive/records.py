@@ -184,8 +184,13 @@ def parse_record(record: Record) -> RecordedGame:
 
 
 def _parse_config(board: object, players: object) -> Config:
-    if board is None or not isinstance(players, int):
+    if board is None or players is None:
         raise RejectedGameError("malformed", "the board or the number of players is missing")
+    try:
+        players = convert(players, int, strict=False)
+    except msgspec.ValidationError as error:
+        detail = f"invalid number of players {quote_truncated(str(players))}: expected an integer"
+        raise RejectedGameError("malformed", detail) from error
     try:
         return Config.parse(f"{board}_{players}p".lower())
     except EngineError as error:
