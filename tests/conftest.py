@@ -23,7 +23,9 @@ from ringrift.node.runtime.limits import detect_usable_cores
 hypothesis.settings.register_profile("suite", deadline=None, derandomize=True)
 hypothesis.settings.load_profile("suite")
 
-DIRECTORIES_WITHOUT_KERNELS = frozenset({"base", "client", "learn", "node", "simulation", "tui"})
+DIRECTORIES_WITHOUT_KERNELS = frozenset(
+    {"base", "client", "connection", "learn", "node", "simulation", "tui"}
+)
 
 # Shells ignore SIGINT in background jobs, and test subprocesses would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.proxy import resolve_proxy
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
     LOCAL_NODE,
@@ -24,6 +23,7 @@ from ringrift.cli.target import (
     open_client,
     print_json,
     resolve_directory,
+    resolve_proxy,
 )
 from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.text import printable

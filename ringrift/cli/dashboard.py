@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.proxy import resolve_proxy
 from ringrift.cli.status import print_status
 from ringrift.cli.target import (
     LOCAL_NODE,
@@ -19,6 +18,7 @@ from ringrift.cli.target import (
     open_client,
     print_json,
     resolve_addresses,
+    resolve_proxy,
 )
 from ringrift.tui.screen_names import ScreenName
 

@@ -16,11 +16,11 @@ from ringrift.cli.target import (
     Target,
     fail,
     flag,
-    is_user_directory,
     print_json,
     resolve_addresses,
     warn,
 )
+from ringrift.connection.addresses import is_user_directory
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
@@ -135,17 +135,13 @@ def _resolve_installation(
 def _choose_address(addresses: "Sequence[Address]") -> "Address":
     """Return the first address that responds, or else the preferred address. Save nothing."""
     from ringrift.client import AddressError, Client, ClientError
+    from ringrift.connection.failover import connect_to_any
 
-    for address in addresses:
-        try:
-            with Client(address) as client:
-                if len(addresses) > 1:
-                    client.status()
-        except AddressError as error:
-            fail(str(error), 2)
-        except ClientError:
-            continue  # The checks report the cause.
-        if address != addresses[0]:
-            warn(f"{addresses[0]} is unavailable; checking {address}.")
-        return address
-    return addresses[0]
+    try:
+        client = connect_to_any(addresses, warn)[0] if len(addresses) > 1 else Client(addresses[0])
+    except AddressError as error:
+        fail(str(error), 2)
+    except ClientError:
+        return addresses[0]  # The checks report the cause.
+    with client:
+        return client.address

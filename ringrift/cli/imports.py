@@ -16,10 +16,10 @@ from ringrift.cli.target import (
     Target,
     fail,
     format_target_options,
-    is_user_directory,
     open_client,
     resolve_directory,
 )
+from ringrift.connection.addresses import is_user_directory
 
 if TYPE_CHECKING:
     from ringrift.cli.importer import Importer

@@ -11,12 +11,14 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from cyclopts import Parameter
 
+from ringrift.cli.closed_output import exit_when_output_closes
 from ringrift.cli.identifiers import parse_work_id, resolve_node_id
-from ringrift.cli.target import LOCAL_NODE, Target, fail, flag, number, open_client, warn
+from ringrift.cli.target import LOCAL_NODE, Target, fail, flag, number, open_connection, warn
 from ringrift.wire.logs import MAX_LOG_LINES, LogLevel, LogsView
 
 if TYPE_CHECKING:
-    from ringrift.client import Client, ClientError
+    from ringrift.client import ClientError
+    from ringrift.connection.failover import NodeConnection
 
 POLL_INTERVAL_S = 1.0
 TRANSIENT_STATUSES = (429, 502, 503, 504)
@@ -53,7 +55,8 @@ def logs(
     from ringrift.client import ClientError, RefusedError
 
     item = None if job is None else 0 if job == "0" else parse_work_id(job)
-    with open_client(target) as client:
+    with open_connection(target) as connection:
+        client = connection.connect()
         if isinstance(client.address, str):
             fail(
                 "Logs are not served on the read-only HTTP port. Omit --url on the node's machine, "
@@ -63,13 +66,14 @@ def logs(
         if node is not None:
             with suppress(ClientError):  # The logs are available even if the status is not.
                 node = resolve_node_id(client.status(), node)
-        source = LogSource(client, node, item, level)
+        source = LogSource(connection, node, item, level)
         try:
             page = source.read(lines)
         except RefusedError as error:
             fail(str(error), 2 if error.status in (400, 404) else 1)
         _print_page(page, as_json=as_json)
         if follow:
+            exit_when_output_closes()
             for later in follow_log(source, page):
                 _print_page(later, as_json=as_json)
         elif not page.lines:
@@ -82,7 +86,7 @@ def logs(
 class LogSource:
     """One log, read through the API or, while the local node is stopped, from its files."""
 
-    client: "Client"
+    connection: "NodeConnection"
     node: str | None
     job: int | None
     level: LogLevel
@@ -95,10 +99,15 @@ class LogSource:
         # A node log's cursor names the node, which a restarting node may be unable to look up.
         node = None if after is not None and self.job is None else self.node
         try:
-            page = self.client.logs(node, job=self.job, limit=limit, after=after, level=self.level)
+            page = self.connection.read(
+                lambda client: client.logs(
+                    node, job=self.job, limit=limit, after=after, level=self.level
+                )
+            )
         except NotRunningError as error:
             if (page := self._read_files(limit, after)) is None:
-                if isinstance(self.client.address, Path) and (self.node or self.job is not None):
+                is_local = isinstance(self.connection.addresses[0], Path)
+                if is_local and (self.node or self.job is not None):
                     raise NotRunningError(
                         f"{error} Its data directory does not contain the requested log."
                     ) from error
@@ -111,7 +120,7 @@ class LogSource:
         """Read the log from the data directory, or return None if it is not stored there."""
         from ringrift.cli.local_logs import LocalLogs
 
-        address = self.client.address
+        address = self.connection.addresses[0]
         if not isinstance(address, Path):
             return None
         files = LocalLogs(address.parent)

@@ -9,11 +9,10 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import Parameter
 
-from ringrift.cli.target import Target, fail, renew_if_due, resolve_addresses
+from ringrift.cli.target import Target, fail, resolve_addresses, warn
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
-    from ringrift.client import Address
     from ringrift.registry import ModelRegistry
     from ringrift.wire.job import Weights
 
@@ -32,19 +31,13 @@ def open_registry(target: Target, option: str = "") -> Generator["ModelRegistry"
     """
     from ringrift.registry import ModelError, ModelReferenceError, ModelRegistry
 
-    def list_addresses() -> "list[Address]":
-        from ringrift.client import Remote
-
-        addresses = resolve_addresses(target)
-        if isinstance(addresses[0], Remote):
-            renew_if_due(addresses[0])
-        return addresses
-
     def report_stopped(data: Path) -> None:
         print(printable(f"The node is not running; reading {data}."), file=sys.stderr)
 
     try:
-        with ModelRegistry(list_addresses, on_stopped=report_stopped) as registry:
+        with ModelRegistry(
+            lambda: resolve_addresses(target), on_stopped=report_stopped, warn=warn
+        ) as registry:
             yield registry
     except ModelError as error:
         message = f"{option}: {error}" if option else str(error)

@@ -13,12 +13,12 @@ from ringrift.cli.target import (
     Profile,
     Target,
     fail,
-    is_user_directory,
-    load_known_urls,
     open_client,
     print_json,
     resolve_directory,
+    resolve_known_urls,
 )
+from ringrift.connection.addresses import is_user_directory
 
 app = App(name="remote")
 
@@ -67,7 +67,7 @@ def _resolve_user_directory(profile: str, data: Path | None) -> Path:
 
 
 def _print_addresses(directory: Path, as_json: bool) -> None:
-    url, *failover = load_known_urls(directory)
+    url, *failover = resolve_known_urls(directory)
     if as_json:
         print_json({"url": url, "failover": failover, "data": str(directory)})
         return

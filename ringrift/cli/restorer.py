@@ -18,7 +18,6 @@ from ringrift.cli.backup import (
     print_errors,
     show_progress,
 )
-from ringrift.cli.proxy import resolve_proxy
 from ringrift.cli.recovery_options import (
     RestoreFlags,
     confirm_cluster,
@@ -34,6 +33,7 @@ from ringrift.cli.target import (
     resolve_directory,
     resolve_node_name,
     resolve_profile_directory,
+    resolve_proxy,
     warn,
 )
 from ringrift.node.data.backup.catalog import Catalog, SelectionError

@@ -3,13 +3,12 @@
 import re
 import shutil
 import sys
-import time
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from cyclopts import Parameter
 
+from ringrift.cli.closed_output import exit_when_output_closes
 from ringrift.cli.status_report import format_full_report, format_screen
 from ringrift.cli.table import format_table
 from ringrift.cli.target import (
@@ -19,7 +18,9 @@ from ringrift.cli.target import (
     flag,
     number,
     open_client,
+    open_connection,
     print_json,
+    warn,
 )
 from ringrift.cli.work_report import fetch_work
 from ringrift.tui import text
@@ -32,7 +33,7 @@ from ringrift.tui.fleet import (
 )
 from ringrift.tui.summary import build_display_names, event_matches
 from ringrift.wire.setting_names import DISPLAY_NAMES, display_name
-from ringrift.wire.views import EventView, MemberView, StatusView
+from ringrift.wire.views import MemberView, StatusView
 
 if TYPE_CHECKING:
     from ringrift.client import Client
@@ -137,10 +138,6 @@ def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
     )
 
 
-RECONNECT_INTERVAL_S = 1.0
-MAX_CATCH_UP_EVENTS = 1000
-
-
 def events(
     *,
     target: Target = LOCAL_NODE,
@@ -150,11 +147,15 @@ def events(
     match: Annotated[str, Parameter(help="Show only events that contain all of these words.")] = "",
 ) -> None:
     """Show recent events, oldest first."""
-    with open_client(target) as client:
+    from ringrift.connection.events import follow_events
+
+    if follow:
+        exit_when_output_closes()
+    with open_connection(target) as connection:
         found = (
-            follow_events(client, limit, match)
+            follow_events(connection, limit, warn, match)
             if follow
-            else iter(client.recent_events(limit, match=match))
+            else iter(connection.connect().recent_events(limit, match=match))
         )
         for event in found:
             if not event_matches(event, match):
@@ -191,31 +192,3 @@ _STORED_SETTING_NAME = re.compile(rf"\b(?:{'|'.join(map(re.escape, DISPLAY_NAMES
 def _rename_settings(result: str) -> str:
     """Replace the stored names of settings, which the audit log keeps, with their display names."""
     return _STORED_SETTING_NAME.sub(lambda match: display_name(match[0]), result)
-
-
-def follow_events(client: "Client", limit: int, match: str = "") -> Iterator[EventView]:
-    """Yield the last `limit` matching events, then all new events, across node restarts."""
-    from ringrift.client import NotRunningError
-
-    last = -1
-    for event in client.recent_events(limit, match=match):
-        last = event.seq
-        yield event
-    warned = False
-    while True:
-        try:
-            for event in client.events():
-                warned = False
-                if event.seq > last + 1:  # Fetch the events missed while disconnected.
-                    for missed in client.recent_events(MAX_CATCH_UP_EVENTS, max(last, 0)):
-                        if last < missed.seq < event.seq:
-                            last = missed.seq
-                            yield missed
-                if event.seq > last:
-                    last = event.seq
-                    yield event
-        except NotRunningError as error:
-            if not warned:  # Warn once per outage.
-                print(f"{error} Waiting to reconnect.", file=sys.stderr)
-            warned = True
-        time.sleep(RECONNECT_INTERVAL_S)

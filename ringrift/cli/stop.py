@@ -15,12 +15,12 @@ from ringrift.cli.target import (
     AsJson,
     Target,
     fail,
-    is_user_directory,
     parse_duration,
     print_json,
     resolve_target_directory,
     warn,
 )
+from ringrift.connection.addresses import is_user_directory
 from ringrift.wire.impact import stop_warnings
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ import shlex
 import socket
 import sys
 from collections.abc import Generator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NoReturn
@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Annotated, NoReturn
 from cyclopts import Parameter, Token, validators
 
 from ringrift.base import format as formatting
-from ringrift.base.writing import write_private_file
 from ringrift.wire.text import printable_lines
 
 if TYPE_CHECKING:
-    from ringrift.client import Address, Client, Remote
+    from ringrift.client import Address, Client
+    from ringrift.connection.failover import NodeConnection
     from ringrift.node.runtime.settings import Settings
-    from ringrift.wire.views import StatusView
+    from ringrift.wire.proxy import Proxy
 
 DEFAULT_PROFILE = "laptop"
 
@@ -147,19 +147,20 @@ def require_confirmation(
 
 def resolve_directory(profile: str, data: Path | None, *, remote: bool = False) -> Path:
     """Return the local node's data directory (see `locate`). Exit with code 2 on failure."""
-    from ringrift.node.lifecycle.locate import locate
-    from ringrift.node.runtime.directory import PathError
+    from ringrift.connection.addresses import locate_directory
+
+    with _exit_on_locate_error():
+        return locate_directory(profile, data, warn, remote=remote)
+
+
+@contextmanager
+def _exit_on_locate_error() -> Generator[None]:
+    from ringrift.connection.addresses import LOCATE_ERRORS
 
     try:
-        location = locate(profile, data, remote=remote)
-    except PathError as error:
+        yield
+    except LOCATE_ERRORS as error:
         fail(str(error), 2)
-    for member in location.hidden:
-        warn(
-            f"using the standalone node in {location.data}, which hides this machine's cluster "
-            f"membership. To use the member, add `--data {shlex.quote(str(member))}`"
-        )
-    return resolve_profile_directory(profile, location.data)
 
 
 def resolve_profile_directory(profile: str, data: Path | None) -> Path:
@@ -222,189 +223,68 @@ def resolve_address(target: Target) -> "Address":
 
 
 def resolve_addresses(target: Target) -> "list[Address]":
-    """Return the target's preferred address, followed by its failover candidates.
+    """Return the target's preferred address and its failover candidates, or exit with code 2."""
+    from ringrift.connection.addresses import locate_addresses
 
-    Only an operator or viewer without `--url` has candidates. Exits with code 2 on failure.
-    """
-    from ringrift.cli.proxy import resolve_proxy
-    from ringrift.client import Remote, node_socket_path
-
-    if target.url is not None and target.url.startswith("https:"):
-        credentials = resolve_directory(target.profile, target.data, remote=True)
-        return [Remote(target.url.rstrip("/"), credentials, resolve_proxy(target.profile))]
-    if target.url is not None:
-        return [target.url]
-    directory = resolve_target_directory(target.profile, target.data)
-    if not is_user_directory(directory):
-        return [node_socket_path(directory)]
-    proxy = resolve_proxy(target.profile)
-    return [Remote(url, directory, proxy) for url in load_known_urls(directory)]
+    with _exit_on_locate_error():
+        return locate_addresses(target.profile, target.data, target.url, warn)
 
 
 def resolve_target_directory(profile: str, data: Path | None) -> Path:
     """Return the local node's directory or, if there is no node, an operator's or viewer's."""
-    directory = resolve_directory(profile, data)
-    if data is None and not os.access(directory / "identity.json", os.F_OK):
-        return resolve_directory(profile, None, remote=True)
-    return directory
+    from ringrift.connection.addresses import locate_node_or_user
+
+    with _exit_on_locate_error():
+        return locate_node_or_user(profile, data, warn)
 
 
-def is_user_directory(directory: Path) -> bool:
-    """Return whether a data directory holds an operator's or viewer's credentials."""
-    from ringrift.node.lifecycle.locate import holds_user_credentials
-    from ringrift.node.runtime.directory import NodePaths
-
-    return holds_user_credentials(NodePaths(directory))
-
-
-def load_known_urls(directory: Path) -> list[str]:
+def resolve_known_urls(directory: Path) -> list[str]:
     """Return an operator's or viewer's node URLs, preferred first, or exit with code 2."""
-    from ringrift.node.lifecycle.known_nodes import load_urls
-    from ringrift.node.runtime.directory import PathError
+    from ringrift.connection.addresses import load_known_urls
 
-    try:
-        urls = load_urls(directory)
-    except PathError as error:
-        fail(str(error), 2)
-    if not urls:
-        fail(
-            f"{directory} holds credentials but no node address. "
-            "Set one with `ringrift remote set https://HOST:8775`",
-            2,
-        )
-    return urls
+    with _exit_on_locate_error():
+        return load_known_urls(directory)
 
 
-def remember_address(address: "Address", status: "StatusView | None" = None) -> None:
-    """Make a working address an operator's or viewer's default. Other addresses are ignored.
+def resolve_proxy(profile: str) -> "Proxy | None":
+    """Return `peers.proxy` from the environment or the profile. Exit with code 2 if invalid."""
+    from ringrift.connection.addresses import load_proxy
 
-    Args:
-        address: The address of a node that has just responded.
-        status: That node's status, from which the failover candidates are updated.
-    """
-    from ringrift.client import Remote
+    with _exit_on_locate_error():
+        return load_proxy(profile)
 
-    if isinstance(address, Remote) and is_user_directory(address.data):
-        from ringrift.node.lifecycle.known_nodes import save_urls
 
-        # Credentials may be mounted read-only. The next command then repeats the failover.
-        with suppress(OSError):
-            save_urls(address.data, address.url, status)
+def create_connection(target: Target) -> "NodeConnection":
+    """Return an unopened connection to the target, which the caller must close."""
+    from ringrift.connection.failover import NodeConnection
+
+    return NodeConnection(resolve_addresses(target), warn, probe=target.url is None)
+
+
+def connect(target: Target) -> "Client":
+    """Return a client for the target, which the caller must close. Raises `ClientError`."""
+    return create_connection(target).connect()
 
 
 @contextmanager
-def open_client(target: Target) -> Generator["Client"]:
-    """Connect to the target. On a client error, print its message and exit."""
+def open_connection(target: Target) -> Generator["NodeConnection"]:
+    """Yield a connection to the target. On a client error, print its message and exit."""
     from ringrift.client import AddressError, ClientError
+    from ringrift.connection.addresses import remember_address
 
     try:
-        with connect(target) as client:
-            yield client
+        with closing(create_connection(target)) as connection:
+            yield connection
         if target.url is not None:
-            remember_address(client.address)
+            remember_address(connection.addresses[0])
     except AddressError as error:
         fail(str(error), 2)
     except ClientError as error:
         fail(str(error), 1)
 
 
-def connect(target: Target) -> "Client":
-    """Return a client for the target, which the caller must close.
-
-    Failover happens only here, with a read-only request, so an action is never sent twice.
-
-    Raises:
-        ClientError: The address or credentials are unusable, or no remembered node is available.
-    """
-    from ringrift.client import Client, Remote
-
-    addresses = resolve_addresses(target)
-    if isinstance(addresses[0], Remote):
-        renew_if_due(addresses[0])
-        if target.url is None:
-            return _connect_to_any(addresses)
-    return Client(addresses[0])
-
-
-def _connect_to_any(addresses: "Sequence[Address]") -> "Client":
-    """Return a client for the first node that reports its status, and remember its address."""
-    from ringrift.client import Client, ClientError, NotRunningError, RefusedError
-
-    errors: list[ClientError] = []
-    for address in addresses:
-        with ExitStack() as on_failure:
-            client = on_failure.enter_context(Client(address))
-            try:
-                status = client.status()
-            except ClientError as error:
-                if isinstance(error, RefusedError) and error.status in (401, 403):
-                    raise  # Every node would reject these credentials.
-                errors.append(error)
-                continue
-            if errors:
-                warn(f"{addresses[0]} is unavailable; using {status.name} at {address}.")
-            remember_address(address, status)
-            on_failure.pop_all()
-            return client
-    # A certificate error says more than a refused connection.
-    reasons = [f" {error}" for error in errors if not isinstance(error, NotRunningError)]
-    raise NotRunningError(
-        f"No node is available at {', '.join(map(str, addresses))}.{''.join(reasons[:1])} "
-        "To use another address, run `ringrift remote set https://HOST:8775`."
-    )
-
-
-EXPIRY_WARNING_DAYS = 5
-MAX_RENEWAL_ADDRESSES = 8
-
-
-def renew_if_due(remote: "Remote") -> None:
-    """Renew the client certificate once two thirds of its lifetime have passed.
-
-    Exit if it has already expired. If renewal fails, continue with the current certificate and
-    warn during its last `EXPIRY_WARNING_DAYS` days.
-    """
-    import datetime as dt
-
-    from ringrift.node.net import certificates
-
-    now = dt.datetime.now(dt.UTC)
-    try:
-        certificate = certificates.read_certificates((remote.tls / "node.pem").read_bytes())[0]
-    except (OSError, certificates.CertificateError):
-        return  # The client reports unusable credentials when it connects.
-    if now >= certificate.not_valid_after_utc:
-        fail(
-            f"The certificate in {remote.tls} expired on "
-            f"{certificate.not_valid_after_utc:%Y-%m-%d}. "
-            "Join again with a new token and a new --data directory",
-            1,
-        )
-    if certificates.is_renewal_due(certificate, now):
-        failure = _renew_certificate(remote)
-        days = (certificate.not_valid_after_utc - now).days
-        if failure and days < EXPIRY_WARNING_DAYS:
-            warn(f"the certificate expires in {days} days and could not be renewed: {failure}")
-
-
-def _renew_certificate(remote: "Remote") -> str:
-    """Renew the client certificate. Return an error message, or an empty string on success."""
-    from ringrift.client import ClientError, request_renewal
-    from ringrift.node.lifecycle.create import load_seeds
-    from ringrift.node.net import certificates
-    from ringrift.node.net import credentials as own
-    from ringrift.node.runtime.directory import NodePaths, PathError
-    from ringrift.wire.join import RenewRequest
-
-    try:
-        current = own.read(remote.tls)
-        assert current is not None
-        voters = load_seeds(NodePaths(remote.data)).values()
-        endpoints = [endpoint for known in voters for endpoint in known][:MAX_RENEWAL_ADDRESSES]
-        request = certificates.create_csr(current.key, current.subject.node).decode()
-        reply = request_renewal(remote, endpoints, RenewRequest(request))
-        new = current.with_chain(reply.chain.encode())
-        write_private_file(remote.tls / own.CHAIN, certificates.encode_certificates(*new.chain))
-    except (ClientError, certificates.CertificateError, PathError, OSError) as error:
-        return str(error)
-    return ""
+@contextmanager
+def open_client(target: Target) -> Generator["Client"]:
+    """Yield a client that stays with one node. On a client error, print its message and exit."""
+    with open_connection(target) as connection:
+        yield connection.connect()

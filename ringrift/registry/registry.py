@@ -1,5 +1,6 @@
 """Resolve model references to verified local files."""
 
+import logging
 import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from ringrift.client import Address
     from ringrift.registry.cache import ModelCache
     from ringrift.registry.sources import NodeSource
+
+_logger = logging.getLogger("ringrift")
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +67,7 @@ class ModelRegistry:
         addresses: Returns the node addresses to try. It is not called to resolve a file.
         cache: The download cache. The default is in the user's cache directory.
         on_stopped: Called with the data directory when a stopped node has been read.
+        warn: Receives a message for each failover, and if the certificate cannot be renewed.
     """
 
     def __init__(
@@ -71,8 +75,12 @@ class ModelRegistry:
         addresses: "Callable[[], Sequence[Address]]",
         cache: "ModelCache | None" = None,
         on_stopped: Callable[[Path], None] = lambda data: None,
+        warn: Callable[[str], None] = _logger.warning,
     ) -> None:
-        self._addresses, self._cache, self._on_stopped = addresses, cache, on_stopped
+        self._addresses = addresses
+        self._cache = cache
+        self._on_stopped = on_stopped
+        self._warn = warn
         self._is_used = False
 
     @classmethod
@@ -85,9 +93,13 @@ class ModelRegistry:
         """Select a node like the command-line options `--data`, `--url` and `--profile`."""
 
         def list_addresses() -> "list[Address]":
-            from ringrift.registry.sources import locate_addresses
+            from ringrift.connection.addresses import LOCATE_ERRORS, locate_addresses
 
-            return locate_addresses(profile, None if data is None else Path(data), url)
+            directory = None if data is None else Path(data)
+            try:
+                return locate_addresses(profile, directory, url, _logger.warning)
+            except LOCATE_ERRORS as error:
+                raise ModelReferenceError(str(error)) from error
 
         return cls(list_addresses)
 
@@ -199,7 +211,7 @@ class ModelRegistry:
     def _source(self) -> "NodeSource":
         from ringrift.registry.sources import NodeSource  # A path reference needs no HTTP client.
 
-        source = NodeSource(self._addresses(), self._on_stopped)
+        source = NodeSource(self._addresses(), self._on_stopped, self._warn)
         self._is_used = True
         return source
 

@@ -15,9 +15,9 @@ from ringrift.client import (
     ClientError,
     NotRunningError,
     RefusedError,
-    Remote,
-    node_socket_path,
 )
+from ringrift.connection import Warn
+from ringrift.connection.failover import NodeConnection
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.registry.errors import (
@@ -29,33 +29,7 @@ from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery, Shar
 from ringrift.wire.views import ModelQuery, ModelsView
 
 T = TypeVar("T")
-PROXY_VARIABLE = "RINGRIFT_PEERS_PROXY"
 PROBE_TIMEOUT_S = 2.0
-
-
-def locate_addresses(profile: str, data: Path | None, url: str | None) -> list[Address]:
-    """Return the addresses that the options `--profile`, `--data` and `--url` would select.
-
-    Raises:
-        ModelReferenceError: The data directory or the proxy is unusable.
-    """
-    from ringrift.node.lifecycle.known_nodes import load_urls
-    from ringrift.node.lifecycle.locate import holds_user_credentials, locate
-    from ringrift.wire.proxy import parse_proxy
-
-    if url is not None and not url.startswith("https:"):
-        return [url]
-    try:
-        directory = locate(profile, data, remote=url is not None).data
-        if not os.access(NodePaths(directory).identity, os.F_OK):
-            directory = locate(profile, data, remote=True).data
-        if url is None and not holds_user_credentials(NodePaths(directory)):
-            return [node_socket_path(directory)]
-        proxy = parse_proxy(os.environ.get(PROXY_VARIABLE, ""))
-        urls = load_urls(directory) if url is None else [url.rstrip("/")]
-    except ValueError as error:
-        raise ModelReferenceError(str(error)) from error
-    return [Remote(each, directory, proxy) for each in urls]
 
 
 class NodeSource:
@@ -67,16 +41,17 @@ class NodeSource:
         stopped: The data directory that provided the latest result, or None if a node did.
     """
 
-    def __init__(self, addresses: Sequence[Address], on_stopped: Callable[[Path], None]) -> None:
+    def __init__(
+        self, addresses: Sequence[Address], on_stopped: Callable[[Path], None], warn: Warn
+    ) -> None:
         self.stopped: StoppedNode | None = None
-        self._addresses, self._on_stopped = list(addresses), on_stopped
-        self._client: Client | None = None
+        self._connection = NodeConnection(addresses, warn)
+        self._sockets = [address for address in addresses if isinstance(address, Path)]
+        self._on_stopped = on_stopped
 
     def close(self) -> None:
         """Close the connection. A later request opens a new one."""
-        if self._client is not None:
-            self._client.close()
-            self._client = None
+        self._connection.close()
 
     def list_models(self, query: ModelQuery | None = None, *, live_only: bool) -> ModelsView:
         """Return at least the selected models. With `live_only`, never read a data directory."""
@@ -92,10 +67,9 @@ class NodeSource:
 
     def find_local_file(self, sha256: str) -> Path | None:
         """Return the local node's copy of a file, if it exists and is intact."""
-        for address in self._addresses:
-            if isinstance(address, Path):
-                with suppress(BlobError):
-                    return BlobStore(NodePaths(address.parent).blobs, shared=True).verify(sha256)
+        for address in self._sockets:
+            with suppress(BlobError):
+                return BlobStore(NodePaths(address.parent).blobs, shared=True).verify(sha256)
         return None
 
     def download(self, sha256: str) -> Iterator[bytes]:
@@ -106,53 +80,40 @@ class NodeSource:
                 f"{sha256[:12]}. Start it with `ringrift up`, or use another node."
             )
         try:
-            yield from self._connect().download(sha256)
+            yield from _require_listener(self._connection.connect()).download(sha256)
         except ClientError as error:
+            self._connection.disconnect_after(error)
             raise _convert_error(error) from error
-
-    def _connect(self) -> Client:
-        address = self._addresses[0]
-        if self._client is None:
-            self._client = Client(address)
-        if isinstance(address, Path):
-            _probe_socket(address)
-        return self._client
 
     def _query(
         self, online: Callable[[Client], T], offline: Callable[["StoppedNode"], T] | None
     ) -> T:
-        failure: ClientError = NotRunningError(
-            "No node address is known. Set one with `ringrift remote set https://HOST:8775`."
-        )
-        for _ in range(len(self._addresses)):
-            try:
-                result = online(self._connect())
-            except ClientError as error:
-                failure = error
-                self.close()
-                self._addresses.append(self._addresses.pop(0))
-                continue
+        try:
+            result = self._connection.read(lambda client: online(_require_listener(client)))
+        except ClientError as error:
+            if offline is None or not self._sockets or not isinstance(error, NotRunningError):
+                raise _convert_error(error) from error
+        else:
             self.stopped = None
             return result
-        sockets = [address for address in self._addresses if isinstance(address, Path)]
-        if offline is not None and sockets and isinstance(failure, NotRunningError):
-            if self.stopped is None:
-                self.stopped = read_stopped_node(sockets[0].parent)
-                self._on_stopped(self.stopped.data)
-            return offline(self.stopped)
-        raise _convert_error(failure) from failure
+        if self.stopped is None:
+            self.stopped = read_stopped_node(self._sockets[0].parent)
+            self._on_stopped(self.stopped.data)
+        return offline(self.stopped)
 
 
-def _probe_socket(path: Path) -> None:
-    """Raise `NotRunningError` if no node listens. httpcore would leak a socket on each attempt."""
-    with socket.socket(socket.AF_UNIX) as probe:
-        probe.settimeout(PROBE_TIMEOUT_S)
-        try:
-            probe.connect(os.fspath(path))
-        except OSError as error:
-            raise NotRunningError(
-                f"No node is running at {path}; start one with `ringrift up`."
-            ) from error
+def _require_listener(client: Client) -> Client:
+    """Raise `NotRunningError` if no local node listens. httpcore would leak a socket each time."""
+    if isinstance(client.address, Path):
+        with socket.socket(socket.AF_UNIX) as probe:
+            probe.settimeout(PROBE_TIMEOUT_S)
+            try:
+                probe.connect(os.fspath(client.address))
+            except OSError as error:
+                raise NotRunningError(
+                    f"No node is running at {client.address}; start one with `ringrift up`."
+                ) from error
+    return client
 
 
 def _convert_error(error: ClientError) -> ModelReferenceError | ModelUnavailableError:

@@ -15,6 +15,7 @@ from ringrift import client as client_module
 from ringrift.cli import enroll
 from ringrift.cli.target import Target, resolve_addresses
 from ringrift.client import Client, NotRunningError, OutcomeUnknownError, RefusedError
+from ringrift.connection import failover
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle import known_nodes
 from ringrift.node.net import certificates, credentials
@@ -83,6 +84,7 @@ def data(monkeypatch) -> Iterator[Path]:
 def cluster(monkeypatch, data) -> FakeCluster:
     fake = FakeCluster()
     monkeypatch.setattr(client_module, "Client", fake.connect)
+    monkeypatch.setattr(failover, "Client", fake.connect)
     return fake
 
 

@@ -7,16 +7,17 @@ from pathlib import Path
 import pytest
 import trio
 
-from ringrift.cli.target import renew_if_due
 from ringrift.client import (
     AddressError,
     AsyncClient,
     Client,
     ClientError,
+    CredentialsError,
     NotRunningError,
     RefusedError,
     Remote,
 )
+from ringrift.connection.renewal import renew_if_due
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.runtime.directory import NodePaths
@@ -124,14 +125,13 @@ async def test_client_certificate_is_renewed_when_due(
         }
         before = {name: (each.tls / "node.pem").read_bytes() for name, each in remotes.items()}
         for name in ("late", "early"):
-            await in_thread(renew_if_due, remotes[name])
+            await in_thread(renew_if_due, remotes[name], print)
         assert (remotes["early"].tls / "node.pem").read_bytes() == before["early"]
         renewed = own.read(remotes["late"].tls)
         assert renewed is not None and not renewed.is_renewal_due(NOW)
         assert renewed.subject.node == "late"
-        with pytest.raises(SystemExit):
-            await in_thread(renew_if_due, remotes["ended"])
-        assert "expired" in capsys.readouterr().err
+        with pytest.raises(CredentialsError, match="expired"):
+            await in_thread(renew_if_due, remotes["ended"], print)
         # If renewal fails, the command continues and warns only when expiry is near.
         for days, warns in ((21, False), (28, True)):
             identity = server.issue_identity("late", NOW - dt.timedelta(days=days))
@@ -139,8 +139,8 @@ async def test_client_certificate_is_renewed_when_due(
                 offline = Remote(
                     f"https://127.0.0.1:{port}", identity.save(tmp_path / f"old-{days}")
                 )
-                await in_thread(renew_if_due, offline)
-            assert ("expires in" in capsys.readouterr().err) == warns
+                await in_thread(renew_if_due, offline, print)
+            assert ("expires in" in capsys.readouterr().out) == warns
 
 
 @pytest.mark.parametrize("status", ["429 Too Many Requests", "503 Service Unavailable"])
@@ -167,7 +167,7 @@ async def test_renewal_tries_next_voter_when_one_is_busy(tmp_path: Path, status:
             partial(trio.serve_ssl_over_tcp, respond_busy, 0, context, host="127.0.0.1")
         )
         port = listener.transport_listener.socket.getsockname()[1]
-        await in_thread(renew_if_due, Remote(f"https://127.0.0.1:{port}", data))
+        await in_thread(renew_if_due, Remote(f"https://127.0.0.1:{port}", data), print)
         nursery.cancel_scope.cancel()
     renewed = own.read(data / "tls")
     assert renewed is not None and not renewed.is_renewal_due(NOW)

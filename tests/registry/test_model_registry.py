@@ -20,6 +20,7 @@ from ringrift.node.runtime.directory import (
 from ringrift.registry import ModelReferenceError, ModelRegistry, ModelUnavailableError
 from ringrift.registry.cache import ModelCache
 from ringrift.registry.sources import read_stopped_node
+from tests.node.net.peer_server import reserve_closed_port
 
 
 @pytest.fixture
@@ -80,9 +81,12 @@ def test_registry_returns_to_a_node_that_restarts(data: Path, registry: ModelReg
 
 
 def test_next_address_is_tried(data: Path, tmp_path: Path) -> None:
-    addresses = [data / "absent.sock", node_socket_path(data)]
-    with serving_node(data), ModelRegistry(lambda: addresses) as registry:
-        assert registry.find("latest").sha256 == LATEST and not registry.stopped
+    warnings = []
+    with reserve_closed_port() as port, serving_node(data):
+        addresses = [f"http://127.0.0.1:{port}", node_socket_path(data)]
+        with ModelRegistry(lambda: addresses, warn=warnings.append) as registry:
+            assert registry.find("latest").sha256 == LATEST and not registry.stopped
+    assert [f":{port} is unavailable" in warning for warning in warnings] == [True]
 
 
 def test_missing_model_is_downloaded_once(data: Path, registry: ModelRegistry) -> None:

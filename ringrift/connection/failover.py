@@ -1,0 +1,126 @@
+"""Keep a client connected to one of several nodes."""
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from typing import Final, TypeVar
+
+from ringrift.client import Address, Client, ClientError, NotRunningError, RefusedError, Remote
+from ringrift.connection import Warn
+from ringrift.connection.addresses import remember_address
+from ringrift.wire.views import StatusView
+
+T = TypeVar("T")
+
+MAX_CONNECTION_AGE_S: Final = 6 * 3_600.0
+"""Reconnecting renews the certificate, which a program that runs for weeks would outlive."""
+
+
+class NodeConnection:
+    """A client that is opened on first use, and moves to another node if its node fails.
+
+    Args:
+        addresses: The preferred address, followed by the failover candidates.
+        warn: Receives a message for each failover, and for a failed renewal.
+        probe: Check a remote node before it is used, and remember the cluster's addresses. This is
+            implied by several addresses.
+        now: Returns monotonic seconds.
+    """
+
+    def __init__(
+        self,
+        addresses: Sequence[Address],
+        warn: Warn,
+        *,
+        probe: bool = False,
+        now: Callable[[], float] = time.monotonic,  # noqa: TID251 - runs outside the node
+    ) -> None:
+        self.addresses = list(addresses)
+        self._warn = warn
+        self._probe = len(addresses) > 1 or (probe and isinstance(addresses[0], Remote))
+        self._now = now
+        self._client: Client | None = None
+        self._connected_at = 0.0
+
+    def connect(self) -> Client:
+        """Return the current client, connecting first if there is none.
+
+        Use it directly for actions, which must never be sent twice.
+
+        Raises:
+            ClientError: The address or credentials are unusable, or no node is available.
+        """
+        if self._client is not None and self._now() - self._connected_at < MAX_CONNECTION_AGE_S:
+            return self._client
+        self.close()
+        preferred = self.addresses[0]
+        if isinstance(preferred, Remote):
+            from ringrift.connection.renewal import renew_if_due  # Local commands need no X.509.
+
+            renew_if_due(preferred, self._warn)
+        if self._probe:
+            client, status = connect_to_any(self.addresses, self._warn)
+            self.addresses.sort(key=lambda address: address != client.address)
+            remember_address(client.address, status)
+        else:
+            client = Client(preferred)
+        self._client = client
+        self._connected_at = self._now()
+        return client
+
+    def read(self, request: Callable[[Client], T]) -> T:
+        """Send a read-only request, and repeat it once if the node fails and another is available.
+
+        Raises:
+            ClientError: The request failed. A later request tries every address again.
+        """
+        client = self.connect()
+        try:
+            return request(client)
+        except ClientError as error:
+            if not self.disconnect_after(error):
+                raise
+        return request(self.connect())
+
+    def disconnect_after(self, error: ClientError) -> bool:
+        """Drop the client if `error` shows that its node failed and another address is known."""
+        has_failed = not isinstance(error, RefusedError) or error.status == 503
+        if has_failed and len(self.addresses) > 1:
+            self.close()
+            return True
+        return False
+
+    def close(self) -> None:
+        """Close the client. A later request opens a new one."""
+        if self._client is not None:
+            self._client.close()
+            self._client = None
+
+
+def connect_to_any(addresses: Sequence[Address], warn: Warn) -> tuple[Client, StatusView]:
+    """Return a client for the first node that reports its status, which the caller must close.
+
+    Raises:
+        ClientError: The credentials are unusable or rejected, or no node is available.
+    """
+    errors: list[ClientError] = []
+    for address in addresses:
+        with ExitStack() as on_failure:
+            client = on_failure.enter_context(Client(address))
+            try:
+                status = client.status()
+            except ClientError as error:
+                if isinstance(error, RefusedError) and error.status in (401, 403):
+                    raise  # Every node would reject these credentials.
+                errors.append(error)
+                continue
+            if errors:
+                warn(f"{addresses[0]} is unavailable; using {status.name} at {address}.")
+            on_failure.pop_all()
+            return client, status
+    # A certificate error says more than a refused connection.
+    reasons = [f" {error}" for error in errors if not isinstance(error, NotRunningError)]
+    raise NotRunningError(
+        f"No node is available at {', '.join(map(str, addresses))}.{''.join(reasons[:1])} "
+        "To use another address, run `ringrift remote set https://HOST:8775`."
+    )

@@ -1,0 +1,25 @@
+"""Commands that follow a stream end with their reader."""
+
+import subprocess
+import sys
+
+QUIET_FOLLOWER = """
+import time
+from ringrift.cli.closed_output import exit_when_output_closes
+exit_when_output_closes()
+print("line", flush=True)
+time.sleep(600)
+"""
+
+
+def test_quiet_follower_exits_when_its_reader_does():
+    with subprocess.Popen(
+        [sys.executable, "-c", QUIET_FOLLOWER], stdout=subprocess.PIPE
+    ) as process:
+        try:
+            assert process.stdout.readline() == b"line\n"
+            assert process.poll() is None
+            process.stdout.close()
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
