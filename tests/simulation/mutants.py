@@ -39,7 +39,7 @@ _reset = LeaseTable._reset
 _truncate_outbox = Outbox.truncate
 _advance_commit = Raft._advance_commit
 _quorum_match_index = LeaderState.quorum_match_index
-_end_claim = apply_work._end_claim
+_end_claim = apply_work.end_claim
 _fsync = MemoryDisk.fsync
 _on_request_vote = Raft._on_request_vote
 _restore = Raft.restore
@@ -358,7 +358,7 @@ def stale_claim_accepted(items: queue.WorkQueue, item: int, claim: int) -> Refus
     return None if row is not None and row.state == "claimed" else Refused("It is not claimed.")
 
 
-@mutant("leases", apply_work, "_end_claim")
+@mutant("leases", apply_work, "end_claim")
 def later_claim_expires(tables: Any, item: int, claim: int, *rest: Any) -> Effect:
     """Expiring a stale claim expires the current claim."""
     row = tables.work.rows.get(item)

@@ -14,7 +14,7 @@ from ringrift.node.pipeline.tracks import is_gpu_model
 from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.pipeline.plan import Consensus, Scenario
 from ringrift.node.sim.pipeline.safety import SafetyChecker
-from ringrift.node.state import apply_files, apply_work
+from ringrift.node.state import apply_files, apply_results, apply_work
 from ringrift.node.state.charter import Sessions
 from ringrift.node.state.table import MAX_STORED_INT
 from ringrift.wire.panels import MIN_PANEL_SIZE
@@ -81,7 +81,7 @@ STALLED: tuple[Rule, ...] = ("stronger models are promoted",)
 
 PIPELINE_MUTANTS = {
     "outcomes_unchecked": PipelineMutant(
-        "limit_values", "auto", DAMAGED, ((apply_work, "_check_outcome", lambda *_: None),)
+        "limit_values", "auto", DAMAGED, ((apply_results, "_check_outcome", lambda *_: None),)
     ),
     "shards_unchecked": PipelineMutant(
         "limit_values",
@@ -142,7 +142,7 @@ PIPELINE_MUTANTS = {
         "rewrite_verdict",
         "required",
         ("verdicts freeze their matches",),
-        ((apply_work, "_is_frozen", lambda *_: False), PROPOSER_UNCHECKED),
+        ((apply_work, "is_frozen", lambda *_: False), PROPOSER_UNCHECKED),
     ),
     "worker_cancels_panel_tasks": PipelineMutant(
         "cancel_tasks",

@@ -23,7 +23,7 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.health.running import RunningWork
 from ringrift.node.pipeline.training import count_required_slots
 from ringrift.node.runtime.circuits import scoped_circuit_name
-from ringrift.node.state.apply_work import (
+from ringrift.node.state.apply_claims import (
     EXCLUSIVE_KINDS,
     Claimant,
     Rejection,

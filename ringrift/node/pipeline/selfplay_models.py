@@ -1,7 +1,7 @@
 """Choose each configuration's self-play model, and a smaller one for nodes without a GPU.
 
 Self-play uses the newest model that is not significantly worse than the reference: the champion, or
-the random baseline before the first promotion. A model that has not played the champion is judged
+the random baseline before the first promotion. A model that has not played the champion is assessed
 by its nearest ancestor that has, and its architecture must be the champion's or have matched the
 champion. An imported or transferred champion keeps playing until a successor has scored at least
 even against it. Models stored only on unreachable nodes are skipped.

@@ -6,7 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
-from ringrift.node.state.apply_work import reject_report
+from ringrift.node.state.apply_results import reject_report
 from ringrift.node.state.files import find_models_in_use
 from ringrift.node.state.formats import CHECKED_REPORTS, SAFE_OPERATIONS
 from ringrift.node.state.models import MAX_MODELS, Imported, Model, Retirement

@@ -30,18 +30,20 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from ringrift.node.state import (
+    apply_claims,
     apply_evidence,
     apply_files,
     apply_members,
     apply_models,
     apply_panels,
     apply_quarantine,
+    apply_results,
     apply_work,
     files,
 )
 from ringrift.node.state import commands as c
 from ringrift.node.state import tables as checks
-from ringrift.node.state.apply_work import Rejection, build_claimant, find_rejection
+from ringrift.node.state.apply_claims import Rejection, build_claimant, find_rejection
 from ringrift.node.state.charter import AuditLine, CachedResult
 from ringrift.node.state.files import NeededFile
 from ringrift.node.state.formats import CHECKED_REPORTS, REPLICA_TRACKING
@@ -90,8 +92,8 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.SetConfigMode: apply_members.set_config_mode,
     c.AddWork: apply_work.add_work,
     c.RetryWork: apply_work.retry_work,
-    c.ClaimWork: apply_work.claim_work,
-    c.CompleteWork: apply_work.complete_work,
+    c.ClaimWork: apply_claims.claim_work,
+    c.CompleteWork: apply_results.complete_work,
     c.ReturnWork: apply_work.return_work,
     c.FailWork: apply_work.fail_work,
     c.ExpireClaim: apply_work.expire_claim,
