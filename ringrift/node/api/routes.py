@@ -178,9 +178,8 @@ class _MonitoringEndpoints:
     def __init__(self, views: ViewCache, events: EventBus[EventView], recent: EventQuery) -> None:
         self._views, self._events, self._recent = views, events, recent
 
-    async def _get_status(self) -> StatusView | None:
+    def _get_status(self) -> StatusView | None:
         """Return the cached status, with its health marked as unknown if it is stale."""
-        await self._views.refresh()
         status = self._views.status
         if status is None or not self._views.is_stale:
             return status
@@ -199,15 +198,16 @@ class _MonitoringEndpoints:
 
         `watch=1` makes the node poll its peers faster for 30 seconds, including for self-play
         progress. A node other than the leader fits ratings only for its clients, and `ratings=0`
-        spares it that work: ratings may then be outdated or null. Responds with 503 while the node
-        is starting.
+        spares it that work: ratings may then be outdated or null, and in a large cluster the rest
+        may be 5 seconds old. Responds with 503 while the node is starting.
         """
         needs_ratings = parse_flag(request.query_params, "ratings", default=True)
         if parse_flag(request.query_params, "watch", default=False):
             await self._views.watch()
         if needs_ratings:
             await self._views.watch_ratings()
-        return json_response(_require_view(await self._get_status()))
+            await self._views.refresh()
+        return json_response(_require_view(self._get_status()))
 
     async def health(self, request: Request) -> Response:
         """Return this node's health as `{"healthy": ..., "reason": ...}`.
@@ -215,7 +215,8 @@ class _MonitoringEndpoints:
         `healthy` is true, false, or null if unknown. Once the node has started, the HTTP status is
         200 even if it is unhealthy; use `/live` or `/ready` for probes.
         """
-        status = _require_view(await self._get_status())
+        await self._views.refresh()
+        status = _require_view(self._get_status())
         body = {"healthy": status.healthy, "reason": status.reason}
         return json_response(body)
 
@@ -274,7 +275,8 @@ class _MonitoringEndpoints:
     async def metrics(self, request: Request) -> Response:
         """Return metrics in the Prometheus text format. Unknown values are omitted."""
         await self._views.watch_ratings()
-        return await serve_metrics(request, await self._get_status(), self._views.models)
+        await self._views.refresh()
+        return await serve_metrics(request, self._get_status(), self._views.models)
 
 
 async def _encode_event_stream(events: EventBus[EventView]) -> AsyncIterator[bytes]:
