@@ -11,7 +11,7 @@ from network_support import randomized_network
 
 from ringrift.engine import moves
 from ringrift.engine import state as s
-from ringrift.engine.config import Config
+from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import action_index, choose, list_choices, new_scratch
 from ringrift.engine.kernels.encoding import write_batch
 from ringrift.engine.moves import field_a, field_b, move_kind
@@ -253,6 +253,22 @@ def test_features_match_the_pinned_digest(configs, expected):
     for config in configs:
         digest.update(compute_features(config, sample_decisions(config)).tobytes())
     assert digest.hexdigest()[:16] == expected
+
+
+def test_features_of_random_games_are_unchanged_in_every_configuration():
+    """Released models depend on these values, including those of searches that hit a limit."""
+    digest, rng = hashlib.sha256(), random.Random(2)
+    for config in CONFIGS:
+        t, rows, legal = s.tables_for(config), [], ()
+        referee, row = Referee(t), s.new_state(t)
+        for _ in range(2000):
+            if len(legal) == 0:
+                row = s.new_state(t)
+                legal, _ = referee.apply_forced_moves(row)
+            rows.append(row.copy())
+            legal, _ = referee.play(row, int(legal[rng.randrange(len(legal))]))
+        digest.update(compute_features(config, np.stack(rows[:: t.cells // 15])).tobytes())
+    assert digest.hexdigest()[:16] == "f5fec55a2d55295f"
 
 
 @pytest.mark.parametrize("config", SMALL[::5] + LARGE, ids=lambda config: config.name)

@@ -4,6 +4,7 @@
 - `network`, `layers`: the PyTorch modules.
 - `weights`: model, optimizer state and checkpoint files.
 - `lookahead`, `turns`: extra input features computed by searching the current turn.
+- `bitboards`, `areas`, `rays`: the board geometry for that search.
 - `inputs`, `scalars`: those features packed for a GPU, and scalar inputs derived from them.
 - `folding`: inference copies with folded batch norm and oneDNN-packed weights.
 - `fused`, `winograd`, `tile`, `vectors`: SIMD kernels that run small networks on one CPU core.

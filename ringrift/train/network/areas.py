@@ -26,6 +26,7 @@ from ringrift.train.network.bitboards import (
 from ringrift.train.network.vectors import Integers
 
 _CACHE_BYTES = 1 << 16
+_WHOLE_SLOTS = 256
 
 
 class Areas(NamedTuple):
@@ -35,6 +36,7 @@ class Areas(NamedTuple):
     windows: Integers  # table for `read_window`
     cuts: NDArray[np.bool_]  # [512] result of `may_cut` for each window
     known: Bitboards  # [slots, 2] arguments and results of `find_first_area`
+    whole: Bitboards  # [_WHOLE_SLOTS] sets that are known to be a single area
 
 
 def new_areas(t: Tables) -> Areas:
@@ -45,6 +47,7 @@ def new_areas(t: Tables) -> Areas:
         windows=bitboards.build_window_table(t),
         cuts=_build_cut_table(bool(t.is_hex)),
         known=bitboards.new_bitboards(t, slots, 2),
+        whole=bitboards.new_bitboards(t, _WHOLE_SLOTS),
     )
 
 
@@ -82,6 +85,12 @@ def find_first_area(areas: Areas, inside: Bitboard) -> Bitboard:
         areas.known[slot, 0] = inside
         areas.known[slot, 1] = flood_fill(areas, SIDES, inside ^ remove_lowest(inside), inside)
     return areas.known[slot, 1]
+
+
+@kernel
+def find_whole_slot(cells: Bitboard) -> int:
+    """Return the index in `Areas.whole` at which a set is remembered."""
+    return hash_bitboard(cells) * _WHOLE_SLOTS >> 32
 
 
 @kernel

@@ -289,6 +289,45 @@ _register_wide(bool, types.boolean, _emit_any)
 _register_wide(operator.not_, types.boolean, _emit_none)
 
 
+def select_by_width(narrow: _Function, wide: _Function) -> _Function:
+    """Return a function that calls one of two kernels, depending on its bitboard arguments.
+
+    The choice is made at compile time, so each kernel is compiled for only one type of bitboard.
+    """
+
+    def resolve_types(typing: Any, *kinds: Any) -> Any:
+        callee = cast(Any, numba).typeof(wide if _WIDE in kinds else narrow)
+        inner = typing.resolve_function_type(callee, kinds, {})
+
+        def generate(context: Any, build: Any, _signature: Any, arguments: Any) -> Any:
+            values = cgutils.unpack_tuple(build, arguments[0])
+            return context.get_function(callee, inner)(build, values)
+
+        return inner.return_type(types.StarArgTuple.from_types(inner.args)), generate
+
+    return narrow if cast(Any, numba).config.DISABLE_JIT else extending.intrinsic(resolve_types)
+
+
+def highest_square(cells: int) -> int:
+    """Return the highest square of a non-empty narrow bitboard."""
+    return int(np.uint64(cells)).bit_length() - 1
+
+
+@extending.type_callable(highest_square)
+def _type_highest(_context: Any) -> Callable[[Any], Any]:  # pyright: ignore[reportUnusedFunction]
+    def resolve(cells: Any) -> Any:
+        return types.int64 if cells == types.int64 else None
+
+    return resolve
+
+
+@extending.lower_builtin(highest_square, types.int64)
+def _emit_highest(  # pyright: ignore[reportUnusedFunction]
+    _context: Any, build: Any, _signature: Any, arguments: Any
+) -> Any:
+    return build.xor(build.ctlz(arguments[0], cgutils.false_bit), _INDEX(63))
+
+
 # Functions of either bitboard type. Each body is the implementation for int64.
 
 

@@ -23,6 +23,7 @@ from ringrift.train.network.areas import (
     Areas,
     find_equivalent,
     find_first_area,
+    find_whole_slot,
     flood_fill,
     may_cut,
     new_areas,
@@ -39,7 +40,16 @@ from ringrift.train.network.bitboards import (
     popcount,
     read_window,
     remove_lowest,
+    select_by_width,
     single_like,
+)
+from ringrift.train.network.rays import (
+    MAX_DISTANCE,
+    Rays,
+    build_rays,
+    count_longest_span,
+    cut_ray,
+    find_nearest,
 )
 from ringrift.train.network.vectors import Integers
 
@@ -58,13 +68,16 @@ LEAD_OFFSET = MAX_CELLS
 # A step is the position after a move or capture: one row of `Turn.steps` and one of `Turn.boards`.
 # The moving stack is `PILE` on `CELL` and is excluded from the bitboards. `HELD + seat` is the
 # bitboard of each seat's other stacks, with the mover as seat 0.
-# `PATH` counts the cells that the step passes or lands on and that are not quiet, except `TARGET`.
+# `PATH` is 0 if all cells that the step passes or lands on are quiet, except `TARGET`.
+# `DISTANCE` is set only for wide bitboards.
 # `MAY_CLAIM` is 0 only if no colour has more than one area.
 PARENT, DIRECTION, DISTANCE, CELL, TARGET, PATH = range(6)
 PILE, HEIGHT, ELIMINATED, FIRST_LANDING, MAY_CLAIM = range(6, 11)
 _STEP_SIZE = 11
 OWN_MARKERS, OTHER_MARKERS, WALLS, LINES, HELD = range(5)
 _SEATS = 4  # loops of a known length are unrolled
+_MAX_PLACED = 2
+_LOW_BITS = (1 << 62) // 3  # of each ring in a pile
 
 # An area is bordered by walls and by the markers of at most one seat. Its *colour* is 1 + seat.
 _NO_COLOUR, _OWN_COLOUR = range(2)
@@ -101,6 +114,7 @@ class Turn(NamedTuple):
 
     board: Bitboards  # [1] all cells
     areas: Areas
+    rays: Rays
     pruning: Pruning
     line: int  # markers needed for a line
     spreads: int  # whether a claim's border extends through connected markers
@@ -108,6 +122,7 @@ class Turn(NamedTuple):
     squares: Integers  # [cells]
     grid: Integers  # [squares] index in a flattened plane
     neighbours: NDArray[np.int16]  # [squares, directions] the next square, -1 off the board
+    offsets: Integers  # [directions] the same as a difference of squares, for wide bitboards
     axes: Integers  # [axes, 2] forward and backward direction
     # The starting position, together with step `START`.
     piles: Integers  # [squares]
@@ -118,6 +133,7 @@ class Turn(NamedTuple):
     # Derived by `begin_turn`.
     sight: NDArray[np.uint8]  # [squares] one bit for each direction that leads to a stack
     weakest: NDArray[np.uint8]  # [squares] lower bound on the cap needed to capture from there
+    attackers: Bitboards  # [_MAX_PLACED + 1] the cells whose `weakest` is at most the index
     insides: Bitboards  # [colours] the cells that are not borders
     is_whole: NDArray[np.bool_]  # [colours] whether those cells form a single area
     quiet: Bitboards  # [1] see `_find_quiet_cells`
@@ -135,6 +151,7 @@ def new_turn(config: Config) -> Turn:
     t = tables_for(config)
     squares = bitboards.list_squares(t)
     size = int(squares[-1]) + 1
+    interior = int(squares[np.flatnonzero((t.nbr[:, : t.directions] >= 0).all(axis=1))[0]])
 
     def zeros(*shape: int) -> Integers:
         return np.zeros(shape, np.int64)
@@ -144,6 +161,7 @@ def new_turn(config: Config) -> Turn:
     return Turn(
         board=bitboards.new_full_board(t),
         areas=new_areas(t),
+        rays=build_rays(t),
         pruning=LARGE_BOARD_PRUNING if bitboards.is_wide(t) else NO_PRUNING,
         line=t.line,
         spreads=t.spreads,
@@ -151,6 +169,7 @@ def new_turn(config: Config) -> Turn:
         squares=squares,
         grid=grid,
         neighbours=neighbours,
+        offsets=neighbours[interior].astype(np.int64) - interior,
         axes=t.axis[: t.axes].astype(np.int64),
         piles=zeros(size),
         heights=zeros(size),
@@ -159,6 +178,7 @@ def new_turn(config: Config) -> Turn:
         lacking=zeros(GAINS),
         sight=np.zeros(size, np.uint8),
         weakest=np.zeros(size, np.uint8),
+        attackers=bitboards.new_bitboards(t, _MAX_PLACED + 1),
         insides=bitboards.new_bitboards(t, 1 + t.players),
         is_whole=np.zeros(1 + t.players, np.bool_),
         quiet=bitboards.new_bitboards(t, 1),
@@ -185,6 +205,8 @@ def begin_turn(turn: Turn) -> None:
     turn.quiet[0] = _find_quiet_cells(turn, walls, start[OWN_MARKERS])
     turn.sight.fill(0)
     turn.weakest.fill(2 * MAX_RINGS)
+    for cap in range(_MAX_PLACED + 1):
+        turn.attackers[cap] = empty_like(walls)
     stacks = start[HELD] | start[HELD + 1] | start[HELD + 2] | start[HELD + 3]
     while stacks:
         _mark_attackers(turn, lowest_square(stacks))
@@ -193,8 +215,9 @@ def begin_turn(turn: Turn) -> None:
 
 @kernel
 def _mark_attackers(turn: Turn, stack: int) -> None:
-    """Update `sight` and `weakest` for the cells from which `stack` could be captured."""
+    """Update `sight`, `weakest` and `attackers` for the cells that could capture `stack`."""
     walls, cap = turn.boards[START, WALLS], _cap_height(turn.piles[stack], turn.heights[stack])
+    seen = empty_like(walls)
     for axis in range(len(turn.axes)):
         for side in range(2):
             outward, inward = turn.axes[axis, side], turn.axes[axis, 1 - side]
@@ -205,15 +228,16 @@ def _mark_attackers(turn: Turn, stack: int) -> None:
             while cell >= 0 and not contains(walls, cell):
                 turn.sight[cell] |= 1 << inward
                 turn.weakest[cell] = min(turn.weakest[cell], cap)
+                seen |= single_like(seen, cell)
                 cell = int64(turn.neighbours[cell, outward])
+    for placed in range(cap, _MAX_PLACED + 1):
+        turn.attackers[placed] |= seen
 
 
 @kernel
 def _cap_height(pile: int, height: int) -> int:
-    cap = 1
-    while cap < height and pile >> 2 * cap & 3 == pile & 3:
-        cap += 1
-    return cap
+    differences = pile ^ (pile & 3) * _LOW_BITS | 1 << 62
+    return max(1, min(height, lowest_square(differences) >> 1))
 
 
 @kernel
@@ -313,12 +337,25 @@ def _try_claim(turn: Turn, step: int, area: Bitboard, rings: int, walls: Bitboar
 
 
 @kernel
+def _has_markers_in_span(turn: Turn, markers: Bitboard, cell: int) -> bool:
+    return count_longest_span(turn.rays, markers, cell) >= turn.line - 1
+
+
+@kernel
+def _has_adjacent_marker(turn: Turn, markers: Bitboard, cell: int) -> bool:
+    return read_window(markers, cell, turn.areas.windows) & turn.ring != 0
+
+
+_may_be_in_line = select_by_width(_has_markers_in_span, _has_adjacent_marker)
+
+
+@kernel
 def _find_lines(turn: Turn, markers: Bitboard, candidates: Bitboard) -> Bitboard:
     """Return the markers of all complete lines that pass through one of `candidates`."""
     found = empty_like(markers)
     while candidates:
         middle, candidates = lowest_square(candidates), remove_lowest(candidates)
-        if read_window(markers, middle, turn.areas.windows) & turn.ring == 0:
+        if not _may_be_in_line(turn, markers, middle):
             continue
         for axis in range(len(turn.axes)):
             run, length = single_like(markers, middle), 1
@@ -354,14 +391,40 @@ def score_turn_end(turn: Turn, step: int) -> None:
         if turn.is_whole[colour] and others_unchanged and colour != _OWN_COLOUR:
             continue
         inside, original = _find_inside(turn, step, colour), turn.insides[colour]
+        slot = find_whole_slot(inside)
+        if turn.areas.whole[slot] == inside:
+            continue
         rest = find_equivalent(turn.areas, inside, original)
         if turn.is_whole[colour] and find_equivalent(turn.areas, original, rest) == rest:
+            turn.areas.whole[slot] = inside
             continue
         while rest:
             area = find_first_area(turn.areas, rest)
             rest &= ~area
             if area & inside != inside:
                 _try_claim(turn, step, area & inside, rings, walls)
+            else:
+                turn.areas.whole[slot] = inside
+
+
+@kernel
+def _mask_passed_cells(turn: Turn, step: int, departure: Bitboard) -> Bitboard:
+    origin, child = lowest_square(departure), turn.steps[step]
+    beyond, direction = turn.rays.beyond, child[DIRECTION]
+    return beyond[origin, direction] & ~beyond[child[CELL], direction] & ~(1 << child[CELL])
+
+
+@kernel
+def _walk_passed_cells(turn: Turn, step: int, departure: Bitboard) -> Bitboard:
+    child = turn.steps[step]
+    passed, cell = empty_like(departure), turn.steps[child[PARENT], CELL]
+    for _ in range(child[DISTANCE] - 1):
+        cell = int64(turn.neighbours[cell, child[DIRECTION]])
+        passed |= single_like(departure, cell)
+    return passed
+
+
+_find_passed_cells = select_by_width(_mask_passed_cells, _walk_passed_cells)
 
 
 @kernel
@@ -391,10 +454,7 @@ def _apply_step(turn: Turn, step: int) -> None:
             child[MAY_CLAIM] |= after[LINES] != before[LINES]
     else:
         child[MAY_CLAIM] = 1
-        passed, cell = empty_like(own), current[CELL]
-        for _ in range(child[DISTANCE] - 1):
-            cell = int64(turn.neighbours[cell, child[DIRECTION]])
-            passed |= single_like(own, cell)
+        passed = _find_passed_cells(turn, step, departure)
         landing = single_like(own, child[CELL])
         paid = int64(bool((own | other) & landing))
         added = other & passed | departure
@@ -408,26 +468,70 @@ def _apply_step(turn: Turn, step: int) -> None:
 
 
 @kernel
-def _list_steps(
+def _mask_steps(
     turn: Turn, step: int, steps: int, moves: bool, deep: bool, quiet: Bitboard, reach: int
-) -> int:
-    """Append the captures from `step`, plus plain moves if enabled; return the new step count.
+) -> tuple[int, int]:
+    """Implement `_list_steps` for narrow bitboards, which do not limit `reach`."""
+    current, boards, rays = turn.steps[step], turn.boards[step], turn.rays
+    origin, height = current[CELL], current[HEIGHT]
+    directions = (1 << len(rays.rises)) - 1 if moves else int64(turn.sight[origin])
+    stacks = boards[HELD] | boards[HELD + 1] | boards[HELD + 2] | boards[HELD + 3]
+    blockers, loud = stacks | boards[WALLS], boards[OWN_MARKERS] | ~quiet
+    cap = _cap_height(current[PILE], height)
+    far = int64(rays.far[origin, min(height, MAX_DISTANCE + 1)])
+    useful = int64(turn.attackers[height]) if moves and turn.heights[origin] == 0 else -1
+    wants_quiet, omitted = True, 0
+    while directions:
+        direction, directions = lowest_square(directions), remove_lowest(directions)
+        ray, rises = rays.beyond[origin, direction], rays.rises[direction]
+        free = cut_ray(ray, blockers, rises)
+        landings, target, behind = free & far if moves else 0, int64(-1), 0
+        if ray & stacks:
+            target = find_nearest(ray & blockers, rises)
+            if contains(stacks, target):
+                pile, rings = _get_stack(turn, step, target)
+                if _cap_height(pile, rings) <= cap:
+                    behind = cut_ray(rays.beyond[target, direction], blockers, rises)
+        calm = cut_ray(free | behind, loud, rises)
+        optional = landings & calm
+        if optional and wants_quiet:
+            optional ^= 1 << find_nearest(optional, rises)
+            wants_quiet = False
+        if deep:
+            optional &= ~useful
+            omitted += popcount(optional)
+        landings = landings & ~optional | behind & far
+        while landings:
+            cell = find_nearest(landings, rises)
+            landings ^= 1 << cell
+            if steps < MAX_STEPS:
+                child = turn.steps[steps]
+                child[PARENT], child[DIRECTION], child[CELL] = step, direction, cell
+                child[TARGET] = target if contains(behind, cell) else -1
+                child[PATH] = not contains(calm, cell)
+            steps += 1
+    return steps, omitted
 
-    Unless `deep`, only one quiet move is kept. Steps beyond `MAX_STEPS` are counted but not stored.
-    """
+
+@kernel
+def _walk_steps(
+    turn: Turn, step: int, steps: int, moves: bool, deep: bool, quiet: Bitboard, reach: int
+) -> tuple[int, int]:
+    """Implement `_list_steps` for wide bitboards."""
     current, boards = turn.steps[step], turn.boards[step]
     origin, height = current[CELL], current[HEIGHT]
     directions = (1 << turn.neighbours.shape[1]) - 1 if moves else int64(turn.sight[origin])
     stacks = boards[HELD] | boards[HELD + 1] | boards[HELD + 2] | boards[HELD + 3]
-    obstacles = stacks | boards[WALLS] | boards[OWN_MARKERS] | ~quiet
-    cap, wants_quiet = _cap_height(current[PILE], height), True
+    walls = boards[WALLS] | ~turn.board[0]
+    obstacles = stacks | walls | boards[OWN_MARKERS] | ~quiet
+    cap, is_new = _cap_height(current[PILE], height), turn.heights[origin] == 0
+    has_quiet, omitted = False, 0
     while directions:
         direction, directions = lowest_square(directions), remove_lowest(directions)
         cell, target, distance, path, landings = origin, int64(-1), 0, 0, reach if moves else 0
         while landings > 0 or (target < 0 and turn.sight[cell] >> direction & 1):
-            cell, distance = int64(turn.neighbours[cell, direction]), distance + 1
-            if cell < 0:
-                break
+            cell += turn.offsets[direction]
+            distance += 1
             if contains(obstacles, cell):
                 if contains(stacks, cell):
                     if target >= 0:
@@ -437,21 +541,32 @@ def _list_steps(
                         break
                     target, landings = cell, reach
                     continue
-                if contains(boards[WALLS], cell):
+                if contains(walls, cell):
                     break
                 path += 1
             if distance < height or landings == 0:
                 continue
             landings -= 1
-            is_quiet = target < 0 and path == 0
-            if wants_quiet or not is_quiet:
-                if steps < MAX_STEPS:
-                    child = turn.steps[steps]
-                    child[PARENT], child[DIRECTION], child[DISTANCE] = step, direction, distance
-                    child[CELL], child[TARGET], child[PATH] = cell, target, path
-                steps += 1
-                wants_quiet &= deep or not is_quiet
-    return steps
+            if target < 0 and path == 0:
+                if has_quiet and (not deep or (is_new and turn.weakest[cell] > cap)):
+                    omitted += deep
+                    continue
+                has_quiet = True
+            if steps < MAX_STEPS:
+                child = turn.steps[steps]
+                child[PARENT], child[DIRECTION], child[DISTANCE] = step, direction, distance
+                child[CELL], child[TARGET], child[PATH] = cell, target, path
+            steps += 1
+    return steps, omitted
+
+
+_list_steps = select_by_width(_mask_steps, _walk_steps)
+"""Append the captures from `step`, plus plain moves if enabled, in order of direction and distance.
+
+Unless `deep`, only one quiet move is kept. Steps beyond `MAX_STEPS` are counted but not stored.
+The result is the new step count, and the number of a new stack's quiet moves that were omitted
+because no capture can follow. Those still count towards the step limit.
+"""
 
 
 @kernel
@@ -506,16 +621,17 @@ def explore_stack(
         later_steps = pruning.later_steps
     if turn.heights[cell] > 0 or not pruning.shares_captures:
         exact_distance = MAX_CELLS
-    step, steps = START, _list_steps(turn, START, int64(1), moves, deep, quiet, first_reach)
-    limit, has_quiet = min(steps + later_steps, MAX_STEPS), False
+    steps, omitted = _list_steps(turn, START, int64(1), moves, deep, quiet, first_reach)
+    limit = min(steps + later_steps, MAX_STEPS - omitted)
+    step, has_quiet = START, False
     while step + 1 < min(steps, limit):
         step += 1
         current, before = turn.steps[step], steps
         is_move = current[TARGET] < 0
         continues, ends = turn.sight[current[CELL]] != 0 and (deep or not is_move), True
+        continues &= not is_move or turn.weakest[current[CELL]] <= cap
         if placed > 0 and is_move and current[PATH] == 0:
             ends, has_quiet = not has_quiet, True
-            continues &= turn.weakest[current[CELL]] <= cap
             if continues and current[DISTANCE] > exact_distance:
                 merge_max(turn.onward[current[CELL]], best)
                 continues = False
@@ -523,7 +639,7 @@ def explore_stack(
                 continue
         _apply_step(turn, step)
         if continues and current[HEIGHT] > 0 and current[PILE] & 3 == 0:
-            steps = _list_steps(turn, step, steps, NO, deep, quiet, reach)
+            steps = _list_steps(turn, step, steps, NO, deep, quiet, reach)[0]
         if ends and (is_move or steps == before):
             score_turn_end(turn, step)
             merge_max(turn.end, best)
