@@ -201,9 +201,9 @@ def _dispatch(spec: JobSpec, context: JobContext) -> Finished | Failed:
     """Run the job in this process, or in one process per GPU for multi-GPU training."""
     if isinstance(spec, TrainingJob) and len(gpus := assigned_gpus()) > 1:
         return _train_with_fallback(gpus, spec, context)
-    from ringrift.train.runner.precompile import compile_kernels, required_kernels
+    from ringrift.train.runner.precompile import compile_kernels, required_kernels, upcoming_kernels
 
-    compile_kernels(context, time.sleep, required_kernels(spec))
+    compile_kernels(context, time.sleep, required_kernels(spec), upcoming_kernels(spec))
     return run_job(spec, context)
 
 

@@ -69,6 +69,28 @@ def test_job_compiles_unlocked_groups_then_waits_until_stopped(cache: Path) -> N
     assert len(waits) == 2
 
 
+def test_job_that_finishes_the_required_groups_starts_at_once(cache: Path) -> None:
+    context = make_context([], [])
+    precompile.compile_kernels(context, lambda _: None, ("lists",), upcoming=("choices",))
+    assert not precompile.is_compiled(("choices",))
+
+
+def test_waiting_job_compiles_upcoming_groups(cache: Path) -> None:
+    cache.mkdir()
+    waits: list[bool] = []
+
+    def finish_elsewhere(_seconds: float) -> None:
+        waits.append(precompile.is_compiled(("network",)))
+        (cache / "compiled-lists").touch()
+
+    with (cache / "compiled-lists.lock").open("w") as held:
+        fcntl.flock(held, fcntl.LOCK_EX)
+        upcoming = ("network", "choices")  # "choices" depends on "lists"
+        precompile.compile_kernels(make_context([], []), finish_elsewhere, ("lists",), upcoming)
+    assert waits == [True]
+    assert precompile.is_compiled(upcoming)
+
+
 def test_progress_advances_while_a_group_is_being_compiled(
     cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

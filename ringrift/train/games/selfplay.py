@@ -50,6 +50,8 @@ _UNTRAINED = "untrained"
 FIRST_SHARD_S, MAX_SHARD_S = 20.0, 160.0
 """Time after which an ongoing job writes a partial shard. It doubles with each shard, so that the
 first games arrive quickly but a long job does not flood the shard index."""
+FIRST_UNTRAINED_SHARD_S = 10.0
+"""The same before the first model exists, when a user is waiting to see that the node works."""
 MAX_SHARD_CHOICES = 8_000_000
 """Policy entries, of 10 bytes each, that fill a shard. Large boards have many per decision."""
 
@@ -173,7 +175,7 @@ def _play_and_write(
     reporter = ProgressReporter(context, unit=GAMES_UNIT, total=job.games)
     sampler = GameSampler(job, tables_for(Config.parse(job.config)), context.clock, time.time)
     done, decisions = 0, 0
-    timer = ShardTimer(started)
+    timer = ShardTimer(started, FIRST_SHARD_S if job.weights else FIRST_UNTRAINED_SHARD_S)
     failure = None
     if switch_model is not None and job.weights is not None:
         context.emit(ModelLoaded(job.weights.sha256))

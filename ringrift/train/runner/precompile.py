@@ -2,10 +2,12 @@
 
 Compilation takes one or two CPU minutes. Kernels are divided into groups (`parts`). Each job locks
 and compiles missing groups until it has all that it needs, and later jobs load them from the disk
-cache. Self-play needs the fewest groups, so it can start before the rest are compiled.
+cache. Self-play needs the fewest groups, so one job can start playing while the others compile the
+groups for training and evaluation.
 """
 
 import fcntl
+import gc
 import hashlib
 import os
 import threading
@@ -94,22 +96,40 @@ def is_compiled(parts: Collection[str]) -> bool:
 
 
 def compile_kernels(
-    world: JobContext, wait: Callable[[float], None], parts: Collection[str] | None = None
+    world: JobContext,
+    wait: Callable[[float], None],
+    parts: Collection[str] | None = None,
+    upcoming: Collection[str] = (),
 ) -> None:
-    """Compile kernel groups (default: `ALL`), waiting for those that another process is compiling.
+    """Compile kernel groups, waiting for those that another process is compiling.
 
-    If the job is stopped, return after the current group.
+    Args:
+        world: The job's context. If the job is stopped, this returns after the current group.
+        wait: Sleeps for a number of seconds.
+        parts: The groups that the job needs. The default is `ALL`.
+        upcoming: Groups that later jobs need. This job compiles them instead of waiting, and
+            afterwards unless it compiled the last of `parts` itself.
     """
     parts = ALL if parts is None else parts
     if is_compiled(parts):
         return
     with _CompileProgress(world, parts) as progress:
-        while missing := [part for part in parts if not is_compiled((part,))]:
+        compiled = False
+        while not is_compiled(parts):
             progress.report()
             if world.stopping():
                 return
-            if not any(_compile(part) for part in missing if is_compiled(_PARTS[part].after)):
+            compiled = _compile_any(parts)
+            if not compiled and not _compile_any(upcoming):
                 wait(_POLL_INTERVAL_S)
+        while not compiled and not world.stopping() and _compile_any(upcoming):
+            progress.report()
+
+
+def _compile_any(parts: Collection[str]) -> bool:
+    """Compile the first missing group that is ready and unlocked. Return whether there was one."""
+    missing = (part for part in parts if not is_compiled((part,)))
+    return any(_compile(part) for part in missing if is_compiled(_PARTS[part].after))
 
 
 class _CompileProgress:
@@ -165,6 +185,7 @@ def _load(name: str) -> None:
 def _compile(name: str) -> bool:
     """Compile a kernel group. Return False if another process has locked or just compiled it."""
     path = marker_path(name)
+    gc.freeze()  # the compiler would spend 5% of its time scanning PyTorch's objects
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.with_suffix(".lock").open("w") as lock:
@@ -176,6 +197,8 @@ def _compile(name: str) -> bool:
         if not isinstance(error, FileNotFoundError):  # a deleted cache is simply created again
             warn_unwritable(path.parent, error)
         _load(name)
+    finally:
+        gc.unfreeze()
     return True
 
 
@@ -370,6 +393,7 @@ ALL = tuple(part for part in _PARTS if part not in ON_DEMAND)
 MATCHES = tuple(part for part in ALL if part != "rows")
 SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", "outlook"))
 """The kernel groups needed for the first self-play games."""
+_TRAINING = (*SELFPLAY, "outlook", "gradients", "rows")
 
 
 def required_kernels(spec: JobSpec) -> tuple[str, ...]:
@@ -384,9 +408,15 @@ def required_kernels(spec: JobSpec) -> tuple[str, ...]:
         case EvaluationJob():
             return (*MATCHES, *large)
         case TrainingJob():
-            return (*ALL, "gradients", *large)
+            return (*_TRAINING, *large)
         case _:
             return ALL
+
+
+def upcoming_kernels(spec: JobSpec) -> tuple[str, ...]:
+    """Return the kernel groups that a node will need after a job, in that order."""
+    is_pipeline_selfplay = isinstance(spec, SelfplayJob) and spec.ongoing
+    return (*_TRAINING, "baselines") if is_pipeline_selfplay else ()
 
 
 if __name__ == "__main__":  # `make wheel`
