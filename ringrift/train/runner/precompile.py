@@ -415,8 +415,13 @@ def required_kernels(spec: JobSpec) -> tuple[str, ...]:
 
 def upcoming_kernels(spec: JobSpec) -> tuple[str, ...]:
     """Return the kernel groups that a node will need after a job, in that order."""
-    is_pipeline_selfplay = isinstance(spec, SelfplayJob) and spec.ongoing
-    return (*_TRAINING, "baselines") if is_pipeline_selfplay else ()
+    match spec:
+        case SelfplayJob(ongoing=True):
+            return (*_TRAINING, "baselines")
+        case TrainingJob():
+            return ("baselines",)
+        case _:
+            return ()
 
 
 if __name__ == "__main__":  # `make wheel`
