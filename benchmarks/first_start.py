@@ -14,13 +14,13 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-import httpx
 import psutil
 
-from ringrift.client import node_socket_path
+from ringrift.client import Client, ClientError, node_socket_path
 
 MAIN = "from ringrift.cli.main import main; main()"
 POLL_INTERVAL_S = 1.0
@@ -29,11 +29,12 @@ MILESTONES = {"games": "first games", "generation": "first model", "champion": "
 """The status fields that are awaited."""
 
 
-def read_config_status(client: httpx.Client) -> dict[str, object]:
-    """Return the status of the node's only game configuration, or nothing while it starts."""
-    with suppress(httpx.HTTPError, IndexError):
-        return client.get("http://node/status").raise_for_status().json()["configs"][0]
-    return {}
+def list_reached(client: Client, fields: Iterable[str]) -> list[str]:
+    """Return the status fields that are set. None are while the node starts."""
+    with suppress(ClientError):
+        configs = client.status(watch=False).configs
+        return [field for field in fields if any(getattr(each, field) for each in configs)]
+    return []
 
 
 def update_cpu_times(root: int, seconds: dict[int, float]) -> None:
@@ -46,15 +47,13 @@ def update_cpu_times(root: int, seconds: dict[int, float]) -> None:
 
 def await_milestones(checkout: Path, node: subprocess.Popen[bytes], data: Path) -> None:
     started, pending, cpu_s = time.monotonic(), dict(MILESTONES), dict[int, float]()
-    transport = httpx.HTTPTransport(uds=str(node_socket_path(data)))
-    with httpx.Client(transport=transport) as client:
+    with Client(node_socket_path(data)) as client:
         while pending:
             time.sleep(POLL_INTERVAL_S)
             if node.poll() is not None or time.monotonic() - started > TIMEOUT_S:
                 sys.exit(f"{checkout}: no {', '.join(pending.values())}. Rerun with --verbose.")
             update_cpu_times(node.pid, cpu_s)
-            status = read_config_status(client)
-            for field in [field for field in pending if status.get(field)]:
+            for field in list_reached(client, pending):
                 print(
                     f"{checkout}: {pending.pop(field)} after {time.monotonic() - started:.0f} s, "
                     f"{sum(cpu_s.values()):.0f} CPU seconds",
