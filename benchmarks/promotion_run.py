@@ -1,8 +1,8 @@
 """Model the promotions of a one-core `hex8_2p` run, with the real state machine and controllers.
 
-    PYTHONPATH=tests python benchmarks/promotion_run.py [--runs 20]
+    PYTHONPATH=tests python benchmarks/promotion_run.py [--runs 10]
 
-Takes about five minutes. Only training and games are simulated. Strength grows by 80 Elo per
+Takes several minutes. Only training and games are simulated. Strength grows by 80 Elo per
 doubling of the time spent on self-play and training, and each model deviates from that curve by a
 standard deviation of 10 Elo. Rating matches use all of their budget.
 
@@ -216,7 +216,7 @@ def report_stalls(runs: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--runs", type=int, default=20, help="runs for each row")
+    parser.add_argument("--runs", type=int, default=10, help="runs for each row")
     runs = parser.parse_args().runs
     if runs < 1:
         parser.error(f"expected --runs of at least 1, got {runs}")
