@@ -1,6 +1,6 @@
 """Compare `promotion.consensus=auto` with `off` while workers come and go, in virtual time.
 
-    python benchmarks/promotion_churn.py [--trials 100]
+    python benchmarks/promotion_churn.py [--trials 100] [--equal-trials 20] [--rows 1 2]
 
 Each trial evaluates one candidate in the simulator's pipeline tier, with the real state machine,
 controllers and statistics. Three voters run no jobs. The workers only evaluate, have mixed backends
@@ -162,11 +162,15 @@ def compute_median_s(trials: list[Trial]) -> float:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--trials", type=int, default=100, help="trials for each cell")
-    trials = parser.parse_args().trials
+    numbers = range(1, len(ROWS) + 1)
+    parser.add_argument("--trials", type=int, default=100, help="trials of a stronger candidate")
+    parser.add_argument("--equal-trials", type=int, default=20, help="these take ten times as long")
+    parser.add_argument("--rows", type=int, nargs="+", choices=numbers, default=numbers)
+    options = parser.parse_args()
+    trials = options.trials
     print("| s/game | stay | workers | off | auto | certified | time | equal | with a liar |")
     print("| --- " * 9 + "|")
-    for row in ROWS:
+    for row in (ROWS[number - 1] for number in options.rows):
         off = measure(trials, row, "off", 100)
         auto = measure(trials, row, "auto", 100)
         cells = (
@@ -175,8 +179,8 @@ def main() -> None:
             format_promoted(auto),
             f"{statistics.mean(trial.is_certified for trial in auto):.0%}",
             f"{compute_median_s(auto) / compute_median_s(off):.2f}",
-            format_promoted(measure(trials, row, "auto", 0)),
-            format_promoted(measure(trials, row, "auto", 0, has_liar=True)),
+            format_promoted(measure(options.equal_trials, row, "auto", 0)),
+            format_promoted(measure(options.equal_trials, row, "auto", 0, has_liar=True)),
         )
         print("|", " | ".join(map(str, cells)), "|", flush=True)
 
