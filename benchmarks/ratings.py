@@ -38,8 +38,9 @@ from ringrift.node.pipeline.ratings import (
 )
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES
+from ringrift.node.state.formats import NEWEST, RESULT_CODES
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item, Outcome
+from ringrift.train.stats.ladder import load_ladder
 from ringrift.train.stats.promotion import RANDOM
 from ringrift.train.stats.rating import Match, Rating, fit_ratings
 from ringrift.train.stats.scores import NORMAL_95, Histogram
@@ -87,14 +88,19 @@ class Scenario:
 class Run:
     """One configuration on a single node, which alternates between training and evaluation."""
 
-    def __init__(self, scenario: Scenario, seed: int, state_format: int = LEARNING_CONTROLS):
+    def __init__(
+        self, scenario: Scenario, seed: int, state_format: int = NEWEST, config: str | None = None
+    ):
         self.scenario, self.rng = scenario, random.Random(seed)
-        self.config = f"hex8_{scenario.players}p"
+        self.config = config or f"hex8_{scenario.players}p"
         self.settings = PipelineSettings(configs=(self.config,))
         self.ledger = Ledger.bootstrap(state_format)
         self.state = self.ledger.state
         self.ledger.do(c.SetConfigMode(config=self.config, mode="active", by="n"))
-        self.elos = {RANDOM: 500.0, ANCHOR: ANCHOR_ELO}
+        self.elos = {RANDOM: 500.0}
+        calibration_error = self.rng.gauss(0, 1)
+        for name, rating in load_ladder(self.config).items():
+            self.elos[name] = (rating.elo or 0) + calibration_error * (rating.standard_error or 0)
         self._level, self._regression = scenario.first_elo, 0.0
 
     @property
@@ -111,8 +117,7 @@ class Run:
 
     def train(self) -> None:
         scenario, generation = self.scenario, self.state.configs.rows[self.config].generation
-        self.ledger.add(SELFPLAY, config=self.config)
-        self._complete(lambda _: SELFPLAY_DONE, scenario.selfplay_s)
+        self.record_selfplay(scenario.selfplay_s)
         gain = GAINS[scenario.gain](generation)
         self._level += self.rng.gauss(gain, gain / 2)
         regresses = self.rng.random() < scenario.regression_rate
@@ -122,18 +127,23 @@ class Run:
         retention_s = RETAINED_GENERATIONS * scenario.selfplay_s
         self._apply(evict_finished_work(self.state, retention_s, self.ledger.entries[-1].at_ms))
 
+    def record_selfplay(self, seconds: float) -> None:
+        """Complete a self-play job, which adds to the budget for matches."""
+        self.ledger.add(SELFPLAY, config=self.config)
+        self._complete(SELFPLAY_DONE, seconds)
+
     def play_next_match(self) -> bool:
         """Run the controllers, and return whether they queued a match, which is then played."""
         state, settings = self.state, self.settings
         self._apply(decide_promotions(state, PromotionSettings()))
         self._apply(schedule_evaluations(state, settings))
-        if not state.work.live_count and not state.models.with_verdict(self.config, None):
+        if not state.work.live_count:
             now_ms = self.ledger.entries[-1].at_ms
             self._apply(tournament.schedule_rating_matches(state, settings, self.view(), now_ms))
         item = next(state.work.pending(), None)
         if item is not None:
-            assert isinstance(item.payload, EvaluationWork)
-            self._complete(self._play_item, item.payload.openings * self.scenario.players * GAME_S)
+            outcome = self.play_item(item)
+            self._complete(outcome, outcome.seconds)
         return item is not None
 
     def view(self) -> ModelsView:
@@ -166,20 +176,19 @@ class Run:
             histogram[wins] += 1
         return tuple(histogram)
 
-    def _play_item(self, item: Item) -> EvaluationOutcome:
+    def play_item(self, item: Item) -> EvaluationOutcome:
         work = item.payload
         assert isinstance(work, EvaluationWork)
         filtered = work.opponent in self.state.models.rows and not work.rating
         histogram = self.play(work.candidate, work.opponent, work.openings, filtered=filtered)
         games = work.openings * self.scenario.players
-        return EvaluationOutcome(histogram, work.openings, games, games * GAME_S)
+        game_s = GAME_S * work.simulations / self.settings.evaluation_simulations
+        return EvaluationOutcome(histogram, work.openings, games, games * game_s)
 
-    def _complete(self, build_outcome: Callable[[Item], Outcome], seconds: float) -> None:
+    def _complete(self, outcome: Outcome, seconds: float) -> None:
         claimed = self.ledger.claim()
-        item = self.state.work.rows[claimed.items[0]]
         self.ledger.clock_offset_ms += int(1000 * seconds)
-        outcome = build_outcome(item)
-        self.ledger.do(c.CompleteWork(item=item.id, claim=claimed.claim, outcome=outcome))
+        self.ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
 
     def _apply(self, commands: Iterable[c.Command]) -> None:
         for command in commands:
@@ -236,8 +245,8 @@ def format_accuracy(results: Sequence[Accuracy]) -> str:
 
 METHODS: dict[str, tuple[int, float, Callable[[Run], Ratings]]] = {
     "before": (RESULT_CODES, BUSY_S, rate_before),
-    "after": (LEARNING_CONTROLS, BUSY_S, rate_after),
-    "after, spare time": (LEARNING_CONTROLS, SPARE_S, rate_after),
+    "after": (NEWEST, BUSY_S, rate_after),
+    "after, spare time": (NEWEST, SPARE_S, rate_after),
 }
 """The state format, self-play time per generation and estimator of each table row."""
 

@@ -216,15 +216,17 @@ def _pair_champions(models: Sequence[ModelView], config: str, count: int) -> lis
 
 def _resolve_opponent(target: Target, value: str, config: str) -> str:
     """Return a baseline name or model hash prefix, or exit."""
+    from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
     from ringrift.engine.baselines import BASELINES
     from ringrift.registry import is_model_reference
 
-    if value in BASELINES:
+    baselines = (*BASELINES, *ANCHOR_SIMULATIONS)
+    if value in baselines:
         return value
     if not is_model_reference(value):
         fail(
             f"Invalid opponent {value!r}: expected a model ({MODEL_HELP}), or one of "
-            f"{', '.join(BASELINES)}",
+            f"{', '.join(baselines)}",
             2,
         )
     return resolve_hash_prefix(target, value, config)

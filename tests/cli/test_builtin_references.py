@@ -1,18 +1,21 @@
 """`builtin` as a model reference, on a machine without a node."""
 
 import json
+import subprocess
+import sys
+import zipfile
 from pathlib import Path
 
 import pytest
 from in_process import ringrift
 from registry_support import stopped_node
+from ringrift.engine.terminal.textfile import read_input_lines
 
 import ringrift as package
-from ringrift.builtin import get_model_path
+from ringrift.builtin import get_model_path, ladder
 from ringrift.cli.play_setup import resolve_models
 from ringrift.cli.target import Target
 from ringrift.engine.config import CONFIGS
-from ringrift.engine.terminal.textfile import read_input_lines
 from ringrift.registry import ModelReferenceError, ModelRegistry, is_model_reference
 from ringrift.serve.follower import ModelFollower
 from ringrift.train.base.model_export import inspect_model_file
@@ -107,3 +110,14 @@ def test_python_api_and_server_load_it_without_a_node():
     follower.load_all()
     follower.refresh()
     assert follower.models["hex8_2p"].identity.sha256 == model.sha256
+
+
+def test_wheel_includes_the_models_and_the_anchors(tmp_path):
+    root = Path(package.__file__).parents[1]
+    build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path]
+    subprocess.run(build, cwd=root, check=True, capture_output=True)
+    (wheel,) = tmp_path.glob("*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        packaged = {root / name for name in archive.namelist()}
+    models = {get_model_path(config.name) for config in CONFIGS}
+    assert {*models, ladder.MODEL_PATH, ladder.CALIBRATION_PATH} <= packaged

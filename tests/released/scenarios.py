@@ -736,6 +736,17 @@ def fine_tuning(log: Transcript) -> None:
     log.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=training_outcome(B)))
 
 
+@since(15)
+def rating_anchors(log: Transcript) -> None:
+    model = c.ImportNetwork(
+        config=CONFIG, model=A, bytes=9, parent=None, state=None, source="S", by="n"
+    )
+    log.do(model)
+    log.do(add_work(EvaluationWork(A, "anchor-8", 4, 32, first_opening=0, rating="manual")))
+    claimed = log.claim()
+    log.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=match(1, 2, 1)))
+
+
 def record() -> None:
     """Record new scenarios and new formats. Refuse to change anything already recorded."""
     for scenario, first_format in FIRST_FORMAT.items():

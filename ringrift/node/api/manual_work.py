@@ -4,6 +4,7 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
+from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
 from ringrift.node.api.references import resolve_config, resolve_member, resolve_model
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.costs import size_match
@@ -17,7 +18,7 @@ from ringrift.node.pipeline.training import (
 )
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork
-from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.formats import LEARNING_CONTROLS, RATING_ANCHORS
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Needs, payload_kind
 from ringrift.wire.actions import (
@@ -83,6 +84,12 @@ def _build_evaluation(
     # Only job processes know which baselines exist.
     is_baseline = "-" in request.opponent
     opponent = request.opponent if is_baseline else resolve_model(state, config, request.opponent)
+    if opponent in ANCHOR_SIMULATIONS and state.charter.current.format < RATING_ANCHORS:
+        raise RequestError(
+            403,
+            f"{opponent} needs format {RATING_ANCHORS}, but the cluster uses state format "
+            f"{state.charter.current.format}. Upgrade every node first",
+        )
     if candidate == opponent:
         raise RequestError(409, "A model cannot be evaluated against itself")
     row, openings = state.models.rows[candidate], request.openings or settings.evaluation_openings

@@ -1,8 +1,9 @@
 """Compute Elo ratings from the recorded matches.
 
-Ratings are never stored. Each configuration has its own scale, anchored at the heuristic baseline.
-Fitting thousands of models is too slow for the event loop, so it runs in a thread on an immutable
-copy of the registry, and is cached while the matches are unchanged.
+Ratings are never stored. Each configuration has its own scale, fixed by the heuristic baseline and
+the anchors above it (`train.stats.ladder`). Fitting thousands of models is too slow for the event
+loop, so it runs in a thread on an immutable copy of the registry, and is cached while the matches
+are unchanged.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,6 +21,7 @@ from ringrift.node.state.models import Model, Status
 from ringrift.node.state.panels import Panel
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, TrainingOutcome
+from ringrift.train.stats.ladder import HEURISTIC_ELO, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.rating import Match
 from ringrift.train.stats.scores import Score, check_diversity, confidence_interval
@@ -34,7 +36,7 @@ from ringrift.wire.views import (
 )
 
 ANCHOR = HEURISTIC
-ANCHOR_ELO = 1200.0
+ANCHOR_ELO = HEURISTIC_ELO
 UNRATED = RatingView(elo=None, standard_error=None, games=0)
 MATCH_CACHE_SIZE = 20_000
 """Number of cached match summaries. Matches are immutable, and each model has a few."""
@@ -132,7 +134,7 @@ def collect_registry_matches(registry: RegistrySnapshot) -> dict[str, tuple[Matc
 
 def fit_config_ratings(matches: Mapping[str, tuple[Match, ...]]) -> Ratings:
     """Fit the ratings of each configuration to its matches."""
-    return {config: _compute_ratings(played) for config, played in matches.items()}
+    return {config: _compute_ratings(config, played) for config, played in matches.items()}
 
 
 def apply_ratings(view: ModelsView, ratings: Ratings, teachers: Mapping[str, str]) -> ModelsView:
@@ -207,8 +209,8 @@ def _to_score(outcome: EvaluationOutcome) -> Score:
 
 
 @lru_cache(maxsize=len(CONFIGS))
-def _compute_ratings(matches: tuple[Match, ...]) -> dict[str, RatingView]:
-    fitted = estimate_ratings(matches, ANCHOR, ANCHOR_ELO)
+def _compute_ratings(config: str, matches: tuple[Match, ...]) -> dict[str, RatingView]:
+    fitted = estimate_ratings(matches, ANCHOR, ANCHOR_ELO, load_ladder(config))
     return {name: _to_view(rating, RatingView) for name, rating in fitted.items()}
 
 

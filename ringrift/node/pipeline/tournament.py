@@ -1,9 +1,10 @@
-"""Queue fixed-length rating matches between models that have a verdict.
+"""Queue fixed-length rating matches for champions, mostly against the nearest anchor.
 
 Matches are short and sequential, so that each one is chosen from current ratings and little is lost
 if it is cancelled. They stop when no available pairing would noticeably improve a rating.
 """
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Literal, NamedTuple
@@ -23,7 +24,7 @@ from ringrift.node.pipeline.evaluation_budget import (
 )
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, CancelWork, Command
-from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.formats import LEARNING_CONTROLS, RATING_ANCHORS
 from ringrift.node.state.models import MAX_MATCHES, Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
@@ -32,8 +33,9 @@ from ringrift.node.state.work import (
     RATING_PRIORITY,
     EvaluationWork,
 )
+from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC, expected_win_rate
-from ringrift.train.stats.rating import ELO_PER_NAT
+from ringrift.train.stats.rating import ELO_PER_NAT, Rating
 from ringrift.wire.views import ModelsView, RatingView
 
 NAME = "rating-matches"
@@ -51,6 +53,8 @@ BACKOFF_MS = {"cancelled": 300_000, "failed": 3_600_000}
 """Pause in a configuration's rating matches after one of them ended without a result."""
 _REFERENCE_GAMES = 40
 _UNRATED_VARIANCE = 400.0**2
+
+Ratings = Mapping[str, RatingView]
 
 
 class Pairing(NamedTuple):
@@ -86,7 +90,6 @@ def schedule_rating_matches(
     if waiting or len(live) >= nodes or models is None or not settings.rating_precision:
         return []
     ratings = {model.sha256: model.rating for model in models.models}
-    ratings[HEURISTIC] = RatingView(models.anchor_elo, 0.0, 0)
     for config in settings.configs:
         # A node plays one match per configuration at a time, so a test may be using the only node.
         is_reserved = nodes == 1 and any(state.work.live(config, "evaluation"))
@@ -113,12 +116,13 @@ def _plan_match(
     state: ClusterState,
     config: str,
     frozen: Sequence[Model],
-    ratings: Mapping[str, RatingView],
+    ratings: Ratings,
     settings: PipelineSettings,
 ) -> AddWork | None:
-    """Return the most valuable match between `frozen` models, if the budget covers it."""
+    """Return the most valuable match of a champion among `frozen`, if the budget covers it."""
     champion = state.configs.rows[config].champion
-    best = max(_list_pairings(frozen, champion, ratings, settings.rating_precision), default=None)
+    champions = [model for model in frozen if model.promoted or model.sha256 == champion]
+    best = max(_list_pairings(state, champions, ratings, settings.rating_precision), default=None)
     if best is None:
         return None
     opening_s = _estimate_seconds_per_opening(frozen)
@@ -165,56 +169,51 @@ def _estimate_seconds_per_opening(models: Sequence[Model]) -> float:
 
 
 def _list_pairings(
-    frozen: Sequence[Model],
-    champion: str | None,
-    ratings: Mapping[str, RatingView],
-    precision: float,
+    state: ClusterState, champions: Sequence[Model], ratings: Ratings, precision: float
 ) -> Iterator[Pairing]:
-    """Yield the useful matches for champions, and for models that have too few rated games."""
-    champions = [model.sha256 for model in frozen if model.promoted or model.sha256 == champion]
-    for model in frozen:
+    """Yield the useful matches of current and former champions."""
+    for model in champions:
         rating = ratings.get(model.sha256)
         if rating is None or model.rolled_back or len(model.matches) >= MAX_MATCHES:
             continue
-        if model.sha256 in champions:
-            weight = CHAMPION_WEIGHT if model.sha256 == champion else 1
-            for opponent in _list_opponents(model, rating, champions, precision):
-                reduction = _estimate_variance_reduction(model, rating, ratings.get(opponent))
-                if reduction >= MIN_VARIANCE_REDUCTION:
-                    yield Pairing(weight * reduction, model.sha256, opponent)
-        elif champion in champions and _count_openings(model) < MIN_MATCH_OPENINGS:
-            # A model that is partly rated is finished first, before its file is deleted.
-            value = MIN_VARIANCE_REDUCTION * (CHAMPION_WEIGHT + _count_openings(model))
-            yield Pairing(value, model.sha256, champion)
+        anchor = _choose_anchor(state, model.config, rating)
+        is_current = model.sha256 == state.configs.rows[model.config].champion
+        # However precise a rating seems, only a match against a fixed player can confirm it.
+        if is_current and _count_rating_openings(model, anchor) < MIN_MATCH_OPENINGS:
+            yield Pairing(math.inf, model.sha256, anchor)
+        if _is_settled(model, rating, precision):
+            continue
+        weight = CHAMPION_WEIGHT if is_current else 1
+        others = [(other.sha256, ratings.get(other.sha256)) for other in champions]
+        for opponent, known in ((anchor, load_ladder(model.config)[anchor]), *others):
+            is_exhausted = _count_rating_openings(model, opponent) >= MAX_PAIR_OPENINGS
+            if opponent == model.sha256 or is_exhausted:
+                continue
+            reduction = _estimate_variance_reduction(model, rating, known)
+            if reduction >= MIN_VARIANCE_REDUCTION:
+                yield Pairing(weight * reduction, model.sha256, opponent)
 
 
-def _count_openings(model: Model) -> int:
-    return sum(sum(outcome.histogram) for outcome in model.matches.values())
+def _choose_anchor(state: ClusterState, config: str, rating: RatingView) -> str:
+    """Return the fixed player against which a game says most about a model."""
+    if rating.elo is None or state.charter.current.format < RATING_ANCHORS:
+        return HEURISTIC
+    return find_nearest_anchor(config, rating.elo)
 
 
-def _list_opponents(
-    model: Model, rating: RatingView, champions: Sequence[str], precision: float
-) -> list[str]:
-    """Return a champion's possible opponents, or none if its rating is current and precise.
-
-    A rating is stale if no rating match has confirmed it since the champion was promoted.
-    """
-    is_stale = not any(key.startswith(RATING_PREFIX) for key in model.matches)
-    if not is_stale and rating.standard_error is not None and rating.standard_error <= precision:
-        return []
-    return [
-        opponent
-        for opponent in (HEURISTIC, *champions)
-        if opponent != model.sha256 and _count_rating_openings(model, opponent) < MAX_PAIR_OPENINGS
-    ]
+def _is_settled(model: Model, rating: RatingView, precision: float) -> bool:
+    """Return whether a rating is precise, and rests on more than the model's promotion."""
+    has_rating_match = any(key.startswith(RATING_PREFIX) for key in model.matches)
+    error = rating.standard_error
+    return has_rating_match and error is not None and error <= precision
 
 
 def _estimate_variance_reduction(
-    model: Model, rating: RatingView, opponent: RatingView | None
+    model: Model, rating: RatingView, opponent: Rating | RatingView | None
 ) -> float:
     """Estimate how much 40 games would reduce the variance of a model's rating, in Elo².
 
-    Champions form a chain from the anchor, so a model shares the error of a better-known opponent,
+    Champions form a chain from the anchors, so a model shares the error of a better-known opponent,
     and a match can reduce only the rest. An unrated model gains most from a precise opponent.
     """
     if opponent is None or opponent.elo is None or opponent.standard_error is None:

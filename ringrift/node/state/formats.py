@@ -131,6 +131,9 @@ FINE_TUNING = 15
 SMALL_GAINS = 15
 """The promotion test detects small gains, and uses fewer simulations than the baseline matches."""
 
+RATING_ANCHORS = 15
+"""Every node can play the rating anchors, which evaluation matches may name as their opponent."""
+
 NEWEST = 15
 """The newest format that this version supports."""
 

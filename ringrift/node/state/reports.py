@@ -58,6 +58,8 @@ MAX_ELO: Final = 1_000_000
 MAX_GFLOPS: Final = 10**9
 """An exaflop, which is hundreds of times the speed of any single GPU."""
 BASELINES: Final = ("random-1", "heuristic-1", "heuristic-2", "heuristic-3")
+ANCHORS: Final = ("anchor-2", "anchor-8", "anchor-32", "anchor-128")
+"""Further baselines, which only evaluation matches use."""
 
 _ROUNDING: Final = 1 + 1e-9
 """Allows for the rounding error of a ratio that a job computed."""
@@ -253,7 +255,7 @@ def _check_payload(payload: Payload) -> _Checks:
             yield _check_positive("max_reuse", payload.max_reuse, MAX_REUSE)
             for _, elo in payload.source_elos or ():
                 yield _check_range("source_elos", elo, -MAX_ELO, MAX_ELO)
-        case EvaluationWork():
+        case EvaluationWork() if payload.opponent not in ANCHORS:
             yield _check_opponent(payload.opponent)
         case _:
             pass

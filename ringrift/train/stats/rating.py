@@ -13,7 +13,7 @@ finite after a 40-0 result.
 
 import math
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -123,22 +123,26 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class _Likelihood:
-    """Weighted binomial log-likelihood, with one term per pairing of `a[i]` and `b[i]`."""
+    """Weighted binomial log-likelihood, with one term per pairing of `a[i]` and `b[i]`.
+
+    Every fixed player is player 0. `handicap` is what a pairing subtracts from the lead of `a`: the
+    logarithm of the number of opponents, and a fixed player's distance from the anchor.
+    """
 
     a: NDArray[np.intp]
     b: NDArray[np.intp]
-    log_opponents: Vector
+    handicap: Vector
     wins: Vector
     games: Vector
     players: int
 
     def value(self, strength: Vector) -> float:
-        edge = strength[self.a] - strength[self.b] - self.log_opponents
+        edge = strength[self.a] - strength[self.b] - self.handicap
         return float(np.sum(self.wins * edge - self.games * np.logaddexp(0.0, edge)))
 
     def derivatives(self, strength: Vector) -> tuple[Vector, Vector]:
         """Return the gradient for each player and the Fisher information of each pairing."""
-        edge = strength[self.a] - strength[self.b] - self.log_opponents
+        edge = strength[self.a] - strength[self.b] - self.handicap
         expected = np.exp(-np.logaddexp(0.0, -edge))
         surplus = self.wins - self.games * expected
         gradient = self.sum_by_player(self.a, surplus) - self.sum_by_player(self.b, surplus)
@@ -149,7 +153,12 @@ class _Likelihood:
 
 
 def fit_ratings(
-    matches: Sequence[Match], anchor: str, anchor_elo: float = 1200.0, *, virtual_games: bool = True
+    matches: Sequence[Match],
+    anchor: str,
+    anchor_elo: float = 1200.0,
+    *,
+    virtual_games: bool = True,
+    fixed: Mapping[str, float] | None = None,
 ) -> dict[str, Rating]:
     """Fit maximum-likelihood Elo ratings to a set of matches.
 
@@ -159,6 +168,7 @@ def fit_ratings(
         anchor_elo: The anchor's rating.
         virtual_games: Add one virtual game per pair. If False, the players must be connected by
             matches that have both wins and losses.
+        fixed: The ratings of further players that are fixed like the anchor.
 
     Returns:
         A rating for the anchor and every player in `matches`. Standard errors are relative to the
@@ -170,12 +180,14 @@ def fit_ratings(
         games[match.a] += match.games
         games[match.b] += match.games
     played = [match for match in matches if match.games]
-    connected = _find_connected_players(played, anchor)
-    names = sorted(connected - {anchor})
-    rated: dict[str, Rating] = {anchor: Rating(anchor_elo, 0.0, games[anchor])}
+    fixed = {**(fixed or {}), anchor: anchor_elo}
+    names = sorted(_find_connected_players(played, fixed) - fixed.keys())
+    rated = {name: Rating(elo, 0.0, games[name]) for name, elo in fixed.items()}
     if names:
         order = {name: place for place, name in enumerate([anchor, *names])}
-        strength, error = _maximize_likelihood(_build_likelihood(played, order, virtual_games))
+        offsets = {name: (elo - anchor_elo) / ELO_PER_NAT for name, elo in fixed.items()}
+        likelihood = _build_likelihood(played, order, offsets, virtual_games)
+        strength, error = _maximize_likelihood(likelihood)
         for name in names:
             place = order[name]
             elo = anchor_elo + ELO_PER_NAT * float(strength[place])
@@ -205,12 +217,13 @@ def head_to_head_difference(matches: Sequence[Match], a: str, b: str) -> Differe
     return Difference(rating.elo, rating.standard_error, rating.games)
 
 
-def _find_connected_players(matches: Sequence[Match], anchor: str) -> set[str]:
+def _find_connected_players(matches: Sequence[Match], anchors: Iterable[str]) -> set[str]:
     neighbours: dict[str, set[str]] = defaultdict(set)
     for match in matches:
         neighbours[match.a].add(match.b)
         neighbours[match.b].add(match.a)
-    found, frontier = {anchor}, [anchor]
+    found = set(anchors)
+    frontier = list(found)
     while frontier:
         fresh = neighbours[frontier.pop()] - found
         found |= fresh
@@ -219,16 +232,20 @@ def _find_connected_players(matches: Sequence[Match], anchor: str) -> set[str]:
 
 
 def _build_likelihood(
-    matches: Sequence[Match], order: dict[str, int], virtual_games: bool
+    matches: Sequence[Match],
+    order: dict[str, int],
+    offsets: Mapping[str, float],
+    virtual_games: bool,
 ) -> _Likelihood:
-    wins: dict[tuple[int, int, int], float] = defaultdict(float)
-    games: dict[tuple[int, int, int], float] = defaultdict(float)
+    places = order | dict.fromkeys(offsets, 0)
+    wins: dict[tuple[str, str, int], float] = defaultdict(float)
+    games: dict[tuple[str, str, int], float] = defaultdict(float)
     for match in matches:
-        if match.a in order:
-            key = (order[match.a], order[match.b], match.opponents)
+        if match.a in places and places[match.a] != places[match.b]:
+            key = (match.a, match.b, match.opponents)
             wins[key] += match.wins_a * match.sample_size / match.games
             games[key] += match.sample_size
-    met: dict[frozenset[int], list[tuple[int, int, int]]] = defaultdict(list)
+    met: dict[frozenset[str], list[tuple[str, str, int]]] = defaultdict(list)
     for key in games:
         met[frozenset(key[:2])].append(key)
     for keys in met.values() if virtual_games else ():
@@ -236,11 +253,12 @@ def _build_likelihood(
             # Split the pair's one virtual game among its seating arrangements.
             games[key] += 1 / len(keys)
             wins[key] += 1 / len(keys) / (key[2] + 1)
-    rows = sorted(games)
+    rows = sorted(games, key=lambda row: (places[row[0]], places[row[1]], row))
+    distances = [offsets.get(b, 0.0) - offsets.get(a, 0.0) for a, b, _ in rows]
     return _Likelihood(
-        np.array([row[0] for row in rows], dtype=np.intp),
-        np.array([row[1] for row in rows], dtype=np.intp),
-        np.log(np.array([row[2] for row in rows], dtype=np.float64)),
+        np.array([places[row[0]] for row in rows], dtype=np.intp),
+        np.array([places[row[1]] for row in rows], dtype=np.intp),
+        np.log(np.array([row[2] for row in rows], dtype=np.float64)) + distances,
         np.array([wins[row] for row in rows]),
         np.array([games[row] for row in rows]),
         len(order),

@@ -6,6 +6,10 @@ a prior that is learned from the neighbouring tests, including the failed ones (
 Efron, "Tweedie's formula and selection bias", 2011). Neither early stopping nor selection biases a
 posterior mean, but an inaccurate prior does, so a test counts less than a fixed-length match.
 
+A lead over the champion also overstates the gain against other players, however many games measure
+it. Each test therefore has a further error that grows with its lead. A few games against a fixed
+player then outweigh a long chain of tests.
+
 `rating.fit_ratings` adds a virtual game to every pair. Once champions win all their games against
 the baselines, those virtual losses accumulate and compress the scale. Here a virtual game is added
 only where a rating would otherwise be infinite.
@@ -13,7 +17,8 @@ only where a rating would otherwise be infinite.
 `benchmarks/ratings.py` measures the bias and the coverage of the resulting intervals.
 """
 
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 
@@ -25,6 +30,12 @@ NEIGHBOURS = 12
 """Number of tests on each side of a test that determine its prior."""
 TEST_WEIGHT = 2 / 3
 """Weight of a game in a promotion test, relative to a game in a fixed-length match."""
+LEAD_ERROR = 0.5
+"""Standard deviation of the gain against other players, as a fraction of a test's lead.
+
+Real chains of tests overstate gains by a quarter to a half. That error has the same sign in every
+test, so a smaller value would not cover a chain of several.
+"""
 
 # A candidate's advantage over the champion, in Elo, follows a Student's t distribution. Its heavy
 # tails keep a single regression or breakthrough from widening the prior of its neighbours.
@@ -38,7 +49,10 @@ _MIN_LOG_RATIO = -200.0
 
 
 def estimate_ratings(
-    matches: Sequence[Match], anchor: str, anchor_elo: float = 1200.0
+    matches: Sequence[Match],
+    anchor: str,
+    anchor_elo: float = 1200.0,
+    ladder: Mapping[str, Rating] | None = None,
 ) -> dict[str, Rating]:
     """Estimate the ratings of one training run.
 
@@ -47,6 +61,8 @@ def estimate_ratings(
             Promotion tests have `early` set, and must include those that failed.
         anchor: The player whose rating is fixed.
         anchor_elo: The anchor's rating.
+        ladder: Baselines whose ratings are known. They stay fixed, and their standard errors are
+            added to those of the players that depend on them.
 
     Returns:
         A rating for the anchor and every player in `matches`, as for `fit_ratings`.
@@ -54,8 +70,32 @@ def estimate_ratings(
     played = [match for match in matches if match.games]
     tests = _shrink_tests([match for match in played if match.early])
     fixed = [match for match in played if not match.early]
-    usable = list(_bound_one_sided_matches([*tests, *fixed]))
-    return fit_ratings(usable, anchor, anchor_elo, virtual_games=False)
+    players = {name for match in played for name in (match.a, match.b)} - {anchor}
+    known = {
+        name: (rating.elo, rating.standard_error or 0.0)
+        for name, rating in (ladder or {}).items()
+        if name in players and rating.elo is not None
+    }
+    usable = list(_bound_one_sided_matches([*tests, *fixed], anchor, known))
+
+    def fit(shift: float) -> dict[str, Rating]:
+        elos = {name: elo + shift * error for name, (elo, error) in known.items()}
+        return fit_ratings(usable, anchor, anchor_elo, virtual_games=False, fixed=elos)
+
+    ratings = fit(0)
+    if not known:
+        return ratings
+    # Each baseline is calibrated against those below it, so their errors are treated as one.
+    shifted = fit(1)
+    return {name: _add_inherited_error(it, shifted[name]) for name, it in ratings.items()}
+
+
+def _add_inherited_error(rating: Rating, shifted: Rating) -> Rating:
+    """Widen a rating's error by how far it follows a one-standard-error shift of the ladder."""
+    if rating.elo is None or rating.standard_error is None or shifted.elo is None:
+        return rating
+    error = math.hypot(rating.standard_error, shifted.elo - rating.elo)
+    return Rating(rating.elo, error, rating.games)
 
 
 def _shrink_tests(tests: Sequence[Match]) -> list[Match]:
@@ -69,15 +109,18 @@ def _shrink_tests(tests: Sequence[Match]) -> list[Match]:
     log_posterior = _sum_neighbours(np.log(evidence)) + log_weights
     posterior = _scale_to_row_maximum(log_posterior)
     advantages = (posterior * means).sum(axis=1) / posterior.sum(axis=1)
-    strengths: list[float] = np.exp(advantages / ELO_PER_NAT).tolist()
-    return [
-        replace(
-            test,
-            wins_a=test.games * strength / (strength + test.opponents),
-            effective=TEST_WEIGHT * test.sample_size,
-        )
-        for test, strength in zip(tests, strengths, strict=True)
-    ]
+    leads: list[float] = (advantages / ELO_PER_NAT).tolist()
+    return [_with_lead(test, lead) for test, lead in zip(tests, leads, strict=True)]
+
+
+def _with_lead(test: Match, lead: float) -> Match:
+    """Return a test that shows a lead in nats, with the sample size that matches its error."""
+    score = 1 / (1 + test.opponents * math.exp(-lead))
+    information_per_game = score * (1 - score)
+    variance = (
+        1 / (TEST_WEIGHT * test.sample_size * information_per_game) + (LEAD_ERROR * lead) ** 2
+    )
+    return replace(test, wins_a=test.games * score, effective=1 / (variance * information_per_game))
 
 
 @cache
@@ -117,9 +160,11 @@ def _sum_neighbours(rows: Vector) -> Vector:
     return (totals[length:] - totals[:-length])[starts]
 
 
-def _bound_one_sided_matches(matches: Sequence[Match]) -> Iterator[Match]:
+def _bound_one_sided_matches(
+    matches: Sequence[Match], anchor: str, fixed: Iterable[str]
+) -> Iterator[Match]:
     """Add a virtual game to each one-sided match whose players are not otherwise connected."""
-    groups: dict[str, str] = {}
+    groups = dict.fromkeys(fixed, anchor)
 
     def find_group(player: str) -> str:
         while (parent := groups.get(player, player)) != player:

@@ -9,15 +9,18 @@ from msgspec.structs import replace
 from ratings import SPARE_S, Run, Scenario, measure_accuracy, rate_after, rate_before
 
 from ringrift.node.api.manual_work import build_manual_work
+from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline import tournament
 from ringrift.node.pipeline.evaluation_budget import measure_core_time
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.files import FORMER_CHAMPIONS, RATING_OPPONENTS
-from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES
+from ringrift.node.state.formats import LEARNING_CONTROLS, RATING_ANCHORS, RESULT_CODES
 from ringrift.node.state.models import Verdict
+from ringrift.node.state.reports import ANCHORS
 from ringrift.node.state.results import Queued, Refused
+from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
 from ringrift.wire.views import ModelView
@@ -136,18 +139,41 @@ def test_running_rating_match_yields_to_a_waiting_candidate_and_backs_off() -> N
     assert schedule(ledger) != []
 
 
-def test_unrated_model_plays_the_champion_only_while_its_file_exists() -> None:
+def test_superseded_model_stays_unrated() -> None:
     ledger = ledger_with_champions(1)
-    for number in (20, 21):
-        verdict = Verdict("undecided", sha(10), (), "superseded")
-        ledger.do(c.Reject(config=CONFIG, model=ledger.publish(number), verdict=verdict))
-    ledger.do(c.ReportFiles(node="n", lacks=(sha(20),)))
+    verdict = Verdict("undecided", sha(10), (), "superseded")
+    ledger.do(c.Reject(config=CONFIG, model=ledger.publish(20), verdict=verdict))
     while schedule(ledger):
         play(ledger)
     assert get_view(ledger, 20).rating.elo is None
-    rated = get_view(ledger, 21)
-    assert rated.rating.elo is not None
-    assert [(each.opponent, each.openings) for each in rated.rating_matches] == [(sha(10), 20)]
+
+
+def test_new_champion_first_plays_the_nearest_anchor_and_moves_towards_it() -> None:
+    ledger = ledger_with_champions(3, state_format=RATING_ANCHORS)
+    before = get_view(ledger, 12).rating
+    anchor = find_nearest_anchor(CONFIG, before.elo)
+    (planned,) = schedule(ledger, replace(SETTINGS, rating_precision=1000.0))
+    assert (planned.payload.candidate, planned.payload.opponent) == (sha(12), anchor)
+    assert anchor != HEURISTIC
+    play(ledger)
+    view = build_models_view(snapshot_registry(ledger.state, {}), 0)
+    calibrated = load_ladder(CONFIG)[anchor]
+    assert view.baselines[CONFIG][anchor].elo == calibrated.elo
+    after = get_view(ledger, 12).rating
+    assert abs(after.elo - calibrated.elo) < abs(before.elo - calibrated.elo)
+    assert calibrated.standard_error < after.standard_error < before.standard_error
+
+
+def test_anchors_wait_until_every_node_can_play_them() -> None:
+    ledger = ledger_with_champions(3, state_format=RATING_ANCHORS - 1)
+    while schedule(ledger):
+        play(ledger)
+    opponents = {match.opponent for match in get_view(ledger, 12).rating_matches}
+    assert HEURISTIC in opponents and not opponents & {*ANCHORS}
+    request = AddEvaluation(config=CONFIG, opponent="anchor-8")
+    with pytest.raises(RequestError) as refusal:
+        build_manual_work(ledger.state, request, SETTINGS, frozenset(), "n")
+    assert refusal.value.status == 403
 
 
 @pytest.mark.parametrize(("state_format", "kept"), [(12, RATING_OPPONENTS), (11, FORMER_CHAMPIONS)])

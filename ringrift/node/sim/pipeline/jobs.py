@@ -17,6 +17,7 @@ from ringrift.node.state.work import (
     TransferOutcome,
     TransferWork,
 )
+from ringrift.train.stats.ladder import load_ladder
 from ringrift.train.stats.promotion import RANDOM, expected_win_rate
 from ringrift.train.stats.scores import build_histogram
 from ringrift.wire.job import GameStats, ShardQuality
@@ -161,7 +162,9 @@ class Jobs:
         The games of a panel task end alike whenever they are replayed on the same backend.
         """
         seats = _count_seats(config)
-        advantage = self.get_elo(work.candidate) - self.get_elo(work.opponent)
+        anchor = load_ladder(config).get(work.opponent)
+        opponent_elo = (anchor and anchor.elo) or self.get_elo(work.opponent)
+        advantage = self.get_elo(work.candidate) - opponent_elo
         # Larger differences overflow, and decide every game anyway.
         rate = expected_win_rate(min(advantage, 4_000.0), seats)
         if not work.task:
