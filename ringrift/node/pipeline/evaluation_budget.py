@@ -76,7 +76,7 @@ def _is_within_budget(state: ClusterState, model: Model, share: float) -> bool:
 
 
 class CoreTime(NamedTuple):
-    """Core-seconds spent on automatic rating matches, on other matches, and on all work."""
+    """Core-seconds spent on automatic rating matches, on promotion matches, and on all work."""
 
     rating_s: float
     evaluation_s: float
@@ -106,7 +106,7 @@ def measure_core_time(
                 total_s += core_s
                 if is_automatic_rating_match(item):
                     rating_s += core_s
-                elif kind == "evaluation":
+                elif _is_promotion_match(item):
                     evaluation_s += core_s
     return CoreTime(rating_s, evaluation_s, total_s)
 
@@ -114,6 +114,11 @@ def measure_core_time(
 def is_automatic_rating_match(item: Item) -> bool:
     """Return whether an item is a rating match that the leader has queued."""
     return isinstance(item.payload, EvaluationWork) and item.payload.rating == "automatic"
+
+
+def _is_promotion_match(item: Item) -> bool:
+    """Exclude the matches that members request, which could otherwise use up the budget forever."""
+    return isinstance(item.payload, EvaluationWork) and not item.payload.rating
 
 
 def _is_near_deadline(state: ClusterState, config: str) -> bool:
@@ -124,7 +129,7 @@ def _is_near_deadline(state: ClusterState, config: str) -> bool:
     ended = [
         item.ended_at_ms or 0
         for item in state.work.matching(config, "evaluation")
-        if item.state == "completed" and not is_automatic_rating_match(item)
+        if item.state == "completed" and _is_promotion_match(item)
     ]
     last_ms = max(ended, default=state.models.for_config(config)[0].at_ms)
     newest = next(state.shards.newest_first(config), None)

@@ -11,7 +11,7 @@ from ratings import SPARE_S, Run, Scenario, measure_accuracy, rate_after, rate_b
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline import tournament
-from ringrift.node.pipeline.evaluation_budget import measure_core_time
+from ringrift.node.pipeline.evaluation_budget import may_start_match, measure_core_time
 from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
@@ -76,6 +76,17 @@ def test_rating_matches_stop_when_ratings_are_precise() -> None:
     assert after.rating.standard_error <= SETTINGS.rating_precision < before.rating.standard_error
     assert (after.matches, after.verdict) == (before.matches, before.verdict)
     assert after.rating_matches and not any(each.early for each in after.rating_matches)
+
+
+def test_requested_matches_do_not_use_up_the_budget():
+    ledger = ledger_with_champions(selfplay_s=2_000)
+    candidate = ledger.state.models.rows[ledger.publish(20)]
+    champion = ledger.state.models.rows[sha(11)]
+    ledger.do(
+        tournament.build_rating_match(ledger.state, champion, HEURISTIC, 20, SETTINGS, "manual")
+    )
+    play(ledger, seconds=1_000)
+    assert may_start_match(ledger.state, candidate, SETTINGS)
 
 
 def test_rating_matches_get_their_part_of_the_budget_while_a_candidate_waits() -> None:
