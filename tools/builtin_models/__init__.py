@@ -1,0 +1,1 @@
+"""Train and evaluate the built-in models. See `python -m tools.builtin_models --help`."""
