@@ -18,12 +18,15 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Item, Kind
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.train.stats.scores import Score
 from ringrift.wire.work_kinds import WORK_KINDS
 
 DEADLINE_FRACTION = 0.5
 """Fraction of the evaluation deadline after which a match starts regardless of the budget."""
 FIRST_CHAMPION_FACTOR = 4
 """Multiple of the share that applies until the first promotion, which users are waiting for."""
+CLEAR_LEAD = 1.15
+"""Multiple of an even score that counts as a clear lead: about 50 Elo with two players."""
 RATING_FRACTION = 0.25
 """The part of the share that rating matches may use. A long test would otherwise leave nothing."""
 
@@ -42,7 +45,7 @@ def may_start_match(state: ClusterState, model: Model, settings: PipelineSetting
             return True
     share = settings.evaluation_share * (1 if has_champion else FIRST_CHAMPION_FACTOR)
     affordable = _is_within_budget(state, model, share) and not _is_rating(state, model.config)
-    return affordable or _is_near_deadline(state, model.config)
+    return affordable or _is_near_deadline(state, model.config) or _is_overdue_winner(state, model)
 
 
 def can_afford_rating_match(
@@ -119,6 +122,22 @@ def is_automatic_rating_match(item: Item) -> bool:
 def _is_promotion_match(item: Item) -> bool:
     """Exclude the matches that members request, which could otherwise use up the budget forever."""
     return isinstance(item.payload, EvaluationWork) and not item.payload.rating
+
+
+def _is_overdue_winner(state: ClusterState, model: Model) -> bool:
+    """Return whether a candidate leads clearly, in a test that has lasted for too long.
+
+    A small cluster that is always over its budget plays one chunk per deadline, so the test would
+    take hours. A large gain needs few more games, which later tests make up for.
+    """
+    played = model.matches.get(state.configs.rows[model.config].champion or "")
+    newest = next(state.shards.newest_first(model.config), None)
+    if played is None or newest is None:
+        return False
+    score = Score(played.histogram)
+    is_leading = score.wins >= CLEAR_LEAD * score.even * score.games
+    deadline_s = compute_evaluation_deadline_s(state, model.config)
+    return is_leading and newest.at_ms - model.at_ms >= 1000 * deadline_s
 
 
 def _is_near_deadline(state: ClusterState, config: str) -> bool:

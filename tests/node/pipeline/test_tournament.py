@@ -20,6 +20,7 @@ from ringrift.node.state.formats import LEARNING_CONTROLS, RATING_ANCHORS, RESUL
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.reports import ANCHORS
 from ringrift.node.state.results import Queued, Refused
+from ringrift.node.state.work import EvaluationWork
 from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
@@ -87,6 +88,23 @@ def test_requested_matches_do_not_use_up_the_budget():
     )
     play(ledger, seconds=1_000)
     assert may_start_match(ledger.state, candidate, SETTINGS)
+
+
+@pytest.mark.parametrize(
+    ("histogram", "waited_s", "continues"),
+    [((2, 8, 10), 4_000, True), ((2, 8, 10), 60, False), ((5, 10, 5), 4_000, False)],
+)
+def test_only_an_overdue_leader_exceeds_the_budget(histogram, waited_s, continues):
+    ledger = ledger_with_champions(selfplay_s=10)
+    candidate = ledger.publish(20)
+    ledger.add(EvaluationWork(candidate, sha(11), sum(histogram), 8))
+    claimed = ledger.claim()
+    ledger.clock_offset_ms += 1000 * waited_s
+    outcome = match(*histogram)
+    ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
+    ledger.register(900)
+    model = ledger.state.models.rows[candidate]
+    assert may_start_match(ledger.state, model, SETTINGS) == continues
 
 
 def test_rating_matches_get_their_part_of_the_budget_while_a_candidate_waits() -> None:
