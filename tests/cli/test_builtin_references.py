@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from in_process import ringrift
 from registry_support import stopped_node
-from ringrift.engine.terminal.textfile import read_input_lines
 
 import ringrift as package
+from ringrift.base.text import read_input_lines
 from ringrift.builtin import get_model_path, ladder
 from ringrift.cli.play_setup import resolve_models
 from ringrift.cli.target import Target

@@ -87,7 +87,9 @@ async def test_connection_failures_are_reported(nursery: trio.Nursery, monkeypat
 
 
 async def test_requested_delay_is_passed_on(nursery):
-    port, _ = await serve(nursery, b"HTTP/1.1 429 X\r\nRetry-After: 60\r\nContent-Length: 0\r\n\r\n")
+    port, _ = await serve(
+        nursery, b"HTTP/1.1 429 X\r\nRetry-After: 60\r\nContent-Length: 0\r\n\r\n"
+    )
     with pytest.raises(WebhookError) as caught:
         await post(port)
     assert caught.value.retry_after_s == 60
