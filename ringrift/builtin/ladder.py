@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from ringrift.builtin import DIRECTORY
+from ringrift.wire.decoding import json_decoder
 
 MODEL_PATH = DIRECTORY / "anchors" / "hex8_2p-g58.safetensors"
 MODEL_CONFIG = "hex8_2p"
@@ -35,4 +36,4 @@ class CalibrationMatch(msgspec.Struct, frozen=True):
 
 def read_calibration(path: Path = CALIBRATION_PATH) -> list[CalibrationMatch]:
     """Read a file of calibration matches, which `benchmarks/calibrate_anchors.py` writes."""
-    return msgspec.json.Decoder(CalibrationMatch).decode_lines(path.read_bytes())
+    return json_decoder(CalibrationMatch).decode_lines(path.read_bytes())

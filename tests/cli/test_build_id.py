@@ -24,6 +24,8 @@ BUILD_INPUTS = (
     ".gitignore",
     "profiles/laptop.toml",
     "ringrift/__init__.py",
+    "ringrift/base/__init__.py",
+    "ringrift/base/subprocesses.py",
     "ringrift/build.py",
     "ringrift/moved.py",
     "ringrift/old_names.py",

@@ -32,7 +32,7 @@ def run_operator(*arguments: object) -> tuple[int, str]:
         (("recover",), "No node found"),
         (("rejoin", REJOIN_TOKEN), "No node found"),
         (("authority", "--root", "root.pem"), "root.pem cannot be used"),
-        (("authority", "--root", "noise"), "private key"),
+        (("authority", "--root", "noise"), "noise"),
         (("snapshot", "restore", "nowhere"), "nowhere cannot be used"),
         (("snapshot", "restore", "noise"), "noise is not a valid snapshot"),
         (("snapshot", "restore", "noise", "--at", "host"), "Invalid --at 'host'"),

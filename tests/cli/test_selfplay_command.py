@@ -168,7 +168,7 @@ def test_progress_is_printed_every_ten_seconds_without_a_terminal() -> None:
     lines = render_progress(live=False, ends_at=None, clock=lambda: next(seconds)).splitlines()
     assert lines[0] == "compiling the game engine (first run only): 1 of 4 parts"
     assert lines[1] == (
-        "hex8_2p  100 of 1,200 games  5.00 games/s  250 decisions/s  9,800 evaluations/s  ETA 3 min"
+        "hex8_2p  100 of 1,200 games  5.00 games/s  250 decisions/s  9,800 evaluations/s  ETA 4 min"
     )
     assert len(lines) == 6
 

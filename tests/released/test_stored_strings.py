@@ -42,6 +42,10 @@ UNSTORED_STRINGS = {
     # A default that is stored only inside a work item, and a rejection code.
     "uniform",
     "gpu_memory",
+    # Opponents that are stored only as the work items and matches that name them.
+    "anchor-2",
+    "anchor-32",
+    "anchor-128",
     # A type, and the name of a struct whose fields are checked.
     "tuple[object, ...]",
     "command",

@@ -26,7 +26,7 @@ def test_idle_run_reports_every_coverage_gap() -> None:
     missing = find_coverage_gaps([IDLE] * 2_000)
     assert len(missing) == 9
     assert "acknowledged commands: 0 in the median seed, expected at least 200." in missing
-    assert "full-disk recoveries: 0 over 2000 seeds, expected at least 100." in missing
+    assert "full-disk recoveries: 0 over 2,000 seeds, expected at least 100." in missing
 
 
 def test_minimum_totals_scale_with_seeds_but_medians_do_not() -> None:
@@ -46,7 +46,7 @@ def test_minimum_totals_scale_with_seeds_but_medians_do_not() -> None:
         CoverageCounts(300, 3, 9, 9, 9, 9, 9, 9, 99)
     ]
     assert find_coverage_gaps(plenty) == [
-        "full-disk recoveries: 99 over 4000 seeds, expected at least 100."
+        "full-disk recoveries: 99 over 4,000 seeds, expected at least 100."
     ]
 
 

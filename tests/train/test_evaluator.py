@@ -19,6 +19,7 @@ from ringrift.train.inference.evaluator import (
     has_native_bfloat16,
     load_evaluator,
     resolve_device,
+    upload,
     utilities,
 )
 from ringrift.train.network import Network, Outputs, initial_network
@@ -182,14 +183,14 @@ def test_sparse_logits_survive_batch_splitting(
     wanted = np.random.default_rng(0).integers(0, logits[0].size, (7, 5))
     indices = torch.as_tensor((wanted + logits[0].size * np.arange(7)[:, None]).reshape(-1))
 
-    def limited_utilities(outputs: Outputs) -> torch.Tensor:
-        if len(outputs.wins) > 3:
+    def limited_upload(places, device):
+        if len(places) > 3 * 5:
             raise torch.OutOfMemoryError
-        return torch.softmax(outputs.wins, dim=1)
+        return places
 
     for halved in (False, True):
         if halved:
-            instead(utilities, limited_utilities)
+            instead(upload, limited_upload)
         inputs = [torch.as_tensor(batch[:2]), torch.as_tensor(batch[2:])]
         found, actual_values = evaluator.start(inputs, indices)()
         np.testing.assert_allclose(found, np.take_along_axis(logits, wanted, 1).ravel(), atol=1e-5)

@@ -125,7 +125,11 @@ class Network(nn.Module):
         return Outputs(policy, wins, ranks, *self.auxiliary(x, hidden))
 
     def build_stem_inputs(self, planes: Tensor) -> Tensor:
-        """Convert the planes that `forward` accepts to `[B, cells, P + lookahead features]`."""
+        """Convert a batch to `[B, cells, P + lookahead features]`.
+
+        Args:
+            planes: The input planes, in either form that `forward` accepts.
+        """
         if self.outlook is None:
             return self._select_cells(planes)
         if planes.dim() == 2:
