@@ -94,6 +94,11 @@ class _HexConvFunction(torch.autograd.Function):
         return functional.linear(gather_neighbours(grad, near), mirrored), weight_grad, None
 
 
+def is_plain_float32(x: Tensor) -> bool:
+    """Return whether `x` is a float32 CPU tensor and autocast is off."""
+    return x.is_cpu and x.dtype == torch.float32 and not torch.is_autocast_enabled("cpu")
+
+
 class HexFilter(nn.Module):
     """A hexagonal convolution, computed as one matrix product over each cell's neighbourhood.
 
@@ -158,7 +163,10 @@ class BoardConvolution(nn.Module):
         self.norm = nn.BatchNorm2d(outputs)
 
     def forward(self, x: Tensor, residual: Tensor | None = None) -> Tensor:
-        out = self.filter(x)
+        return self.finish(self.filter(x), residual)
+
+    def finish(self, out: Tensor, residual: Tensor | None = None) -> Tensor:
+        """Apply everything that follows the filter to the filter's output."""
         # Treat each cell as a 1 x 1 image, because the 2D kernels are faster.
         out = self.norm(out.reshape(-1, out.shape[2], 1, 1)).reshape(out.shape)
         if residual is not None:
@@ -313,7 +321,10 @@ class Trunk(nn.Module):
         )
 
     def forward(self, planes: Tensor, scalars: Tensor | None) -> Tensor:
-        x = self.stem(planes)
+        return self.finish(self.stem(planes), scalars)
+
+    def finish(self, x: Tensor, scalars: Tensor | None) -> Tensor:
+        """Apply everything that follows the stem to the stem's output."""
         if self.film is not None:
             x = self.film(x, scalars)
         for block in self.blocks:

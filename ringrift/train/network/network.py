@@ -1,5 +1,6 @@
 """The complete network and its weight initialization."""
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 import torch
@@ -24,6 +25,7 @@ from ringrift.train.network.layers import (
     ValueHead,
     build_board,
     from_grid,
+    is_plain_float32,
 )
 from ringrift.train.network.lookahead import Lookahead
 from ringrift.train.network.scalars import DerivedScalars, needs_external_scalars
@@ -62,6 +64,8 @@ class Network(nn.Module):
     """
 
     places: Tensor | None
+    stem_filter: Callable[[Tensor, Tensor], Tensor] | None = None
+    """If set, replaces the stem's convolution of unpacked float32 planes on the CPU."""
 
     def __init__(self, architecture: Architecture, board: Board) -> None:
         super().__init__()
@@ -138,6 +142,10 @@ class Network(nn.Module):
         return self.outlook(self._select_cells(planes))
 
     def _apply_trunk(self, planes: Tensor, scalars: Tensor | None) -> Tensor:
+        if self.stem_filter is not None and planes.dim() != 2 and is_plain_float32(planes):
+            stem = self.trunk.stem
+            filtered = self.stem_filter(planes, stem.get_parameter("filter.weight"))
+            return self.trunk.finish(stem.finish(filtered), scalars)
         rows = self.build_stem_inputs(planes)
         if scalars is None and self.derived_scalars is not None:
             scalars = self.derived_scalars(rows)
