@@ -29,7 +29,8 @@ print(*(run_seed("driver", seed, size).checksum for seed, size in driver))
 
 
 @pytest.mark.parametrize(
-    ("tier", "seeds", "size"), [("core", 8, 5), ("core", 2, 7), ("driver", 2, 5)]
+    ("tier", "seeds", "size"),
+    [("core", 8, 5), pytest.param("core", 2, 7, marks=pytest.mark.slow), ("driver", 2, 5)],
 )
 def test_seeds_pass_with_sufficient_coverage(tier: Tier, seeds: int, size: int) -> None:
     summary = Summary()

@@ -25,7 +25,17 @@ def test_fused_outputs_match_pytorch(config, changes):
     assert_outputs_match(randomized_network(Config.parse(config), **changes))
 
 
-@pytest.mark.parametrize("size", [(4, 3, 8), (6, 2, 8), (8, 3, 16), (6, 4, 16), (8, 2, 16)])
+@pytest.mark.parametrize(
+    "size",
+    [
+        (4, 3, 8),
+        (8, 3, 16),
+        *(
+            pytest.param(size, marks=pytest.mark.slow)
+            for size in [(6, 2, 8), (6, 4, 16), (8, 2, 16)]
+        ),
+    ],
+)
 def test_every_tile_shape_matches_pytorch(instead, size):
     instead(select_tile, lambda _channels: make_tile(*size))
     assert_outputs_match(randomized_network(Config.parse("square8_2p"), channels=40))

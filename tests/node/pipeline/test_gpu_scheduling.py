@@ -244,6 +244,7 @@ def test_gpu_nodes_that_claim_nothing_do_not_block_training() -> None:
     assert busy.trainers(0.0).total() >= 3
 
 
+@pytest.mark.slow
 def test_small_models_and_cpu_only_clusters_require_no_gpu() -> None:
     for fleet in (Fleet(SMALL, *GPU_NODES), Fleet(LARGE)):
         fleet.events.run(HOUR_S)
