@@ -16,7 +16,7 @@ from state_size import fake_hash, make_item, make_shard
 
 from ringrift.consensus import SigningKey
 from ringrift.node.node import Node
-from ringrift.node.pipeline.tournament import build_rating_match
+from ringrift.node.pipeline.evaluation.tournament import build_rating_match
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST

@@ -14,11 +14,11 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from ringrift.node.pipeline.anomalies import read_loss_history
-from ringrift.node.pipeline.exploration import find_regression, find_triggers
-from ringrift.node.pipeline.parents import check_regression
-from ringrift.node.pipeline.quality import estimate_quality
-from ringrift.node.pipeline.training import compute_required_new_samples
+from ringrift.node.pipeline.feedback.anomalies import read_loss_history
+from ringrift.node.pipeline.feedback.exploration import find_regression, find_triggers
+from ringrift.node.pipeline.feedback.quality import estimate_quality
+from ringrift.node.pipeline.models.parents import check_regression
+from ringrift.node.pipeline.training.training_jobs import compute_required_new_samples
 from ringrift.node.raft.storage import RecoveredState, Storage
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.runtime.settings import PipelineSettings

@@ -22,8 +22,8 @@ import statistics
 from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, sha
 from evaluation_support import decide_promotions, schedule_evaluations
 
-from ringrift.node.pipeline.evaluation_budget import can_afford_rating_match
-from ringrift.node.pipeline.expiry import evict_finished_work
+from ringrift.node.pipeline.cluster.expiry import evict_finished_work
+from ringrift.node.pipeline.evaluation.budget import can_afford_rating_match
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST

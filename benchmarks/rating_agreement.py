@@ -21,7 +21,7 @@ import torch
 from ratings import Run, Scenario
 
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.pipeline.evaluation import choose_match_simulations
+from ringrift.node.pipeline.evaluation.matches import choose_match_simulations
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item
 from ringrift.node.worker.kinds.base import BuildContext
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler

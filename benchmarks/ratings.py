@@ -27,9 +27,9 @@ from typing import NamedTuple
 from cluster_support import SELFPLAY, SELFPLAY_DONE, Ledger
 from evaluation_support import decide_promotions, schedule_evaluations
 
-from ringrift.node.pipeline import tournament
-from ringrift.node.pipeline.expiry import evict_finished_work
-from ringrift.node.pipeline.ratings import (
+from ringrift.node.pipeline.cluster.expiry import evict_finished_work
+from ringrift.node.pipeline.evaluation import tournament
+from ringrift.node.pipeline.models.ratings import (
     ANCHOR,
     ANCHOR_ELO,
     build_models_view,

@@ -35,13 +35,14 @@ from ringrift.node.data.placement import (
     select_for_deletion,
 )
 from ringrift.node.lifecycle import backup
-from ringrift.node.pipeline import allocation, expiry
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
-from ringrift.node.pipeline.retirement import retire
-from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
-from ringrift.node.pipeline.training import count_required_slots, schedule_training
+from ringrift.node.pipeline.cluster import expiry
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
+from ringrift.node.pipeline.selfplay import allocation
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.training.retirement import retire
+from ringrift.node.pipeline.training.training_jobs import count_required_slots, schedule_training
 from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.runtime.settings import NodeSettings, PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c

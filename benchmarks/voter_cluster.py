@@ -36,7 +36,7 @@ from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.mesh import ConnectionPolicy
 from ringrift.node.net.peers import PeerRouter
 from ringrift.node.net.tls import PeerPort, TlsDialer
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import NotLeaderError

@@ -4,9 +4,9 @@ import random
 
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.candidates import CandidateLifecycle, Candidates
-from ringrift.node.pipeline.evaluators import Evaluators
-from ringrift.node.pipeline.uncertified import UncertifiedSource
+from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle, Candidates
+from ringrift.node.pipeline.evaluation.evaluators import Evaluators
+from ringrift.node.pipeline.evaluation.uncertified import UncertifiedSource
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state.commands import Command
 from ringrift.node.state.state import ClusterState

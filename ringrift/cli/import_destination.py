@@ -9,7 +9,7 @@ from ringrift.cli.import_report import ProgressLine
 from ringrift.cli.importer import RETRYABLE, Importer, NotImportedError
 from ringrift.client import ClientError
 from ringrift.node.data.import_index import ImportIndex, IndexedShard
-from ringrift.node.pipeline.archive import MAX_ARCHIVE_SHARDS, is_archive
+from ringrift.node.pipeline.training.archive import MAX_ARCHIVE_SHARDS, is_archive
 from ringrift.node.state.shards import Shard
 from ringrift.train.data.archive.batches import Batch
 from ringrift.train.data.archive.conversion import compute_fingerprint

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.initial_models import list_configs_awaiting_builtin
+from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import LoopReporter

@@ -10,16 +10,19 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from ringrift.node.data.placement import ReplicaPlacement
-from ringrift.node.pipeline import departures, expiry, panels, seeding, shared, tournament
-from ringrift.node.pipeline.allocation import Shares
-from ringrift.node.pipeline.candidates import CandidateLifecycle, Candidates
-from ringrift.node.pipeline.evaluators import Evaluators
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
-from ringrift.node.pipeline.retirement import compact_models, retire
-from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline import shared
+from ringrift.node.pipeline.cluster import departures, expiry
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
+from ringrift.node.pipeline.evaluation import panels, tournament
+from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle, Candidates
+from ringrift.node.pipeline.evaluation.evaluators import Evaluators
+from ringrift.node.pipeline.models import seeding
+from ringrift.node.pipeline.selfplay.allocation import Shares
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.shared import effective_section
-from ringrift.node.pipeline.training import schedule_training
+from ringrift.node.pipeline.training.retirement import compact_models, retire
+from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.raft import autopilot
 from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state.commands import Command

@@ -11,7 +11,11 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.net.certificates import root_fingerprint
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.endorsements import sign_endorsement
-from ringrift.node.pipeline.evidence import PlannedFile, iter_unendorsed, plan_evidence_file
+from ringrift.node.pipeline.evaluation.evidence import (
+    PlannedFile,
+    iter_unendorsed,
+    plan_evidence_file,
+)
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.commands import EndorsePromotion

@@ -28,8 +28,8 @@ from ringrift.node.lifecycle.member import Membership, node_name
 from ringrift.node.lifecycle.restarts import is_planned_restart
 from ringrift.node.net.access import RequestError
 from ringrift.node.node_reports import NodeReports
-from ringrift.node.pipeline.allocation import ShareAllocator, Shares
-from ringrift.node.pipeline.containment import count_blocked_slots
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
+from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
 from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter

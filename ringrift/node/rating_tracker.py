@@ -13,7 +13,7 @@ import structlog
 import trio
 
 from ringrift.node.model_list import SavedModelList, build_saved_list
-from ringrift.node.pipeline.ratings import (
+from ringrift.node.pipeline.models.ratings import (
     ModelCatalog,
     Ratings,
     RegistrySnapshot,

@@ -5,7 +5,7 @@ from typing import get_args
 
 import pytest
 
-from ringrift.node.pipeline.selfplay_models import has_matched_champion
+from ringrift.node.pipeline.selfplay.selfplay_models import has_matched_champion
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import LOOKAHEAD_TRUNKS, TRUNKS, find_preset

@@ -13,11 +13,11 @@ from ringrift import builtin
 from ringrift.node.api.references import read_builtin_model
 from ringrift.node.builtin_service import BuiltinImporter
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.initial_models import list_configs_awaiting_builtin
-from ringrift.node.pipeline.parents import select_lineage
-from ringrift.node.pipeline.selfplay import SelfplayScheduler
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
+from ringrift.node.pipeline.models.parents import select_lineage
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
 from ringrift.node.runtime.settings import PipelineSettings

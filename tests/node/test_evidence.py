@@ -20,10 +20,10 @@ from ringrift.node.evidence_service import Endorser, EvidenceWriter
 from ringrift.node.net import certificates, credentials
 from ringrift.node.net.access import RequestError, authorize_proposal
 from ringrift.node.net.credentials import CertificateIssuer
-from ringrift.node.pipeline import evidence
-from ringrift.node.pipeline.evaluation import build_champion_test
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.retirement import compact_models
+from ringrift.node.pipeline.evaluation import evidence
+from ringrift.node.pipeline.evaluation.matches import build_champion_test
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.training.retirement import compact_models
 from ringrift.node.runtime.loops import Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach

@@ -14,7 +14,7 @@ from trio.testing import MockClock
 
 from ringrift.node import rating_tracker
 from ringrift.node.model_list import load_model_list, save_model_list
-from ringrift.node.pipeline import ratings
+from ringrift.node.pipeline.models import ratings
 from ringrift.node.rating_tracker import READ_DURATION_S, RatingTracker
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter

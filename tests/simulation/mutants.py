@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import structs
 from mutation import MUTANTS, RARE, mutant
 
-from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, TimeoutTracker
+from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, TimeoutTracker
 from ringrift.node.raft.core import ChangeRefusedError, Proposal, ProposalDroppedError, Raft
 from ringrift.node.raft.leader import LeaderState, ReadIndexQueue, quorum
 from ringrift.node.raft.log import Log

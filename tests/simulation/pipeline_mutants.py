@@ -7,10 +7,10 @@ from unittest import mock
 
 from ringrift.node.health import problems
 from ringrift.node.net import access
-from ringrift.node.pipeline.candidates import Candidates
-from ringrift.node.pipeline.evaluators import Evaluators
-from ringrift.node.pipeline.panels import PanelSource
-from ringrift.node.pipeline.tracks import is_gpu_model
+from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.node.pipeline.evaluation.candidates import Candidates
+from ringrift.node.pipeline.evaluation.evaluators import Evaluators
+from ringrift.node.pipeline.evaluation.panels import PanelSource
 from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.pipeline.plan import Consensus, Scenario
 from ringrift.node.sim.pipeline.safety import SafetyChecker

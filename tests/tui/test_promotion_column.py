@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from synthetic_cluster import SyntheticCluster
 
 from ringrift.node.api.model_listing import select_models
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from tests.node.pipeline.panel_support import PanelCluster
 from tests.tui.tui_support import PureDashboard
 

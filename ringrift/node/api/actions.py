@@ -25,7 +25,7 @@ from ringrift.node.api.references import (
 )
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.devices import find_lookahead_format
+from ringrift.node.pipeline.cluster.devices import find_lookahead_format
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.raft.proposer import SessionLostError
 from ringrift.node.raft.replica import CommitResult, ReplicaError

@@ -12,7 +12,7 @@ from ringrift.node.health.changes import StatusChangeDetector
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.reachability import Reachability
-from ringrift.node.pipeline.game_stats import GameStatsCache
+from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
 from ringrift.node.raft.replica import Replica
 from ringrift.node.rating_tracker import RatingTracker
 from ringrift.node.runtime.clock import Clock

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 
 from ringrift.node.api.references import resolve_config
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.retirement import batch_hashes
+from ringrift.node.pipeline.training.retirement import batch_hashes
 from ringrift.node.state import commands
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState

@@ -6,8 +6,12 @@ from msgspec.structs import replace
 
 from ringrift.node.api.references import resolve_config, resolve_prefix
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.growth import architecture_name
-from ringrift.node.pipeline.seeding import build_transfer_item, choose_source, is_transferable
+from ringrift.node.pipeline.models.growth import architecture_name
+from ringrift.node.pipeline.models.seeding import (
+    build_transfer_item,
+    choose_source,
+    is_transferable,
+)
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.models import Model

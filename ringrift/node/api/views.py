@@ -28,10 +28,10 @@ from ringrift.node.health.stages import (
 from ringrift.node.health.throughput import measure_throughput
 from ringrift.node.health.upgrade import build_upgrade_view
 from ringrift.node.health.waiting import QueueExplainer, count_reasons
-from ringrift.node.pipeline.fine_tuning import estimate_shortfall
-from ringrift.node.pipeline.idle_gpus import explain_idle_gpu
-from ringrift.node.pipeline.seeding import find_waiting_configs
-from ringrift.node.pipeline.training import count_new_samples
+from ringrift.node.pipeline.cluster.idle_gpus import explain_idle_gpu
+from ringrift.node.pipeline.models.seeding import find_waiting_configs
+from ringrift.node.pipeline.training.fine_tuning import estimate_shortfall
+from ringrift.node.pipeline.training.training_jobs import count_new_samples
 from ringrift.node.state import formats
 from ringrift.node.state.members import NODE_ROLES, Member
 from ringrift.node.state.models import ConfigRow

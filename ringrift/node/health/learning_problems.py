@@ -7,8 +7,8 @@ from typing import Final
 import msgspec
 
 from ringrift.node.health.observed import Observation
-from ringrift.node.pipeline.allocation import Shares
-from ringrift.node.pipeline.tracks import find_track
+from ringrift.node.pipeline.cluster.tracks import find_track
+from ringrift.node.pipeline.selfplay.allocation import Shares
 from ringrift.node.runtime.settings import FACTOR_RANGE, get_config_factor
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ShareSettings

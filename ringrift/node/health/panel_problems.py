@@ -7,8 +7,8 @@ from typing import Final
 from msgspec import UNSET
 
 from ringrift.node.health.observed import Observation
-from ringrift.node.pipeline.candidates import group_candidates
-from ringrift.node.pipeline.evaluators import Evaluators
+from ringrift.node.pipeline.evaluation.candidates import group_candidates
+from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.members import Conduct, Member
 from ringrift.node.state.panels import Abandonments

@@ -41,7 +41,7 @@ from ringrift.node.health.stalls import (
 )
 from ringrift.node.health.tailscale import find_tailscale_problems
 from ringrift.node.health.upgrade import find_forgotten_holds
-from ringrift.node.pipeline.expiry import TimeoutTracker
+from ringrift.node.pipeline.cluster.expiry import TimeoutTracker
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import MemoryTier, SoftState
 from ringrift.wire.views import FixStep, ProblemView

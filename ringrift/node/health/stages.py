@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from ringrift.node.health.learning_problems import PLATEAU_S
 from ringrift.node.health.observed import HistorySource, Observation
 from ringrift.node.health.running import RunningWork
-from ringrift.node.pipeline.deadlines import (
+from ringrift.node.pipeline.cluster.deadlines import (
     compute_evaluation_deadline_s,
     compute_selfplay_deadline_s,
     compute_training_deadline_s,

@@ -12,15 +12,15 @@ from ringrift.node.health.codes import BlockCode
 from ringrift.node.health.learning_problems import find_learning_problems
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
-from ringrift.node.pipeline.deadlines import (
+from ringrift.node.pipeline.cluster.deadlines import (
     compute_evaluation_deadline_s,
     compute_median_interval_s,
     compute_selfplay_deadline_s,
     compute_training_deadline_s,
     recent_shard_times_ms,
 )
-from ringrift.node.pipeline.fine_tuning import estimate_shortfall
-from ringrift.node.pipeline.training import count_new_samples, count_required_slots
+from ringrift.node.pipeline.training.fine_tuning import estimate_shortfall
+from ringrift.node.pipeline.training.training_jobs import count_new_samples, count_required_slots
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind

@@ -16,7 +16,7 @@ import trio
 
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.net.link import Link
-from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable
+from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable
 from ringrift.node.raft.replica import (
     CommitResult,
     NotLeaderError,

@@ -6,7 +6,7 @@ from typing import Literal, Protocol
 
 import msgspec
 
-from ringrift.node.pipeline.expiry import ClaimKey
+from ringrift.node.pipeline.cluster.expiry import ClaimKey
 from ringrift.node.sim.machine import SimulationContext
 from ringrift.node.state.results import Result
 from ringrift.wire.raft import NO_SESSION, Voters

@@ -8,7 +8,7 @@ from typing import TypeVar, cast
 import trio
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
 from ringrift.node.raft.core import ChangeRefusedError, Proposal, ProposalDroppedError
 from ringrift.node.raft.ready import DiskTask, WriteLog
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, ReplicaStoppedError

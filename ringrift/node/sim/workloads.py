@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable
 from hashlib import sha256
 
-from ringrift.node.pipeline.expiry import ClaimKey
+from ringrift.node.pipeline.cluster.expiry import ClaimKey
 from ringrift.node.sim.clients import (
     Propose,
     Read,

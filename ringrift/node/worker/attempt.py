@@ -16,7 +16,7 @@ from msgspec import UNSET, UnsetType
 
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.health.stages import FETCH_UNIT
-from ringrift.node.pipeline.expiry import EVICTION_BATCH_SIZE
+from ringrift.node.pipeline.cluster.expiry import EVICTION_BATCH_SIZE
 from ringrift.node.raft.replica import CommitResult, Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.hardware import get_free_disk_bytes

@@ -18,7 +18,7 @@ from trio.testing import MockClock
 
 from ringrift.node.api.actions import COMMAND_TYPES, ActionHandler, build_command
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.selfplay import build_selfplay_item
+from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.raft.replica import CommitResult, NotLeaderError
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from operator_support import PROFILE, perform
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.training import count_new_samples, plan_training_job
+from ringrift.node.pipeline.training.training_jobs import count_new_samples, plan_training_job
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.wire.actions import DropGames

@@ -10,7 +10,7 @@ from cluster_support import CONFIG, Ledger
 from ringrift.client import AsyncClient, RefusedError
 from ringrift.node.api.details import build_detail_routes
 from ringrift.node.api.routes import build_app, build_monitoring_routes
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime import json_parts
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state import commands as c

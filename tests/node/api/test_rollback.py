@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 from operator_support import PROFILE, perform
 
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
-from ringrift.node.pipeline.training import plan_training_job
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.training.training_jobs import plan_training_job
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.results import Refused

@@ -14,8 +14,12 @@ from ringrift.node.api.views import assess_node_health
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.stages import EXPORT_UNIT
 from ringrift.node.membership.member_state import SoftStateRecord
-from ringrift.node.pipeline.allocation import Shares
-from ringrift.node.pipeline.ratings import RegistrySnapshot, build_models_view, snapshot_registry
+from ringrift.node.pipeline.models.ratings import (
+    RegistrySnapshot,
+    build_models_view,
+    snapshot_registry,
+)
+from ringrift.node.pipeline.selfplay.allocation import Shares
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS

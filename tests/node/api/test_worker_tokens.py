@@ -7,7 +7,7 @@ from operator_support import TOKEN, perform
 
 from ringrift.node.api.tokens import build_tokens_view
 from ringrift.node.net.access import RequestError, authorize_proposal
-from ringrift.node.pipeline.departures import MemberExpiry
+from ringrift.node.pipeline.cluster.departures import MemberExpiry
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.results import Done, Refused

@@ -4,7 +4,7 @@ from cluster_support import Ledger
 
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.observed import Observation
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import LoopView, ModelsView, ProgressView, StatusView
 

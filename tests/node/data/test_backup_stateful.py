@@ -28,8 +28,8 @@ from ringrift.node.data.backup.store import ObjectCorruptError
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.lifecycle.restore import RestoreOptions, commit, plan_restore, restore_files
-from ringrift.node.pipeline import retirement
 from ringrift.node.pipeline.shared import effective_section
+from ringrift.node.pipeline.training import retirement
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import Settings

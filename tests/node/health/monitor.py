@@ -10,7 +10,7 @@ from cluster_support import make_boot
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.reachability import Reachability
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import StatusView

@@ -6,7 +6,7 @@ from cluster_support import CONFIG, Ledger, sha, training
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
-from ringrift.node.pipeline.allocation import Shares
+from ringrift.node.pipeline.selfplay.allocation import Shares
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict

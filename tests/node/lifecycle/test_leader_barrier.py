@@ -6,7 +6,7 @@ from typing import cast
 import pytest
 
 from ringrift.node.net.leader_api import LeaderApi
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
 from ringrift.node.raft.voter import Voter
 from ringrift.node.raft.voter_core import NOOP_COMMAND

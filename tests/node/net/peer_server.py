@@ -30,7 +30,7 @@ from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.joining import JoinHandler, build_join_route, build_renew_route
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.peers import NodeAddress, Peers
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.circuits import CircuitBreakers

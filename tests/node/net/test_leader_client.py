@@ -10,7 +10,7 @@ from trio.testing import MockClock, memory_stream_pair
 
 from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
 from ringrift.node.net.link import Link
-from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
 from ringrift.node.raft.replica import CommitResult, NotLeaderError, OutcomeUnknownError
 from ringrift.node.state.commands import Command, CommandError, OpenSession, SetConfigMode
 from ringrift.node.state.results import Done

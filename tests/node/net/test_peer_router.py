@@ -15,7 +15,7 @@ from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.link import LinkError
 from ringrift.node.net.mesh import Address, ConnectionPolicy
 from ringrift.node.net.peers import PeerRouter
-from ringrift.node.pipeline.expiry import ClaimKey, LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import Replica

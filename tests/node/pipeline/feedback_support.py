@@ -8,8 +8,8 @@ from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, sha, shard, training
 from msgspec.structs import replace
 
 from ringrift.node.controllers import ControlContext, build_controllers, create_lease_table
-from ringrift.node.pipeline.allocation import ShareAllocator, Shares
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
 from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LEARNING_CONTROLS

@@ -7,8 +7,8 @@ from cluster_support import CONFIG, Ledger, make_boot, match
 from msgspec.structs import replace
 
 from ringrift.consensus import SigningKey, TaskResult, vote_on_promotion
-from ringrift.node.pipeline.candidates import CandidateLifecycle
-from ringrift.node.pipeline.evaluators import Evaluators
+from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle
+from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST, require

@@ -3,7 +3,7 @@
 from cluster_support import CONFIG, Ledger, sha, shard, training_outcome
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.models import Verdict

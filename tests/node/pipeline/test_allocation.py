@@ -9,9 +9,9 @@ from cluster_support import SELFPLAY_DONE, Ledger, shard
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.allocation import HOUR_MS, ShareAllocator, Shares
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay import SelfplayScheduler, build_selfplay_item
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.selfplay.allocation import HOUR_MS, ShareAllocator, Shares
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, build_selfplay_item
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import SelfplayWork

@@ -4,7 +4,7 @@ from cluster_support import CONFIG, Ledger, match, sha, training, training_outco
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.architectures import summarize_architectures
+from ringrift.node.pipeline.models.architectures import summarize_architectures
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import ARCHITECTURE_NAMES
 from ringrift.node.state.work import EvaluationWork

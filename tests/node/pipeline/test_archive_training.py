@@ -6,11 +6,14 @@ import pytest
 from cluster_support import CONFIG, Ledger, join_command, sha, shard, training_outcome
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.archive import PART_SIZE_FACTOR, is_archive
-from ringrift.node.pipeline.deadlines import recent_shard_times_ms
-from ringrift.node.pipeline.retirement import retire
-from ringrift.node.pipeline.training import compute_required_new_samples, schedule_training
+from ringrift.node.pipeline.cluster.deadlines import recent_shard_times_ms
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.training.archive import PART_SIZE_FACTOR, is_archive
+from ringrift.node.pipeline.training.retirement import retire
+from ringrift.node.pipeline.training.training_jobs import (
+    compute_required_new_samples,
+    schedule_training,
+)
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS

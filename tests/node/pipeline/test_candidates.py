@@ -5,7 +5,7 @@ from cluster_support import CONFIG, make_abilities, match, sha, training, traini
 from msgspec.structs import replace
 
 from ringrift.consensus import verify_certificate
-from ringrift.node.pipeline import evaluators, panels
+from ringrift.node.pipeline.evaluation import evaluators, panels
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import PANELS
 from ringrift.train.stats.promotion import error_budget

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, join_command, sha
 
-from ringrift.node.pipeline import expiry
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster import expiry
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import RESULT_CODES
 from ringrift.node.state.results import Claimed, Queued, format_result_message

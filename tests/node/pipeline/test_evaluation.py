@@ -16,8 +16,8 @@ from cluster_support import (
 from evaluation_support import decide_promotions, schedule_evaluations
 from msgspec import UNSET
 
-from ringrift.node.pipeline import evaluation
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.evaluation import matches
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LEARNING_CONTROLS, NEWEST
@@ -444,7 +444,7 @@ def test_large_board_matches_use_fewer_simulations(
 ) -> None:
     state, settings = Ledger.bootstrap(state_format).state, PipelineSettings()
     settings = msgspec.structs.replace(settings, evaluation_simulations=setting)
-    assert evaluation.choose_match_simulations(state, config, settings) == expected
+    assert matches.choose_match_simulations(state, config, settings) == expected
 
 
 def list_live_ranges(ledger: Ledger) -> list[tuple[int, int]]:

@@ -6,7 +6,7 @@ import pytest
 from cluster_support import Ledger
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.allocation import (
+from ringrift.node.pipeline.selfplay.allocation import (
     TARGET_ITEM_S,
     FairShareScheduler,
     ShareAllocator,

@@ -6,9 +6,13 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from seed_support import SeedLedger
 
-from ringrift.node.pipeline.fine_tuning import FINE_TUNING_GAMES, MIN_GAMES, estimate_shortfall
-from ringrift.node.pipeline.seeding import schedule_transfers
-from ringrift.node.pipeline.training import (
+from ringrift.node.pipeline.models.seeding import schedule_transfers
+from ringrift.node.pipeline.training.fine_tuning import (
+    FINE_TUNING_GAMES,
+    MIN_GAMES,
+    estimate_shortfall,
+)
+from ringrift.node.pipeline.training.training_jobs import (
     compute_required_new_samples,
     count_new_samples,
     plan_training_job,

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from ringrift.cli.game_stats import format_game_stats
 from ringrift.node.health.problems import find_problems
-from ringrift.node.pipeline.allocation import NO_SHARES
-from ringrift.node.pipeline.game_stats import GameStatsCache, summarize_recent_games
+from ringrift.node.pipeline.selfplay.allocation import NO_SHARES
+from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache, summarize_recent_games
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LEARNING_CONTROLS

@@ -22,12 +22,12 @@ from evaluation_support import decide_promotions, schedule_evaluations
 from msgspec.structs import replace
 
 from ringrift.node.health.problems import find_problems
-from ringrift.node.pipeline import training
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.devices import has_gpu_node
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
-from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.cluster.devices import has_gpu_node
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.state import commands as c
@@ -108,7 +108,7 @@ class Fleet:
                 count_active_slots(state, unreachable),
                 self.allocation.compute(state, PIPELINE, None, int(1000 * now)),
             ),
-            lambda: training.schedule_training(state, PIPELINE, unreachable, self.full),
+            lambda: training_jobs.schedule_training(state, PIPELINE, unreachable, self.full),
             lambda: schedule_evaluations(state, PIPELINE),
             lambda: decide_promotions(state, PromotionSettings()),
             lambda: choose_selfplay_models(state, unreachable),
@@ -166,7 +166,7 @@ class Fleet:
                 self.begin(node, state.work.rows[number], result.claim)
 
     def slots_used(self, node: str, item: Item) -> int:
-        return training.count_required_slots(item.kind, self.slots[node])
+        return training_jobs.count_required_slots(item.kind, self.slots[node])
 
     def begin(self, node: str, item: Item, claim: int) -> None:
         now, seconds = self.events.now, {"selfplay": 600.0, "evaluation": 120.0}.get(item.kind)

@@ -2,7 +2,7 @@
 
 from cluster_support import Ledger
 
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state.commands import ExpireClaim, ExpireSession
 
 

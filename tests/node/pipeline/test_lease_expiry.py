@@ -3,8 +3,8 @@
 from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, join_command, sha
 from replacing import ConstantPatcher
 
-from ringrift.node.pipeline import expiry
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster import expiry
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 

@@ -4,7 +4,7 @@ import pytest
 from cluster_support import CONFIG, Ledger, sha
 
 from ringrift.cli.model_report import format_model, format_model_table
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import Verdict

@@ -8,12 +8,12 @@ from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, make_boot, sha, shard
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ringrift.node.pipeline import training
-from ringrift.node.pipeline.allocation import REFRESH_INTERVAL_MS, ShareAllocator, Shares
-from ringrift.node.pipeline.feedback import DAY_MS
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay import SelfplayScheduler
+from ringrift.node.pipeline.feedback.feedback_loops import DAY_MS
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.selfplay.allocation import REFRESH_INTERVAL_MS, ShareAllocator, Shares
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.node.pipeline.shared import effective_section
+from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, SHARD_QUALITY
@@ -243,7 +243,7 @@ def test_training_reverts_to_the_champion_only_if_the_loop_is_enabled() -> None:
     ledger.do(c.RegisterShard(item=1, claim=1, shard=shard(70)))
 
     def plan_job(settings: PipelineSettings) -> TrainingWork:
-        (job,) = training.plan_training_job(
+        (job,) = training_jobs.plan_training_job(
             ledger.state, ledger.state.configs.rows[CONFIG], settings, frozenset()
         )
         assert isinstance(job.payload, TrainingWork)
@@ -287,7 +287,7 @@ def ledger_with_champion(preset: str) -> Ledger:
 
 def next_job(ledger: Ledger) -> TrainingWork:
     state = ledger.state
-    (job,) = training.plan_training_job(
+    (job,) = training_jobs.plan_training_job(
         state, state.configs.rows[CONFIG], effective_section(state, PIPELINE), frozenset()
     )
     return job.payload
@@ -339,7 +339,8 @@ def test_training_waits_for_an_unreachable_larger_model():
     state, unreachable = ledger.state, frozenset({"n"})
     assert state.available_models(unreachable) == {sha(100)}
     assert (
-        training.plan_training_job(state, state.configs.rows[CONFIG], PIPELINE, unreachable) == []
+        training_jobs.plan_training_job(state, state.configs.rows[CONFIG], PIPELINE, unreachable)
+        == []
     )
 
 
@@ -389,7 +390,7 @@ class QualityScenario:
     def reuse(self) -> float:
         """Return the sample reuse of the next training job."""
         settings = effective_section(self.ledger.state, self.settings)
-        (due,) = training.schedule_training(self.ledger.state, settings)
+        (due,) = training_jobs.schedule_training(self.ledger.state, settings)
         assert isinstance(due, c.AddWork) and isinstance(due.payload, TrainingWork)
         return due.payload.max_reuse
 

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from ringrift.consensus import verify_certificate
 from ringrift.node.net.access import authorize_proposal
-from ringrift.node.pipeline import panels
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.evaluation import panels
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.snapshot import Loader

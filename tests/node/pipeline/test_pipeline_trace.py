@@ -12,9 +12,11 @@ from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, match, sha, shard, tr
 from evaluation_support import decide_promotions, schedule_evaluations
 from msgspec import UNSET
 
-from ringrift.node.pipeline import expiry, selfplay, training
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.cluster import expiry
+from ringrift.node.pipeline.selfplay import selfplay_jobs
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
@@ -37,7 +39,7 @@ class StandaloneNode:
 
     def __init__(self) -> None:
         self.ledger = Ledger.bootstrap(state_format=2)
-        self.populator = selfplay.SelfplayScheduler()
+        self.populator = selfplay_jobs.SelfplayScheduler()
         self.shards = 0
         self.lines: list[str] = []
 
@@ -47,7 +49,7 @@ class StandaloneNode:
                 state, PIPELINE, 2, ShareAllocator().compute(state, PIPELINE, None, 0)
             )
         )
-        self.run_controller(lambda state: training.schedule_training(state, PIPELINE))
+        self.run_controller(lambda state: training_jobs.schedule_training(state, PIPELINE))
         self.run_controller(lambda state: schedule_evaluations(state, PIPELINE))
         self.run_controller(lambda state: decide_promotions(state, PromotionSettings()))
         self.run_controller(choose_selfplay_models)

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 from cluster_support import CONFIG, Ledger, join_command
 
-from ringrift.node.pipeline import selfplay
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.selfplay import selfplay_jobs
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state import work
@@ -20,11 +20,11 @@ PIPELINE = PipelineSettings(selfplay_games_per_item=64)
 
 def populate(state: ClusterState, settings: PipelineSettings, slots: int) -> list[c.Command]:
     """Return the commands of a new populator."""
-    return run_populator(selfplay.SelfplayScheduler(), state, settings, slots)
+    return run_populator(selfplay_jobs.SelfplayScheduler(), state, settings, slots)
 
 
 def run_populator(
-    populator: selfplay.SelfplayScheduler,
+    populator: selfplay_jobs.SelfplayScheduler,
     state: ClusterState,
     settings: PipelineSettings,
     slots: int,
@@ -93,11 +93,11 @@ def test_backpressure_lasts_until_the_low_watermark(
 ) -> None:
     monkeypatch.setitem(work.MAX_PENDING, "selfplay", MAX_LIVE_ITEMS)
     ledger = Ledger.bootstrap()
-    subject = selfplay.SelfplayScheduler()
-    items = [ledger.add() for _ in range(selfplay.STOP_AT - 1)]
+    subject = selfplay_jobs.SelfplayScheduler()
+    items = [ledger.add() for _ in range(selfplay_jobs.STOP_AT - 1)]
     assert len(run_populator(subject, ledger.state, PIPELINE, 500)) == 1
     items.append(ledger.add())
-    while len(items) > selfplay.RESUME_AT:
+    while len(items) > selfplay_jobs.RESUME_AT:
         assert run_populator(subject, ledger.state, PIPELINE, 600) == []
         ledger.do(c.CancelWork(item=items.pop(), by="n"))
     assert len(run_populator(subject, ledger.state, PIPELINE, 201)) == 1
@@ -106,7 +106,11 @@ def test_backpressure_lasts_until_the_low_watermark(
 
 
 def test_three_thousand_slots_all_get_work() -> None:
-    ledger, populator, claimed = Ledger.bootstrap(state_format=4), selfplay.SelfplayScheduler(), 0
+    ledger, populator, claimed = (
+        Ledger.bootstrap(state_format=4),
+        selfplay_jobs.SelfplayScheduler(),
+        0,
+    )
     while claimed < 3_000:
         planned = run_populator(populator, ledger.state, PIPELINE, 3_000)
         assert planned

@@ -2,7 +2,10 @@
 
 from cluster_support import CONFIG, Ledger, join_command
 
-from ringrift.node.pipeline.containment import compute_queue_allowances, count_blocked_slots
+from ringrift.node.pipeline.selfplay.containment import (
+    compute_queue_allowances,
+    count_blocked_slots,
+)
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES
 from ringrift.wire.peer import SoftState

@@ -12,7 +12,7 @@ from cluster_support import (
 from msgspec.structs import replace
 from replacing import ConstantPatcher
 
-from ringrift.node.pipeline.retirement import retire
+from ringrift.node.pipeline.training.retirement import retire
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS

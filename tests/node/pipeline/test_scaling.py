@@ -4,7 +4,7 @@ import pytest
 from cluster_support import CONFIG, Ledger, shard
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.scaling import measure_scale
+from ringrift.node.pipeline.cluster.scaling import measure_scale
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import RegisterShard
 from ringrift.node.state.formats import GPU_MODELS

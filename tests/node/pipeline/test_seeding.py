@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from ringrift.node.api.manual_transfer import build_manual_transfer
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.seeding import find_waiting_configs, schedule_transfers
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
-from ringrift.node.pipeline.training import (
+from ringrift.node.pipeline.models.seeding import find_waiting_configs, schedule_transfers
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.training.training_jobs import (
     compute_required_new_samples,
     compute_training_window,
     plan_training_job,

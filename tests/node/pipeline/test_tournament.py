@@ -10,9 +10,9 @@ from ratings import SPARE_S, Run, Scenario, measure_accuracy, rate_after, rate_b
 
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline import tournament
-from ringrift.node.pipeline.evaluation_budget import may_start_match, measure_core_time
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.evaluation import tournament
+from ringrift.node.pipeline.evaluation.budget import may_start_match, measure_core_time
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.files import FORMER_CHAMPIONS, RATING_OPPONENTS

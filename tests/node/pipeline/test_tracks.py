@@ -15,12 +15,12 @@ from evaluation_support import schedule_evaluations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
-from ringrift.node.pipeline.idle_gpus import explain_idle_gpu
-from ringrift.node.pipeline.parents import check_regression
-from ringrift.node.pipeline.scaling import measure_scale, scale_settings
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
-from ringrift.node.pipeline.training import schedule_training
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.idle_gpus import explain_idle_gpu
+from ringrift.node.pipeline.cluster.scaling import measure_scale, scale_settings
+from ringrift.node.pipeline.models.parents import check_regression
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import GPU_MODELS, LEARNING_CONTROLS

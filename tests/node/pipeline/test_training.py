@@ -16,9 +16,9 @@ from cluster_support import (
 )
 from msgspec import UNSET
 
-from ringrift.node.pipeline import training as controller
-from ringrift.node.pipeline.expiry import LeaseTable, LeaseTimeouts
-from ringrift.node.pipeline.fine_tuning import MIN_GAMES
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.training import training_jobs as controller
+from ringrift.node.pipeline.training.fine_tuning import MIN_GAMES
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import CPU_FALLBACK, LOOKAHEAD_MODELS, PRESET_SELECTION

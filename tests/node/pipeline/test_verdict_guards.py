@@ -5,7 +5,7 @@ from cluster_support import CONFIG, match
 
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.net.access import authorize_proposal
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import EvaluationWork
 from ringrift.train.stats.promotion import HEURISTIC

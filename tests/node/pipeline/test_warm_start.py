@@ -5,10 +5,13 @@ from cluster_support import CONFIG, Ledger, match, sha, shard, training
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay import SelfplayScheduler
-from ringrift.node.pipeline.training import compute_required_new_samples, needs_more_samples
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
+from ringrift.node.pipeline.training.training_jobs import (
+    compute_required_new_samples,
+    needs_more_samples,
+)
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import WARM_STARTS

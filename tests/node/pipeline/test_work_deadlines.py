@@ -3,7 +3,7 @@
 import pytest
 from cluster_support import CONFIG, Ledger
 
-from ringrift.node.pipeline.deadlines import (
+from ringrift.node.pipeline.cluster.deadlines import (
     compute_evaluation_deadline_s,
     compute_selfplay_deadline_s,
     compute_training_deadline_s,

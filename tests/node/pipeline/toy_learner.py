@@ -38,12 +38,12 @@ from typing import Final, Literal, NamedTuple
 from evaluation_support import decide_promotions, schedule_evaluations
 from msgspec.structs import replace
 
-from ringrift.node.pipeline import training
-from ringrift.node.pipeline.allocation import ShareAllocator, Shares
-from ringrift.node.pipeline.expiry import evict_finished_work
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
-from ringrift.node.pipeline.selfplay import SelfplayScheduler
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.cluster.expiry import evict_finished_work
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
@@ -204,7 +204,7 @@ class ToyLearner:
             decide()
             for decide in (
                 lambda: self.populator.decide(state, self.settings, SLOTS, self.shares()),
-                lambda: training.schedule_training(state, self.settings),
+                lambda: training_jobs.schedule_training(state, self.settings),
                 lambda: schedule_evaluations(state, self.settings),
                 lambda: decide_promotions(state, PromotionSettings()),
                 lambda: choose_selfplay_models(state),
@@ -217,7 +217,7 @@ class ToyLearner:
 
     def claim(self) -> None:
         free = SLOTS - sum(
-            training.count_required_slots(it.kind, SLOTS)
+            training_jobs.count_required_slots(it.kind, SLOTS)
             for it in self.ledger.state.work.claimed_by("n")
         )
         kinds = ("training", "evaluation", "selfplay")

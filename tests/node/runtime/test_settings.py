@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from ringrift.node.pipeline.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.runtime.profile import load_settings, sanitize_name
 from ringrift.node.runtime.settings import SECTIONS, SettingsError

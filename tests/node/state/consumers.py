@@ -9,9 +9,9 @@ from cluster_support import CLUSTER_ID, Ledger
 from ringrift.node.api.work_views import build_work_detail
 from ringrift.node.controllers import ControlContext, build_controllers, create_lease_table
 from ringrift.node.health.problems import ProblemTracker
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.game_stats import GameStatsCache
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
 from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState

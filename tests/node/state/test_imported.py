@@ -5,8 +5,8 @@ from cluster_support import CLUSTER_ID, CONFIG, Ledger, match, sha, shard, win_p
 from evaluation_support import schedule_evaluations
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.selfplay_models import choose_selfplay_models
-from ringrift.node.pipeline.training import schedule_training
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS, require

@@ -7,8 +7,8 @@ from itertools import product
 import pytest
 from cluster_support import CLUSTER_ID, CONFIG, Ledger, apply_random_commands, make_boot
 
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.selfplay import SelfplayScheduler, count_active_slots
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LARGE_QUEUES

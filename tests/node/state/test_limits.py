@@ -16,9 +16,9 @@ from cluster_support import (
 )
 from replacing import ConstantPatcher
 
-from ringrift.node.pipeline import selfplay
-from ringrift.node.pipeline.allocation import NO_SHARES
-from ringrift.node.pipeline.training import schedule_training
+from ringrift.node.pipeline.selfplay import selfplay_jobs
+from ringrift.node.pipeline.selfplay.allocation import NO_SHARES
+from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import charter, members, models, queue, shards, state, tokens
 from ringrift.node.state import commands as c
@@ -146,7 +146,10 @@ def test_full_state_refuses_new_data_but_finishes_and_evicts_work(
         c.RetryWork(item=item, by="n"),
     ):
         assert_refused(ledger.do(command), "is the most")
-    assert selfplay.SelfplayScheduler().decide(ledger.state, PipelineSettings(), 2, NO_SHARES) == []
+    assert (
+        selfplay_jobs.SelfplayScheduler().decide(ledger.state, PipelineSettings(), 2, NO_SHARES)
+        == []
+    )
     done = c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE)
     assert isinstance(ledger.do(done), Done)
     assert ledger.claim().items == (other,)

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.health.resilience import MemoryEmergency
-from ringrift.node.pipeline.allocation import ShareAllocator
-from ringrift.node.pipeline.containment import count_blocked_slots
-from ringrift.node.pipeline.selfplay import SelfplayScheduler
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings

@@ -9,7 +9,7 @@ from statistics import median_low
 from typing import Any
 
 from ringrift.base.format import plural
-from ringrift.node.pipeline.expiry import ClaimKey
+from ringrift.node.pipeline.cluster.expiry import ClaimKey
 from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.sim.checkers.clients import (
     AcknowledgementChecker,

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from ringrift.node.pipeline.evidence import iter_unendorsed, plan_evidence_file
+from ringrift.node.pipeline.evaluation.evidence import iter_unendorsed, plan_evidence_file
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.fleet import Fleet
 from ringrift.node.state.commands import Command, EndorsePromotion

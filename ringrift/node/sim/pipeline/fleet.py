@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import UNSET
 
 from ringrift.node.data.placement import ReplicaPlacement
-from ringrift.node.pipeline.retirement import batch_hashes
+from ringrift.node.pipeline.training.retirement import batch_hashes
 from ringrift.node.sim.pipeline.cluster import Cluster, Node
 from ringrift.node.sim.pipeline.faulty import FAULTY_WORKERS, LoneGpuWorker
 from ringrift.node.sim.pipeline.jobs import Jobs

@@ -9,8 +9,8 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
-from ringrift.node.pipeline.game_stats import GameStatsCache
-from ringrift.node.pipeline.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
 from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.sim.machine import CLUSTER_ID
 from ringrift.node.sim.pipeline.cluster import Cluster, Node

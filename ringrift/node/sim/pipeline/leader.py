@@ -9,7 +9,7 @@ from ringrift.node.controllers import (
     build_controllers,
     create_lease_table,
 )
-from ringrift.node.pipeline.allocation import NO_SHARES, ShareAllocator, Shares
+from ringrift.node.pipeline.selfplay.allocation import NO_SHARES, ShareAllocator, Shares
 from ringrift.node.raft.autopilot import LeadershipTransfer, plan_voter_change
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.state.results import Refused

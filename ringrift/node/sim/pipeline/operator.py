@@ -10,8 +10,8 @@ from trio.testing import MockClock
 
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.evidence import MODELS_PER_FILE
-from ringrift.node.pipeline.retirement import MAX_KEPT_MODELS
+from ringrift.node.pipeline.evaluation.evidence import MODELS_PER_FILE
+from ringrift.node.pipeline.training.retirement import MAX_KEPT_MODELS
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.sim.pipeline.cluster import Cluster, Node

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from ringrift.node.pipeline.evaluation import choose_test_simulations
+from ringrift.node.pipeline.evaluation.matches import choose_test_simulations
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import SuppressingWorker
 from ringrift.node.sim.pipeline.fleet import WORKER_SLOTS, Fleet

@@ -1,0 +1,1 @@
+"""What the cluster can run: its devices and tracks, the cost of work, and timeouts."""

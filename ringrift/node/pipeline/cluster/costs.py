@@ -1,0 +1,118 @@
+"""Estimate the compute and GPU memory that work with large models needs.
+
+Nodes measure their own speed at startup. The state machine compares the two when a node claims
+work (`state.capacity`). Work with small models carries no estimate, because any node can finish it.
+"""
+
+from collections.abc import Iterable, Iterator
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from msgspec.structs import replace
+
+from ringrift.engine.config import Config
+from ringrift.node.pipeline.cluster.devices import LARGE_MODEL_BYTES, has_gpu_node
+from ringrift.node.pipeline.cluster.tracks import has_tracks, is_gpu_model
+from ringrift.node.state.capacity import compute_gflop_limit, find_missing_capability
+from ringrift.node.state.commands import AddWork, Command
+from ringrift.node.state.members import Abilities
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EvaluationWork, Kind, Needs, TrainingWork
+from ringrift.wire.presets import PARAMETERS, TRAINING_FLOPS_FACTOR
+
+CUDA_CONTEXT_BYTES: Final = 1_000_000_000
+TRAINING_WEIGHT_COPIES: Final = 6
+"""Weights, their average, gradients, two Adam moments and the buffer for combining gradients."""
+MIN_MICRO_BATCH: Final = 16
+ACTIVATION_BYTES_PER_CELL: Final = 1 / 90
+"""Training activations per sample, cell and parameter, as estimated for `v3`."""
+_BYTES_PER_PARAMETER: Final = 4
+
+
+def _estimate_gflop(config: str, parameters: float, positions: float) -> int:
+    """Count one multiply-add per parameter and cell."""
+    return round(2 * parameters * Config.parse(config).board_spec.cells * positions / 1e9)
+
+
+def _list_abilities(state: ClusterState, unreachable: AbstractSet[str]) -> Iterator[Abilities]:
+    for row in state.members.nodes():
+        if row.is_schedulable and row.id not in unreachable and row.life is not None:
+            yield row.life.abilities
+
+
+def has_capable_node(
+    state: ClusterState, kind: Kind, needs: Needs, timeout_s: int, unreachable: AbstractSet[str]
+) -> bool:
+    """Return whether a reachable node meets an item's requirements."""
+    return any(
+        find_missing_capability(abilities, kind, needs, timeout_s) is None
+        for abilities in _list_abilities(state, unreachable)
+    )
+
+
+def size_training_job(state: ClusterState, item: AddWork, unreachable: AbstractSet[str]) -> AddWork:
+    """Add a job's cost to its needs, and reduce its samples to what the fastest node can finish."""
+    work = item.payload
+    assert isinstance(work, TrainingWork)
+    parent = state.models.rows.get(work.parent or "")
+    parameters = (
+        PARAMETERS[work.preset or "tiny"]
+        if parent is None
+        else parent.provenance.bytes / _BYTES_PER_PARAMETER
+    )
+    if not has_tracks(state) or parameters * _BYTES_PER_PARAMETER < LARGE_MODEL_BYTES:
+        return item
+    cells = Config.parse(item.config).board_spec.cells
+    per_parameter = TRAINING_WEIGHT_COPIES * _BYTES_PER_PARAMETER
+    per_parameter += MIN_MICRO_BATCH * cells * ACTIVATION_BYTES_PER_CELL
+    memory_bytes = CUDA_CONTEXT_BYTES + round(parameters * per_parameter)
+    needs = replace(item.needs, gflop=0, gpu_memory_bytes=memory_bytes)
+    limits = [
+        compute_gflop_limit(abilities, "training", item.timeout_s)
+        for abilities in _list_abilities(state, unreachable)
+        if find_missing_capability(abilities, "training", needs, item.timeout_s) is None
+    ]
+    passes = TRAINING_FLOPS_FACTOR * work.max_reuse * work.new_rows
+    gflop = _estimate_gflop(item.config, parameters, passes)
+    if limits and gflop > max(limits):
+        work = replace(work, max_reuse=work.max_reuse * max(limits) / gflop)
+        gflop = int(max(limits))
+    return replace(item, payload=work, needs=replace(needs, gflop=gflop))
+
+
+def size_match(state: ClusterState, item: AddWork, unreachable: AbstractSet[str]) -> AddWork:
+    """Add a match's cost to its needs. A match with a GPU model prefers a GPU node."""
+    work, config = item.payload, item.config
+    assert isinstance(work, EvaluationWork)
+    candidate, opponent = (state.models.rows.get(name) for name in (work.candidate, work.opponent))
+    models = [model for model in (candidate, opponent) if model is not None]
+    prefers_gpu = any(is_gpu_model(state, model) for model in models)
+    size = [0 if model is None else model.provenance.bytes for model in (candidate, opponent)]
+    if not has_tracks(state) or not (prefers_gpu or max(size) >= LARGE_MODEL_BYTES):
+        return item
+    parsed, totals = Config.parse(config), state.shards.selfplay_totals_for(config)
+    decisions = totals.decisions / totals.games if totals.games else parsed.board_spec.cells
+    # In each opening's games, the candidate takes every seat once and the opponent the others.
+    parameters = (size[0] + (parsed.players - 1) * size[1]) / _BYTES_PER_PARAMETER
+    needs = Needs(
+        gpu=prefers_gpu and has_gpu_node(state, "evaluation", unreachable),
+        gflop=_estimate_gflop(config, parameters, work.openings * decisions * work.simulations),
+        gpu_memory_bytes=CUDA_CONTEXT_BYTES + 2 * sum(size),
+    )
+    return replace(item, needs=needs)
+
+
+def place_matches(
+    state: ClusterState, commands: Iterable[Command], unreachable: AbstractSet[str]
+) -> list[Command]:
+    """Size the matches among `commands`, and omit those that no reachable node could finish."""
+    placed: list[Command] = []
+    for command in commands:
+        if isinstance(command, AddWork):
+            command = size_match(state, command, unreachable)
+            if command.needs != Needs() and not has_capable_node(
+                state, "evaluation", command.needs, command.timeout_s, unreachable
+            ):
+                continue
+        placed.append(command)
+    return placed

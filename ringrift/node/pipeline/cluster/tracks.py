@@ -1,0 +1,96 @@
+"""Classify a configuration's models into tracks, which train concurrently on the same games.
+
+- The main track is the model that CPUs train and play. `pipeline.network` selects its architecture.
+- The GPU track is a larger model that is trained while a GPU node is available.
+- Each preset in `pipeline.extra_networks` has a track with the preset's name.
+
+All tracks compete for the same champion title. Before state format 13 there is only the main track.
+"""
+
+import heapq
+from collections.abc import Iterator
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from ringrift.node.pipeline.cluster.devices import GPU_ONLY_PRESETS, has_gpu_node
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.formats import GPU_MODELS
+from ringrift.node.state.models import Model
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK, Item, training_track
+from ringrift.wire.job import Preset
+from ringrift.wire.presets import find_preset
+
+DEFAULT_GPU_PRESET: Final[Preset] = "v3"
+GPU_MODEL_BYTES: Final = 10_000_000
+"""Size from which a model that matches no preset is treated like `GPU_ONLY_PRESETS`."""
+
+
+def has_tracks(state: ClusterState) -> bool:
+    return state.charter.current.format >= GPU_MODELS
+
+
+def is_gpu_model(state: ClusterState, model: Model) -> bool:
+    """Return whether only GPU nodes should play a model.
+
+    In a cluster that has never had a GPU, every model is a CPU model, however large it is.
+    """
+    if model.track == GPU_TRACK:
+        return True
+    preset = find_preset(model.provenance.architecture or None)
+    is_large = preset in GPU_ONLY_PRESETS if preset else model.provenance.bytes >= GPU_MODEL_BYTES
+    return is_large and _has_used_gpus(state, model.config)
+
+
+def _has_used_gpus(state: ClusterState, config: str) -> bool:
+    return has_tracks(state) and (
+        GPU_TRACK in state.models.list_tracks(config)
+        or any(row.has_gpu for row in state.members.nodes())
+    )
+
+
+def find_track(state: ClusterState, model: Model) -> str:
+    """Return a model's track. Large imported or older models belong to the GPU track."""
+    return model.track or (GPU_TRACK if is_gpu_model(state, model) else MAIN_TRACK)
+
+
+def iter_track(state: ClusterState, config: str, track: str) -> Iterator[Model]:
+    """Iterate lazily over a track's models, newest first."""
+    examples = state.models.list_examples(config)
+    recorded = {model.track for model in examples if find_track(state, model) == track}
+    models = heapq.merge(
+        *(state.models.newest_of_track(config, name) for name in recorded),
+        key=lambda model: (model.generation, model.sha256),
+        reverse=True,
+    )
+    return (model for model in models if find_track(state, model) == track)
+
+
+def find_champion_track(state: ClusterState, config: str) -> str:
+    """Return the track whose candidates are expected to beat the champion."""
+    champion = state.models.rows.get(state.configs.rows[config].champion or "")
+    return MAIN_TRACK if champion is None else find_track(state, champion)
+
+
+def list_training_items(state: ClusterState, config: str, track: str = MAIN_TRACK) -> list[Item]:
+    """Return a track's training and transfer items, in any state, oldest first."""
+    items = state.work.matching(config, "training")
+    return [item for item in items if training_track(item.payload) == track]
+
+
+def list_active_tracks(
+    state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
+) -> list[str]:
+    """Return the tracks to train. The others start once the configuration has a first model."""
+    if not has_tracks(state) or not state.configs.rows[config].generation:
+        return [MAIN_TRACK]
+    tracks = [MAIN_TRACK]
+    if allows_gpu_track(settings) and has_gpu_node(state, "training", unreachable):
+        tracks.append(GPU_TRACK)
+    extra = (name for name in settings.extra_networks if name != settings.network)
+    return [*tracks, *dict.fromkeys(extra)]
+
+
+def allows_gpu_track(settings: PipelineSettings) -> bool:
+    """Return whether the operator has not pinned a CPU architecture."""
+    return not settings.network or settings.network in GPU_ONLY_PRESETS

@@ -1,0 +1,1 @@
+"""Queue matches, and take each candidate to a verdict."""

@@ -1,0 +1,165 @@
+"""Limit evaluation to its share of each configuration's compute time."""
+
+from collections.abc import Set as AbstractSet
+from functools import cache, partial
+from typing import NamedTuple
+
+from msgspec import UNSET
+
+from ringrift.node.pipeline.cluster.deadlines import compute_evaluation_deadline_s
+from ringrift.node.pipeline.cluster.devices import has_gpu_node
+from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes
+from ringrift.node.pipeline.training.training_jobs import count_required_slots
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.models import Model
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EvaluationWork, Item, Kind
+from ringrift.train.stats import promotion as rules
+from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.train.stats.scores import Score
+from ringrift.wire.work_kinds import WORK_KINDS
+
+DEADLINE_FRACTION = 0.5
+"""Fraction of the evaluation deadline after which a match starts regardless of the budget."""
+FIRST_CHAMPION_FACTOR = 4
+"""Multiple of the share that applies until the first promotion, which users are waiting for."""
+CLEAR_LEAD = 1.15
+"""Multiple of an even score that counts as a clear lead: about 50 Elo with two players."""
+RATING_FRACTION = 0.25
+"""The part of the share that rating matches may use. A long test would otherwise leave nothing."""
+
+
+def may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
+    """Return whether the evaluation budget allows a candidate's next match.
+
+    The budget does not delay a first champion that was transferred or imported, because its
+    configuration has spent hardly any time on self-play. It also does not separate the two baseline
+    matches of a candidate.
+    """
+    has_champion = state.configs.rows[model.config].champion is not None
+    if state.charter.current.format >= LEARNING_CONTROLS:
+        is_seed = model.imported is not UNSET and not has_champion
+        if is_seed or HEURISTIC in model.matches:
+            return True
+    share = settings.evaluation_share * (1 if has_champion else FIRST_CHAMPION_FACTOR)
+    affordable = _is_within_budget(state, model, share) and not _is_rating(state, model.config)
+    return affordable or _is_near_deadline(state, model.config) or _is_overdue_winner(state, model)
+
+
+def can_afford_rating_match(
+    state: ClusterState, config: str, cost_s: float, settings: PipelineSettings
+) -> bool:
+    """Return whether a rating match of `cost_s` core-seconds fits into the ratings' budget."""
+    spent = measure_core_time(state, config)
+    return spent.rating_s + cost_s <= RATING_FRACTION * settings.evaluation_share * spent.total_s
+
+
+def _is_rating(state: ClusterState, config: str) -> bool:
+    """Return whether the only evaluator plays a rating match, which a queued match would cancel."""
+    running = (item for item in state.work.live(config, "evaluation") if item.state == "claimed")
+    return any(map(is_automatic_rating_match, running)) and count_evaluation_nodes(state) == 1
+
+
+def _is_within_budget(state: ClusterState, model: Model, share: float) -> bool:
+    """Return whether evaluation has used less than its share of a configuration's core time.
+
+    For a GPU model, it is enough that this holds on the GPU nodes, so slow matches on CPU nodes do
+    not delay it.
+    """
+    spent = measure_core_time(state, model.config)
+    if rules.evaluation_is_due(spent.match_s, spent.total_s, share):
+        return True
+    if not is_gpu_model(state, model) or not has_gpu_node(state, "evaluation", frozenset()):
+        return False
+    gpu_nodes = {row.id for row in state.members.nodes() if row.has_gpu}
+    spent = measure_core_time(state, model.config, gpu_nodes)
+    return rules.evaluation_is_due(spent.match_s, spent.total_s, share)
+
+
+class CoreTime(NamedTuple):
+    """Core-seconds spent on automatic rating matches, on promotion matches, and on all work."""
+
+    rating_s: float
+    evaluation_s: float
+    total_s: float
+
+    @property
+    def match_s(self) -> float:
+        return self.rating_s + self.evaluation_s
+
+
+def measure_core_time(
+    state: ClusterState, config: str, nodes: AbstractSet[str] | None = None
+) -> CoreTime:
+    """Sum the core time of a configuration's completed items that are still in the state.
+
+    If `nodes` is given, only the items that ran on those nodes count.
+    """
+    rating_s = evaluation_s = total_s = 0.0
+    for kind in WORK_KINDS:
+        count_cores = cache(partial(_cores_per_item, state, kind=kind))
+        for item in state.work.select("completed", kind, config):
+            if item.claim is None or item.ended_at_ms is None:
+                continue
+            if nodes is None or item.claim.node in nodes:
+                seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
+                core_s = seconds * count_cores(item.claim.node)
+                total_s += core_s
+                if is_automatic_rating_match(item):
+                    rating_s += core_s
+                elif _is_promotion_match(item):
+                    evaluation_s += core_s
+    return CoreTime(rating_s, evaluation_s, total_s)
+
+
+def is_automatic_rating_match(item: Item) -> bool:
+    """Return whether an item is a rating match that the leader has queued."""
+    return isinstance(item.payload, EvaluationWork) and item.payload.rating == "automatic"
+
+
+def _is_promotion_match(item: Item) -> bool:
+    """Exclude the matches that members request, which could otherwise use up the budget forever."""
+    return isinstance(item.payload, EvaluationWork) and not item.payload.rating
+
+
+def _is_overdue_winner(state: ClusterState, model: Model) -> bool:
+    """Return whether a candidate leads clearly, in a test that has lasted for too long.
+
+    A small cluster that is always over its budget plays one chunk per deadline, so the test would
+    take hours. A large gain needs few more games, which later tests make up for.
+    """
+    played = model.matches.get(state.configs.rows[model.config].champion or "")
+    newest = next(state.shards.newest_first(model.config), None)
+    if played is None or newest is None:
+        return False
+    score = Score(played.histogram)
+    is_leading = score.wins >= CLEAR_LEAD * score.even * score.games
+    deadline_s = compute_evaluation_deadline_s(state, model.config)
+    return is_leading and newest.at_ms - model.at_ms >= 1000 * deadline_s
+
+
+def _is_near_deadline(state: ClusterState, config: str) -> bool:
+    """Return whether a match must start despite the budget to meet the evaluation deadline.
+
+    The wait runs from the last completed match, or else the first model, to the newest shard.
+    """
+    ended = [
+        item.ended_at_ms or 0
+        for item in state.work.matching(config, "evaluation")
+        if item.state == "completed" and _is_promotion_match(item)
+    ]
+    last_ms = max(ended, default=state.models.for_config(config)[0].at_ms)
+    newest = next(state.shards.newest_first(config), None)
+    waited_ms = 0 if newest is None else newest.at_ms - last_ms
+    return waited_ms >= 1000 * DEADLINE_FRACTION * compute_evaluation_deadline_s(state, config)
+
+
+def _cores_per_item(state: ClusterState, node: str, kind: Kind) -> float:
+    """Return the number of cores that a node uses per item, or 1 for an unknown node."""
+    member = state.members.rows.get(node)
+    if member is None or member.life is None:
+        return 1
+    abilities = member.life.abilities
+    return count_required_slots(kind, abilities.slots) * abilities.cores / abilities.slots

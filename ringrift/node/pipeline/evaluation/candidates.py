@@ -1,0 +1,217 @@
+"""Take each candidate from its publication to a verdict.
+
+    published ──> tested ──> promoted or rejected
+        └───────────┴──────> undecided: superseded, or its test could not finish
+
+Each track tests one candidate at a time. Its evidence comes from a panel (`panels`) or from
+ordinary matches (`uncertified`). A newer candidate supersedes one that is waiting. It ends a test
+only if the test has started weakly and training has advanced substantially since, because small
+gains show only in long tests and every new test uses part of the error budget.
+"""
+
+import random
+from collections.abc import Iterator
+from typing import NamedTuple, Protocol
+
+from msgspec import UNSET
+
+from ringrift.node.pipeline.cluster.tracks import find_track
+from ringrift.node.pipeline.evaluation.evaluators import EvaluatorHistory, Evaluators
+from ringrift.node.pipeline.evaluation.matches import build_undecided_verdict
+from ringrift.node.pipeline.evaluation.panel_timers import PanelTimers
+from ringrift.node.pipeline.evaluation.panels import PanelSource
+from ringrift.node.pipeline.evaluation.uncertified import UncertifiedSource, list_promotion_matches
+from ringrift.node.state.commands import AddWork, CancelWork, Command, Promote, Reject
+from ringrift.node.state.models import Model, Verdict
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import MAX_PENDING
+from ringrift.train.stats.panel.evidence import collect_evidence
+from ringrift.wire.panels import MIN_PANEL_SIZE
+
+NAME = "evaluation"
+SUPERSEDING_GROWTH = 1.25
+"""The factor in training samples by which a test is outdated. It is worth about 25 Elo."""
+
+
+class EvidenceSource(Protocol):
+    """The source of the results that decide one candidate's promotion."""
+
+    model: Model
+
+    def describe_weak_start(self) -> str | None:
+        """Describe the games so far if they are against the candidate, or else return None."""
+        ...
+
+    def plan(self) -> list[Command]:
+        """Return the commands that obtain the next results."""
+        ...
+
+    def decide(self) -> Verdict | None:
+        """Return the verdict, or None while more results are needed."""
+        ...
+
+
+class _Track(NamedTuple):
+    """A track's current test, and the older candidates that it supersedes with the reasons."""
+
+    source: EvidenceSource
+    superseded: list[tuple[Model, str]]
+
+
+class CandidateLifecycle:
+    """The leader's decisions about candidates. Call `observe` before each decision.
+
+    Args:
+        rng: Draws the panels' seeds and audit samples, which members must not be able to predict.
+    """
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
+        self._term = 0
+        self._history = EvaluatorHistory()
+        self._timers = PanelTimers()
+
+    def observe(self, evaluators: Evaluators, term: int, now: float, now_ms: int) -> "Candidates":
+        """Update the leader's timers, and return the decisions for the current state.
+
+        Args:
+            evaluators: The cluster state, the effective settings and what gossip reports.
+            term: The Raft term. A new term restarts every timer.
+            now: Monotonic seconds.
+            now_ms: Unix time in milliseconds.
+        """
+        if term != self._term:
+            self._term = term
+            self._history = EvaluatorHistory()
+            self._timers = PanelTimers()
+        evaluators = self._history.observe(evaluators, now)
+        self._timers.observe(evaluators, now)
+        return Candidates(evaluators, self._timers, self._rng, now_ms)
+
+
+class Candidates:
+    """The decisions about every candidate in one state, one method for each controller."""
+
+    def __init__(
+        self, evaluators: Evaluators, timers: PanelTimers, rng: random.Random, now_ms: int
+    ) -> None:
+        self._evaluators = evaluators
+        self._state = evaluators.state
+        self._timers = timers
+        self._rng = rng
+        self._now_ms = now_ms
+
+    def schedule_matches(self) -> list[Command]:
+        """Return commands that supersede candidates and queue the uncertified matches."""
+        commands: list[Command] = []
+        for source, superseded in self._iter_active_tracks():
+            for model, reason in superseded:
+                commands += self._record(model, build_undecided_verdict(self._state, model, reason))
+            if isinstance(source, UncertifiedSource):
+                commands += source.plan()
+        return self._limit_to_queue(commands)
+
+    def lead_panels(self) -> list[Command]:
+        """Return commands that open panels and advance them."""
+        sources = (track.source for track in self._iter_active_tracks())
+        panels = (source for source in sources if isinstance(source, PanelSource))
+        return self._limit_to_queue([command for source in panels for command in source.plan()])
+
+    def record_verdicts(self) -> list[Command]:
+        """Return commands that record every verdict that is ready, even for paused work."""
+        commands: list[Command] = []
+        for config in sorted(self._state.configs.rows):
+            for model in self._state.models.with_verdict(config, None):
+                if self._has_started(model) and (verdict := self._choose_source(model).decide()):
+                    commands += self._record(model, verdict)
+        return commands
+
+    def _iter_active_tracks(self) -> Iterator[_Track]:
+        configs = self._evaluators.settings.pipeline.configs
+        for config in filter(self._state.configs.is_active, configs):
+            for *older, newest in group_candidates(self._state, config):
+                current = newest
+                superseded: list[tuple[Model, str]] = []
+                for model in older:
+                    if (when := self._check_superseded(model, newest)) is not None:
+                        reason = f"superseded by generation {newest.generation} {when}"
+                        superseded.append((model, reason))
+                    elif current is newest:
+                        current = model
+                yield _Track(self._choose_source(current), superseded)
+
+    def _check_superseded(self, model: Model, newest: Model) -> str | None:
+        """Return the point at which a newer candidate ends a test, or None if it continues."""
+        if not self._has_started(model):
+            # Training keeps producing candidates, but an imported model gets only one chance.
+            return "before evaluation" if model.imported is UNSET else None
+        if not _is_outdated(self._state, model, newest):
+            return None
+        return self._choose_source(model).describe_weak_start()
+
+    def _has_started(self, model: Model) -> bool:
+        state = self._state
+        return (
+            bool(model.matches)
+            or model.sha256 in state.panels.rows
+            or model.sha256 in state.tallies.rows
+            or any(item.state != "pending" for item, _ in list_promotion_matches(state, model))
+        )
+
+    def _choose_source(self, model: Model) -> EvidenceSource:
+        if self._needs_panel(model):
+            return PanelSource(self._evaluators, model, self._timers, self._rng, self._now_ms)
+        return UncertifiedSource(self._evaluators, model)
+
+    def _needs_panel(self, model: Model) -> bool:
+        state = self._state
+        mode = self._evaluators.settings.promotion.consensus
+        if mode == "required" or state.panels.find_open(model.sha256) is not None:
+            return True
+        # A panel would discard the games of an uncertified test, so that test runs to its end.
+        is_uncertified = (
+            model.sha256 in state.panels.rows
+            or model.sha256 in state.tallies.rows
+            or any(item.live for item, _ in list_promotion_matches(state, model))
+        )
+        if mode == "off" or is_uncertified:
+            return False
+        return len(self._evaluators.list_seatable(model)) >= MIN_PANEL_SIZE
+
+    def _record(self, model: Model, verdict: Verdict) -> list[Command]:
+        """Cancel a candidate's remaining matches and record its verdict."""
+        matches = list_promotion_matches(self._state, model)
+        cancels = [CancelWork(item=item.id, by=NAME) for item, _ in matches if item.live]
+        panel = self._state.panels.rows.get(model.sha256)
+        if panel is not None and verdict.evidence is UNSET and not verdict.checks:
+            evidence = collect_evidence(panel.terms, panel.stages, panel.excluded)
+            verdict = verdict.with_evidence(evidence)
+        command = Promote if verdict.decision == "promoted" else Reject
+        return [*cancels, command(config=model.config, model=model.sha256, verdict=verdict)]
+
+    def _limit_to_queue(self, commands: list[Command]) -> list[Command]:
+        """Omit the items that do not fit in the queue. A later run adds them."""
+        room = MAX_PENDING["evaluation"] - self._state.work.pending_counts["evaluation"]
+        items = [command for command in commands if isinstance(command, AddWork)]
+        others = [command for command in commands if not isinstance(command, AddWork)]
+        return [*others, *items[: max(0, room)]]
+
+
+def group_candidates(state: ClusterState, config: str) -> list[list[Model]]:
+    """Return each track's models that have no verdict, oldest first."""
+    tracks: dict[str, list[Model]] = {}
+    for candidate in state.models.with_verdict(config, None):
+        tracks.setdefault(find_track(state, candidate), []).append(candidate)
+    return list(tracks.values())
+
+
+def _is_outdated(state: ClusterState, model: Model, newest: Model) -> bool:
+    """Return whether the newest candidate may be much stronger than the one under test."""
+    if newest.imported is not UNSET:
+        return True
+    # An imported model has no sample count, so it ages like the model that was trained before it.
+    earlier = (
+        m for m in state.models.newest_first(model.config) if m.generation <= model.generation
+    )
+    samples = next((m.rows_seen for m in earlier if m.imported is UNSET), 0)
+    return newest.rows_seen >= SUPERSEDING_GROWTH * samples

@@ -1,0 +1,120 @@
+"""Build the tests, work items and verdicts that both sources of evidence share.
+
+`ringrift.train.stats.promotion` provides the statistics. Its results are stored in the commands, so
+the reasons for every verdict remain available.
+"""
+
+from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.commands import AddWork, truncate_reason
+from ringrift.node.state.formats import LEARNING_CONTROLS, SMALL_GAINS
+from ringrift.node.state.models import Check, Model, Verdict
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EVALUATION_PRIORITY, EvaluationWork
+from ringrift.train.base.boards import is_large_board
+from ringrift.train.stats import promotion as rules
+from ringrift.train.stats.promotion import SequentialTest, promotion_test
+
+SIMULATION_DIVISOR = 4
+MIN_REDUCED_SIMULATIONS = 8
+"""The reduced search budget is close to that of self-play."""
+
+
+def choose_test(state: ClusterState) -> SequentialTest:
+    """Return the most sensitive promotion test that every node supports."""
+    is_supported = state.charter.current.format >= SMALL_GAINS
+    return rules.SMALL_GAIN_TEST if is_supported else rules.LARGE_GAIN_TEST
+
+
+def build_champion_test(state: ClusterState, model: Model, restarts: int = 0) -> SequentialTest:
+    """Build the sequential test, which gets stricter with each test against the same champion.
+
+    Abandoned panels count as tests, and so do `restarts` of this candidate's match.
+    """
+    champion = state.configs.rows[model.config].champion
+    earlier = (m for m in state.models.for_config(model.config) if m.generation < model.generation)
+    abandoned = state.panels.rows.get(model.sha256)
+    restarts += 0 if abandoned is None else abandoned.terms.attempt
+    restarts += state.panels.count_spent_tests(model.config, champion)
+    attempt = 1 + restarts + sum(_count_tests(m, champion) for m in earlier)
+    return promotion_test(attempt, choose_test(state))
+
+
+def _count_tests(model: Model, champion: str | None) -> int:
+    attempts = None if model.verdict is None else model.verdict.count_panel_attempts(champion)
+    if attempts is not None:
+        return attempts
+    return int(champion in model.matches)
+
+
+def choose_match_simulations(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+    """Return the simulations per move for a configuration's baseline and rating matches.
+
+    Large boards use fewer, because their games cost over ten times more.
+    """
+    if not is_large_board(config) or state.charter.current.format < LEARNING_CONTROLS:
+        return settings.evaluation_simulations
+    return _reduce_simulations(settings.evaluation_simulations)
+
+
+def choose_test_simulations(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+    """Return the simulations per move for both players of the sequential test.
+
+    Small gains show only in many games, so the test plays more games with a shallower search.
+    """
+    if state.charter.current.format < SMALL_GAINS:
+        return choose_match_simulations(state, config, settings)
+    return _reduce_simulations(settings.evaluation_simulations)
+
+
+def _reduce_simulations(simulations: int) -> int:
+    return min(simulations, max(MIN_REDUCED_SIMULATIONS, simulations // SIMULATION_DIVISOR))
+
+
+def build_evaluation_item(
+    config: str,
+    work: EvaluationWork,
+    settings: PipelineSettings,
+    factor: float,
+    target: str | None = None,
+) -> AddWork:
+    """Build an evaluation item whose timeout is scaled by `factor`."""
+    return AddWork(
+        config=config,
+        priority=EVALUATION_PRIORITY,
+        max_attempts=settings.max_attempts,
+        timeout_s=compute_work_timeout_s("evaluation", config, factor),
+        payload=work,
+        target=target,
+    )
+
+
+def count_evaluation_nodes(state: ClusterState) -> int:
+    """Count the schedulable nodes that accept evaluation work."""
+    return sum(
+        row.is_schedulable and row.life is not None and "evaluation" in row.life.abilities.kinds
+        for row in state.members.nodes()
+    )
+
+
+def convert_assessment(assessment: rules.Verdict, champion: str | None) -> Verdict:
+    """Convert the result of the promotion rules to the verdict that the state stores."""
+    return Verdict(
+        decision=assessment.decision,
+        against=champion,
+        checks=tuple(
+            Check(check.name[:200], check.required[:200], check.actual[:200], check.passed)
+            for check in assessment.checks
+        ),
+        reason=truncate_reason(assessment.summarize()),
+    )
+
+
+def build_undecided_verdict(state: ClusterState, model: Model, reason: str) -> Verdict:
+    """Build the verdict for a candidate whose test ends without a result."""
+    return Verdict(
+        decision="undecided",
+        against=state.configs.rows[model.config].champion,
+        checks=(),
+        reason=truncate_reason(reason),
+    )

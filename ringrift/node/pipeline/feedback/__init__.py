@@ -1,0 +1,1 @@
+"""The feedback loops, which adjust self-play and training in response to recent results."""

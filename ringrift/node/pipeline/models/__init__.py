@@ -1,0 +1,1 @@
+"""Where a configuration's models start, what each continues from, and how they are rated."""

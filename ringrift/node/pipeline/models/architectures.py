@@ -1,0 +1,63 @@
+"""Summarize resource usage and strength per network architecture."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from ringrift.node.pipeline.models.growth import architecture_name
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.views import ArchitectureView, RatingView
+
+
+@dataclass(slots=True)
+class _Usage:
+    networks: int = 0
+    games: int = 0
+    seconds: float = 0.0
+    rating: RatingView | None = None
+
+
+def summarize_architectures(
+    state: ClusterState,
+    configs: Iterable[str],
+    ratings: Mapping[str, RatingView],
+    seconds_per_game: Mapping[str, float],
+) -> tuple[ArchitectureView, ...]:
+    """Return a summary per configuration and architecture, in order of first use.
+
+    Each model is credited with the games played since its track's previous model. Imported
+    models are excluded because they were trained elsewhere.
+    """
+    views: list[ArchitectureView] = []
+    for config in configs:
+        sums, seen = dict[str | None, _Usage](), Counter[str]()
+        for model in state.models.for_config(config):
+            training = model.training
+            if training is None:
+                continue
+            name = architecture_name(model)
+            usage = sums.get(name) or sums.setdefault(name, _Usage())
+            usage.networks += 1
+            track = model.track
+            if model.games_seen > seen[track]:
+                usage.games += model.games_seen - seen[track]
+                seen[track] = model.games_seen
+            usage.seconds += training.seconds
+            for match in model.matches.values():
+                usage.seconds += match.seconds
+            rating = ratings.get(model.sha256)
+            if rating is not None and rating.elo is not None:
+                usage.rating = rating
+        game_s = seconds_per_game.get(config)
+        views += [
+            ArchitectureView(
+                config=config,
+                name=name,
+                networks=usage.networks,
+                games=usage.games,
+                slot_s=None if game_s is None else usage.seconds + usage.games * game_s,
+                newest_rating=usage.rating,
+            )
+            for name, usage in sums.items()
+        ]
+    return tuple(views)

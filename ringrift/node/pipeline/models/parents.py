@@ -1,0 +1,193 @@
+"""Choose the model that a training job continues from, or the preset that it starts with."""
+
+from collections.abc import Set as AbstractSet
+from itertools import islice, pairwise
+from typing import cast
+
+from msgspec import UNSET, UnsetType
+
+from ringrift.node.pipeline.cluster.devices import can_start_preset
+from ringrift.node.pipeline.cluster.tracks import DEFAULT_GPU_PRESET, find_track
+from ringrift.node.pipeline.models.growth import (
+    architecture_name,
+    architectures_differ,
+    measure_plateau,
+)
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.formats import PRESET_SELECTION
+from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK
+from ringrift.train.feedback.regression import ROLLBACK_WINDOW_S, rollback_reason
+from ringrift.wire.job import Preset
+from ringrift.wire.presets import find_preset
+
+MAX_LINEAGE_MODELS = 200
+"""The newest models of a configuration that are always considered as training parents.
+
+Older models count only while their files are kept, which spares a pass over thousands of them.
+"""
+
+
+def select_lineage(
+    state: ClusterState,
+    config: str,
+    settings: PipelineSettings,
+    unreachable: AbstractSet[str],
+    track: str = MAIN_TRACK,
+) -> tuple[list[Model], Preset | UnsetType]:
+    """Return the possible training parents, and the preset to start from if there are none.
+
+    Models with the target architecture are preferred, then those with the newest model's
+    architecture, then all models. An unset preset means `tiny`.
+
+    Models from older versions have no recorded architecture. Training continues from them, and the
+    resulting model records it.
+    """
+    models = [
+        model
+        for model in _list_possible_parents(state, config)
+        if not model.rolled_back and find_track(state, model) == track
+    ]
+    # An import must not change the architecture unless it is promoted.
+    recent = list_eligible_models(models, state.configs.rows[config])
+    if track != MAIN_TRACK:
+        return _select_secondary_lineage(models, recent, settings, track)
+    if state.charter.current.format < PRESET_SELECTION or (
+        recent and architecture_name(recent[-1]) is None
+    ):
+        return models, UNSET
+    if wanted := _choose_target_preset(state, config, settings, unreachable):
+        matching = [model for model in models if find_preset(architecture_name(model)) == wanted]
+        if matching or can_start_preset(state, config, wanted, unreachable):
+            return matching, wanted
+    current = [model for model in models if not architectures_differ(model, recent[-1])]
+    kept = state.available_models(frozenset())
+    models = current if any(model.sha256 in kept for model in current) else models
+    return models, "scout" if can_start_preset(state, config, "scout", unreachable) else UNSET
+
+
+def _list_possible_parents(state: ClusterState, config: str) -> list[Model]:
+    """Return the newest models and the older ones whose files are kept, oldest first."""
+    recent = islice(state.models.newest_first(config), MAX_LINEAGE_MODELS)
+    kept = (model for model in state.list_models_in_use() if model.config == config)
+    models = {model.sha256: model for model in (*recent, *kept)}
+    return sorted(models.values(), key=lambda model: (model.generation, model.sha256))
+
+
+def _select_secondary_lineage(
+    models: list[Model], recent: list[Model], settings: PipelineSettings, track: str
+) -> tuple[list[Model], Preset]:
+    wanted = (settings.network or settings.gpu_network) if track == GPU_TRACK else track
+    if wanted:
+        matching = [model for model in models if find_preset(architecture_name(model)) == wanted]
+        return matching, cast(Preset, wanted)
+    current = [model for model in models if not architectures_differ(model, recent[-1])]
+    newest = find_preset(architecture_name(recent[-1])) if recent else None
+    return current, newest or DEFAULT_GPU_PRESET
+
+
+def _choose_target_preset(
+    state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
+) -> Preset | None:
+    """Return the preset to train, or None to keep the current architecture."""
+    if settings.network:
+        return settings.network
+    plateau = measure_plateau(state, config, unreachable) if settings.feedback_growth else None
+    return None if plateau is None else plateau.larger
+
+
+def can_start_training(
+    state: ClusterState, models: list[Model], row: ConfigRow, unreachable: AbstractSet[str]
+) -> bool:
+    """Return whether a parent model is available or training may start from scratch.
+
+    Training restarts only if no member holds any of `models`, never just because the holders are
+    unreachable.
+    """
+    available, stored = state.available_models(unreachable), state.available_models(frozenset())
+    models = list_eligible_models(models, row)
+    return any(model.sha256 in available for model in models) or not any(
+        model.sha256 in stored for model in models
+    )
+
+
+def choose_parent(
+    state: ClusterState,
+    row: ConfigRow,
+    models: list[Model],
+    unreachable: AbstractSet[str],
+    *,
+    may_revert: bool,
+) -> tuple[Model | None, str | None]:
+    """Return the training parent, and the reason if training reverts to the champion.
+
+    The default is the newest available model, promoted or not, so that no progress is discarded.
+    Training never reverts to a champion with a different architecture.
+    """
+    available = state.available_models(unreachable)
+    candidates = [model for model in models if model.sha256 in available]
+    newest = next(reversed(list_eligible_models(candidates, row)), None)
+    if newest is None or row.champion is None or row.champion == newest.sha256 or not may_revert:
+        return newest, None
+    _, reason = check_regression(state, row.champion, newest.at_ms)
+    if reason is None or all(model.sha256 != row.champion for model in candidates):
+        return newest, None
+    return state.models.rows[row.champion], reason
+
+
+def _list_models_for_regression(
+    state: ClusterState, champion: Model, track: str, now_ms: int
+) -> list[Model]:
+    """Return the models since the champion and within the rollback window, oldest first.
+
+    The list starts at an earlier trained model of the track, to which the next one is compared.
+    """
+    since_ms = now_ms - 1000 * ROLLBACK_WINDOW_S
+    models: list[Model] = []
+    for model in state.models.newest_first(champion.config):
+        models.append(model)
+        is_old = model.generation <= champion.generation and model.at_ms <= since_ms
+        if is_old and model.imported is UNSET and find_track(state, model) == track:
+            break
+    return models[::-1]
+
+
+def check_regression(
+    state: ClusterState, champion: str, now_ms: int
+) -> tuple[list[Model], str | None]:
+    """Decide whether training should revert to the champion.
+
+    Earlier reversions are recognized by a model whose parent is not its predecessor.
+
+    Returns:
+        The candidates tested since the promotion or last reversion, newest first, and the reason to
+        revert, or None.
+    """
+    first = state.models.rows[champion]
+    track = find_track(state, first)
+    models = _list_models_for_regression(state, first, track, now_ms)
+    related = [(index, m) for index, m in enumerate(models) if find_track(state, m) == track]
+    trained = [(index, model) for index, model in related if model.imported is UNSET]
+    if trained and architectures_differ(
+        trained[-1][1], first
+    ):  # Give a new architecture time to catch up.
+        return [], None
+    reverted = [
+        after
+        for (index, before), (next_index, after) in pairwise(trained)
+        if after.parent != before.sha256
+        and after.generation - before.generation == next_index - index  # No retired model between.
+    ]
+    first_generation = max((first.generation + 1, *(model.generation for model in reverted)))
+    challengers = [
+        model
+        for _, model in reversed(related)
+        if model.generation >= first_generation and champion in model.matches
+    ]
+    reason = rollback_reason(
+        [model.matches[champion].histogram for model in challengers],
+        tuple(model.at_ms / 1000 for model in reverted),
+        now_ms / 1000,
+    )
+    return challengers, reason

@@ -1,0 +1,288 @@
+"""Compute Elo ratings from the recorded matches.
+
+Ratings are never stored. Each configuration has its own scale, fixed by the heuristic baseline and
+the anchors above it (`train.stats.ladder`). Fitting thousands of models is too slow for the event
+loop, so it runs in a thread on an immutable copy of the registry, and is cached while the matches
+are unchanged.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import lru_cache, partial
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from ringrift.engine.config import CONFIGS
+from ringrift.node.pipeline.models.panel_views import build_panel_view
+from ringrift.node.pipeline.models.verdict_views import add_verdict
+from ringrift.node.state.models import Model, Status
+from ringrift.node.state.panels import Panel
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, TrainingOutcome
+from ringrift.train.stats.ladder import HEURISTIC_ELO, load_ladder
+from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.train.stats.rating import Match
+from ringrift.train.stats.scores import Score, check_diversity, confidence_interval
+from ringrift.train.stats.selection import estimate_ratings
+from ringrift.wire.views import (
+    MatchView,
+    ModelsView,
+    ModelView,
+    RatingView,
+    SeedView,
+    TrainingView,
+)
+
+ANCHOR = HEURISTIC
+ANCHOR_ELO = HEURISTIC_ELO
+UNRATED = RatingView(elo=None, standard_error=None, games=0)
+MATCH_CACHE_SIZE = 20_000
+"""Number of cached match summaries. Matches are immutable, and each model has a few."""
+
+_to_view = partial(msgspec.convert, from_attributes=True)
+"""Convert an object to a view with the same field names."""
+
+Ratings = Mapping[str, Mapping[str, RatingView]]
+"""Ratings by configuration, then by model hash or baseline name."""
+
+
+@dataclass(frozen=True, slots=True)
+class RegistrySnapshot:
+    """An immutable copy of the model registry.
+
+    Attributes:
+        models: Models by configuration, oldest first.
+        status: Status by model hash.
+        promoted: Known promotion times by model hash, in Unix milliseconds.
+        teachers: The warm-start baseline of each configuration that used one.
+        panels: The open panels, by candidate.
+        names: The names of the nodes that can be panel members, by ID.
+    """
+
+    models: dict[str, tuple[Model, ...]]
+    status: dict[str, Status]
+    promoted: Mapping[str, tuple[int, ...]]
+    teachers: dict[str, str]
+    panels: dict[str, Panel]
+    names: dict[str, str]
+
+
+def snapshot_registry(
+    state: ClusterState, promoted: Mapping[str, tuple[int, ...]]
+) -> RegistrySnapshot:
+    """Copy the inputs of `build_models_view`, so that it can run while the state changes."""
+    models = {config: tuple(state.models.for_config(config)) for config in state.configs.rows}
+    status: dict[str, Status] = {
+        model.sha256: state.model_status(model) for known in models.values() for model in known
+    }
+    rows = state.configs.rows.values()
+    teachers = {row.name: str(row.teacher) for row in rows if row.teacher is not UNSET}
+    panels = {panel.terms.candidate: panel for panel in state.panels.iter_open()}
+    names = {row.id: row.name for row in state.members.rows.values() if row.panel_key}
+    return RegistrySnapshot(models, status, promoted, teachers, panels, names)
+
+
+def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = True) -> ModelsView:
+    """Return all models, oldest first within each configuration, and the baseline ratings."""
+    view = ModelCatalog().describe(registry, now_ms)
+    ratings: Ratings = fit_config_ratings(collect_registry_matches(registry)) if rated else {}
+    return apply_ratings(view, ratings, registry.teachers)
+
+
+class ModelCatalog:
+    """Builds views without ratings, reusing the descriptions of the rows that have not changed."""
+
+    def __init__(self) -> None:
+        self._described: dict[str, tuple[Model, ModelView]] = {}
+        self._names: dict[str, str] = {}
+
+    def describe(self, registry: RegistrySnapshot, now_ms: int) -> ModelsView:
+        """Return all models, oldest first within each configuration."""
+        previous = self._described
+        if not self._names.items() <= registry.names.items():
+            previous = {}  # Panels show the names of their members, and one was renamed or removed.
+        self._described = {}
+        self._names = registry.names
+        views: list[ModelView] = []
+        generations = {m.sha256: m.generation for rows in registry.models.values() for m in rows}
+        for models in registry.models.values():
+            seeds = _find_seeds(models, generations)
+            for model in models:
+                seed = seeds[model.sha256]
+                row, view = previous.pop(model.sha256, (None, None))
+                # An open panel changes while its candidate's row does not.
+                if view is None or row is not model or view.seed != seed or model.verdict is None:
+                    view = _build_model_view(registry, model, seed)
+                self._described[model.sha256] = model, view
+                views.append(_add_current_status(view, registry, model, now_ms))
+        return ModelsView(
+            at=now_ms / 1000,
+            anchor=ANCHOR,
+            anchor_elo=ANCHOR_ELO,
+            models=tuple(views),
+            baselines={config: {} for config in registry.models},
+            counts={config: len(models) for config, models in registry.models.items()},
+        )
+
+
+def collect_registry_matches(registry: RegistrySnapshot) -> dict[str, tuple[Match, ...]]:
+    """Return the valid matches of each configuration."""
+    return {config: collect_matches(models) for config, models in registry.models.items()}
+
+
+def fit_config_ratings(matches: Mapping[str, tuple[Match, ...]]) -> Ratings:
+    """Fit the ratings of each configuration to its matches."""
+    return {config: _compute_ratings(config, played) for config, played in matches.items()}
+
+
+def apply_ratings(view: ModelsView, ratings: Ratings, teachers: Mapping[str, str]) -> ModelsView:
+    """Return a view with the ratings of its models and baselines.
+
+    Args:
+        view: The models.
+        ratings: The fitted ratings, which may predate some of the models.
+        teachers: The warm-start baseline of each configuration that used one.
+    """
+
+    def rate(model: ModelView) -> ModelView:
+        rating = ratings.get(model.config, {}).get(model.sha256)
+        if rating is None:
+            return model
+        if model.config in teachers and model.origin is None:
+            rating = replace(rating, warm_start=teachers[model.config])
+        return replace(model, rating=rating)
+
+    # Retired models still appear as opponents, but are not baselines.
+    baselines = {
+        config: {name: it for name, it in ratings.get(config, {}).items() if len(name) < 64}
+        for config in view.baselines
+    }
+    return replace(view, models=tuple(map(rate, view.models)), baselines=baselines)
+
+
+def _find_seeds(
+    models: Sequence[Model], generations: Mapping[str, int]
+) -> dict[str, SeedView | None]:
+    """Return the source of the transfer that each of a configuration's models descends from.
+
+    A model whose parent has been retired continues the lineage of the previous trained model, or of
+    the transferred model if no earlier trained model remains.
+    """
+    seeds: dict[str, SeedView | None] = {}
+    previous: SeedView | None = None
+    has_trained_model = False
+    for model in models:
+        if model.transferred_from is not None and model.parent is not None:
+            seed = SeedView(model.transferred_from, model.parent, generations.get(model.parent))
+        elif model.parent is None or model.imported is not UNSET:
+            seed = seeds.get(model.parent or "")
+        else:
+            seed = seeds.get(model.parent, previous)
+        seeds[model.sha256] = seed
+        if model.training is not None or not has_trained_model:
+            previous, has_trained_model = seed, model.training is not None
+    return seeds
+
+
+def collect_matches(models: Sequence[Model]) -> tuple[Match, ...]:
+    """Return the valid matches of a configuration's models, in the order of the models."""
+    return tuple(
+        match
+        for model in models
+        for key, outcome in sorted(model.matches.items())
+        if (match := _to_rated_match(model.sha256, key.removeprefix(RATING_PREFIX), outcome))
+    )
+
+
+@lru_cache(maxsize=MATCH_CACHE_SIZE)
+def _to_rated_match(player: str, opponent: str, outcome: EvaluationOutcome) -> Match | None:
+    """Return a match for rating, or None if it was a self-match or lacked diversity."""
+    if opponent == player or check_diversity(_to_score(outcome)) is not None:
+        return None
+    return Match.from_histogram(player, opponent, outcome.histogram, early=outcome.early)
+
+
+def _to_score(outcome: EvaluationOutcome) -> Score:
+    return Score(outcome.histogram, outcome.distinct_openings, outcome.distinct_games)
+
+
+@lru_cache(maxsize=len(CONFIGS))
+def _compute_ratings(config: str, matches: tuple[Match, ...]) -> dict[str, RatingView]:
+    fitted = estimate_ratings(matches, ANCHOR, ANCHOR_ELO, load_ladder(config))
+    return {name: _to_view(rating, RatingView) for name, rating in fitted.items()}
+
+
+def _add_current_status(
+    view: ModelView, registry: RegistrySnapshot, model: Model, now_ms: int
+) -> ModelView:
+    """Fill in the fields that can change while a model's row does not."""
+    promoted = registry.promoted.get(model.sha256, ())
+    return replace(
+        view,
+        status=registry.status[model.sha256],
+        age_s=max(0.0, (now_ms - model.at_ms) / 1000),
+        promoted_s=tuple([max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted]),
+    )
+
+
+def _build_model_view(registry: RegistrySnapshot, model: Model, seed: SeedView | None) -> ModelView:
+    matches: list[MatchView] = []
+    rating_matches: list[MatchView] = []
+    for key, outcome in sorted(model.matches.items()):
+        group = rating_matches if key.startswith(RATING_PREFIX) else matches
+        group.append(_build_match_view(key.removeprefix(RATING_PREFIX), outcome))
+    view = ModelView(
+        sha256=model.sha256,
+        config=model.config,
+        generation=model.generation,
+        parent=model.parent,
+        status=registry.status[model.sha256],
+        games_seen=model.games_seen,
+        age_s=None,
+        rating=UNRATED,
+        matches=tuple(matches),
+        verdict=None,
+        training=None if model.training is None else _build_training_view(model.training),
+        origin=_describe_origin(model, seed),
+        rating_matches=tuple(rating_matches),
+        transferred_from=model.transferred_from,
+        seed=seed,
+        architecture=model.provenance.architecture or None,
+        panel=build_panel_view(model, registry.panels.get(model.sha256), registry.names),
+    )
+    return add_verdict(view, model.verdict)
+
+
+def _build_training_view(training: TrainingOutcome) -> TrainingView:
+    fields = {name: getattr(training, name) for name in TrainingView.__struct_fields__}
+    return _to_view(
+        {name: value for name, value in fields.items() if value is not UNSET}, TrainingView
+    )
+
+
+def _describe_origin(model: Model, seed: SeedView | None) -> str | None:
+    imported = model.imported
+    if imported is UNSET:
+        return None
+    if model.transferred_from is not None and seed is not None:
+        return f"transferred from {seed.describe()} by {imported.by}"
+    return f"imported from {imported.source} by {imported.by}"
+
+
+@lru_cache(maxsize=MATCH_CACHE_SIZE)
+def _build_match_view(opponent: str, outcome: EvaluationOutcome) -> MatchView:
+    histogram = outcome.histogram
+    score, low, high = confidence_interval(histogram)
+    openings = sum(histogram)
+    return MatchView(
+        opponent=opponent,
+        games=openings * (len(histogram) - 1),
+        wins=sum(wins * blocks for wins, blocks in enumerate(histogram)),
+        openings=openings,
+        score=score,
+        low=low,
+        high=high,
+        early=outcome.early,
+    )

@@ -1,0 +1,1 @@
+"""Queue self-play, divide it among game configurations, and choose the models that play it."""

@@ -1,0 +1,181 @@
+"""Keep enough self-play work queued to fill every slot in the cluster."""
+
+from collections.abc import Mapping
+from collections.abc import Set as AbstractSet
+
+from msgspec.structs import replace
+
+from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.cluster.scaling import scale_settings
+from ringrift.node.pipeline.feedback.feedback_loops import compute_temperature_boost
+from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
+from ringrift.node.pipeline.selfplay.allocation import FairShareScheduler, Shares
+from ringrift.node.pipeline.selfplay.containment import compute_queue_allowances
+from ringrift.node.pipeline.shared import scale_search_budget
+from ringrift.node.pipeline.training.training_jobs import count_selfplay_samples, needs_warm_start
+from ringrift.node.runtime.settings import MAX_TEMPERATURE, PipelineSettings
+from ringrift.node.state.commands import AddWork, Command, SetConfigMode
+from ringrift.node.state.formats import LEARNING_CONTROLS, WARM_STARTS
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import (
+    MAX_PENDING,
+    SELFPLAY_PRIORITY,
+    SelfplayOptions,
+    SelfplayWork,
+    live_item_limit,
+)
+
+QUEUE_RESERVE = 100
+"""Queue capacity reserved for other kinds of work."""
+STOP_AT, RESUME_AT = 500, 200
+"""High and low watermarks on the number of pending items."""
+
+NAME = "populator"
+
+
+def count_active_slots(state: ClusterState, dead: AbstractSet[str]) -> int:
+    """Return the total slots advertised by schedulable nodes that are not dead."""
+    boots = [row.life for row in state.members.nodes() if row.is_schedulable and row.id not in dead]
+    return sum(boot.abilities.slots for boot in boots if boot and boot.abilities.kinds)
+
+
+class SelfplayScheduler:
+    """The self-play controller. Its only state is whether backpressure is active."""
+
+    def __init__(self) -> None:
+        self._throttled = False
+
+    def decide(
+        self,
+        state: ClusterState,
+        settings: PipelineSettings,
+        slots: int,
+        shares: Shares,
+        blocked_slots: Mapping[str, int] | None = None,
+    ) -> list[Command]:
+        """Return commands that top up pending self-play, divided according to `shares`.
+
+        The target is `slots` times `selfplay_pending_per_slot`, counting only live nodes that are
+        not draining. Paused configurations get no work. Nothing is queued while all members are
+        draining, the state is full or too many items are pending. Configurations that are missing
+        from the state are activated first.
+
+        `blocked_slots` holds the slots, by configuration, whose nodes are backing off from it. Such
+        a configuration has its own limit, and its pending items do not count towards the target.
+        """
+        configs = settings.configs
+        commands: list[Command] = [
+            SetConfigMode(config=config, mode="active", by=NAME)
+            for config in configs
+            if config not in state.configs.rows
+        ]
+        if not any(member.is_schedulable for member in state.members.rows.values()):
+            return commands
+        if (
+            state.full
+            or self._update_backpressure(state)
+            or _is_needed_upgrade_pending(state, settings)
+        ):
+            return commands
+        blocked_slots, wanted = blocked_slots or {}, slots * settings.selfplay_pending_per_slot
+        missing = _count_missing_items(state, shares.views.keys() - blocked_slots.keys(), wanted)
+        if missing <= 0 or not shares.views:
+            return commands
+        scaled = {config: scale_settings(state, config, settings) for config in shares.views}
+        max_games = max(each.selfplay_games_per_item for each in scaled.values())
+        turns = FairShareScheduler(state, shares, max_games)
+        allowances = compute_queue_allowances(state, shares.views, slots, blocked_slots)
+        for config in shares.views.keys() & list_configs_awaiting_builtin(state, settings):
+            allowances[config] = 0  # Its games would be played with random weights.
+        for _ in range(missing):
+            exhausted = {config for config, allowance in allowances.items() if allowance == 0}
+            if exhausted == set(shares.views):
+                break
+            config, games = turns.next(exhausted)
+            if config in allowances:
+                allowances[config] -= 1
+            commands.append(_build_next_item(state, config, games, scaled[config], shares))
+        return commands
+
+    def _update_backpressure(self, state: ClusterState) -> bool:
+        pending = state.work.pending_counts.total()
+        self._throttled = pending >= STOP_AT or (self._throttled and pending > RESUME_AT)
+        return self._throttled
+
+
+def _is_needed_upgrade_pending(state: ClusterState, settings: PipelineSettings) -> bool:
+    """Return whether the state format is about to be upgraded to support the settings.
+
+    Items queued before the upgrade would be played without their teacher or options.
+    """
+    if _build_options(settings) != SelfplayOptions():
+        needed = LEARNING_CONTROLS
+    else:
+        needed = WARM_STARTS if settings.warm_start else 1
+    wanted = state.charter.current.format + 1
+    return wanted <= needed and not state.members.find_outdated_nodes(wanted, state.voters)
+
+
+def _build_next_item(
+    state: ClusterState, config: str, games: int, settings: PipelineSettings, shares: Shares
+) -> AddWork:
+    """Build the next self-play item, with a teacher if the configuration needs a warm start."""
+    if state.charter.current.format < LEARNING_CONTROLS:
+        options = SelfplayOptions()
+    else:
+        options = _build_options(settings, compute_temperature_boost(shares.loops, config))
+    samples, _ = count_selfplay_samples(state, config, settings)
+    work = build_selfplay_item(config, settings, options, samples)
+    payload = replace(work.payload, games=games)
+    if needs_warm_start(state, config, settings):
+        payload = replace(payload, teacher=settings.warm_start)
+    return replace(work, payload=payload)
+
+
+def _count_missing_items(state: ClusterState, configs: AbstractSet[str], wanted: int) -> int:
+    """Return how many items to queue, limited by the remaining queue capacity."""
+    capacity = min(
+        live_item_limit(state.charter.current.format) - QUEUE_RESERVE - state.work.live_count,
+        MAX_PENDING["selfplay"] - state.work.pending_counts["selfplay"],
+    )
+    waiting = (item for item in state.work.pending() if item.kind == "selfplay")
+    return min(capacity, wanted - sum(item.config in configs for item in waiting))
+
+
+def _build_options(settings: PipelineSettings, boost: float = 1.0) -> SelfplayOptions:
+    temperature = min(MAX_TEMPERATURE, boost * settings.temperature)
+    # A profile and a cluster setting can each supply one half of the pair, and jobs need both.
+    if settings.opponent and settings.opponent_share:
+        return SelfplayOptions(temperature, settings.opponent, settings.opponent_share)
+    return SelfplayOptions(temperature)
+
+
+def build_selfplay_item(
+    config: str,
+    settings: PipelineSettings,
+    options: SelfplayOptions | None = None,
+    samples: int = 0,
+) -> AddWork:
+    """Build a self-play item for a configuration that has `samples` full-search samples.
+
+    `options` overrides those in the settings.
+    """
+    settings = scale_search_budget(settings, config, samples)
+    options = options or _build_options(settings)
+    work = SelfplayWork(
+        games=settings.selfplay_games_per_item,
+        parallel_games=settings.parallel_games,
+        games_per_shard=settings.games_per_shard,
+        full_simulations=settings.full_simulations,
+        full_considered=settings.full_considered,
+        cheap_simulations=settings.cheap_simulations,
+        cheap_considered=settings.cheap_considered,
+        full_fraction=settings.full_fraction,
+    )
+    return AddWork(
+        config=config,
+        priority=SELFPLAY_PRIORITY,
+        max_attempts=settings.max_attempts,
+        timeout_s=compute_work_timeout_s("selfplay", config, settings.timeout_factor),
+        payload=work if options == SelfplayOptions() else work.with_options(options),
+    )

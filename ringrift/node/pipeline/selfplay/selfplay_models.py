@@ -1,0 +1,154 @@
+"""Choose each configuration's self-play model, and a smaller one for nodes without a GPU.
+
+Self-play uses the newest model that is not significantly worse than the reference: the champion, or
+the random baseline before the first promotion. A model that has not played the champion is assessed
+by its nearest ancestor that has, and its architecture must be the champion's or have matched the
+champion. An imported or transferred champion keeps playing until a successor has scored at least
+even against it. Models stored only on unreachable nodes are skipped.
+"""
+
+from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
+
+from msgspec import UNSET
+
+from ringrift.node.pipeline.cluster.devices import has_gpu_node
+from ringrift.node.pipeline.cluster.tracks import find_track, has_tracks, is_gpu_model
+from ringrift.node.pipeline.models.growth import architectures_differ
+from ringrift.node.state.commands import Command, SetGenerator
+from ringrift.node.state.models import ConfigRow, Model, is_trusted, list_eligible_models
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import MAIN_TRACK, MIN_MATCH_OPENINGS, EvaluationOutcome
+from ringrift.train.stats.promotion import RANDOM, is_eligible_for_selfplay
+from ringrift.train.stats.scores import Score
+
+MIN_PROOF_OPENINGS = 50
+"""The shortest match in which an even score counts. A model 70 Elo weaker rarely reaches one."""
+
+
+def choose_selfplay_models(
+    state: ClusterState, unreachable: AbstractSet[str] = frozenset()
+) -> list[Command]:
+    """Return commands that update the self-play models. If no model qualifies, nothing changes."""
+    commands: list[Command] = []
+    available = sorted(
+        (state.models.rows[sha256] for sha256 in state.available_models(unreachable)),
+        key=lambda model: (model.generation, model.sha256),
+    )
+    for config in sorted(state.configs.rows):
+        row = state.configs.rows[config]
+        models = [model for model in available if model.config == config]
+        if has_tracks(state):
+            chosen, for_cpus = _choose_for_hardware(state, row, models, unreachable)
+        else:
+            chosen = _find_newest_eligible(state, row, list_eligible_models(models, row))
+            for_cpus = None
+        cpu_model = UNSET if for_cpus is None else for_cpus.sha256
+        if chosen is not None and (chosen.sha256, cpu_model) != (row.generator, row.cpu_generator):
+            reason = f"generation {chosen.generation} is the newest eligible model"
+            commands.append(
+                SetGenerator(config=config, model=chosen.sha256, reason=reason, cpu_model=cpu_model)
+            )
+    return commands
+
+
+def _choose_for_hardware(
+    state: ClusterState, row: ConfigRow, models: list[Model], unreachable: AbstractSet[str]
+) -> tuple[Model | None, Model | None]:
+    """Return the self-play model and, if that needs a GPU, the model for the other nodes."""
+    large = [model for model in models if is_gpu_model(state, model)]
+    small = list_eligible_models([model for model in models if model not in large], row)
+    champion = state.models.rows.get(row.champion or "")
+    if champion is not None and is_gpu_model(state, champion):
+        # Small models are expected to lose to this champion.
+        main = [model for model in small if find_track(state, model) == MAIN_TRACK]
+        for_cpus = next(reversed(main or small), None)
+    else:
+        for_cpus = _find_newest_eligible(state, row, _filter_proven(state, row, small))
+    if not large or (for_cpus is not None and not has_gpu_node(state, "selfplay", unreachable)):
+        return for_cpus, None
+    proven = _filter_proven(state, row, list_eligible_models(large, row))
+    for_gpus = _find_newest_eligible(state, row, proven)
+    return (for_cpus, None) if for_gpus is None else (for_gpus, for_cpus)
+
+
+def _filter_proven(state: ClusterState, row: ConfigRow, models: Sequence[Model]) -> list[Model]:
+    """Return the models whose architecture is established or has matched the champion."""
+    incumbent = state.models.rows.get(row.champion or row.generator or "")
+    if incumbent is None:
+        return list(models)
+    verdicts: dict[str | None, bool] = {}
+    for model in models:
+        if architectures_differ(model, incumbent):
+            architecture = model.provenance.architecture or None
+            if architecture not in verdicts:
+                verdicts[architecture] = has_matched_champion(state, model)
+    return [model for model in models if verdicts.get(model.provenance.architecture or None, True)]
+
+
+def has_matched_champion(state: ClusterState, model: Model) -> bool:
+    """Return whether a model's architecture scored at least even in its latest champion match."""
+    champion = state.configs.rows[model.config].champion
+    for other in state.models.newest_first(model.config):
+        outcome = other.matches.get(champion or "")
+        if outcome is None or other.verdict is None or architectures_differ(other, model):
+            continue
+        if sum(outcome.histogram) >= MIN_MATCH_OPENINGS:
+            return _is_at_least_even(outcome)
+    return False
+
+
+def _find_newest_eligible(
+    state: ClusterState, row: ConfigRow, models: Sequence[Model]
+) -> Model | None:
+    champion = state.models.rows.get(row.champion or "")
+    if champion is None:
+        # Early models improve so quickly that a model's result says little about its children.
+        eligible = (m for m in reversed(models) if is_eligible_for_selfplay(_get_score(m, RANDOM)))
+        return next(eligible, None)
+    if champion.imported is not UNSET and not _has_proven_successor(state, row, champion):
+        track = find_track(state, champion)
+        models = [
+            model
+            for model in models
+            if model.generation <= champion.generation or find_track(state, model) != track
+        ]
+    return next((m for m in reversed(models) if not _is_line_worse(state, m, champion)), None)
+
+
+def _is_line_worse(state: ClusterState, model: Model, champion: Model) -> bool:
+    """Return whether a model or, if it is untested, its nearest tested ancestor lost clearly."""
+    for ancestor in state.models.iter_lineage(model):
+        if (score := _get_score(ancestor, champion.sha256)) is not None:
+            return not is_eligible_for_selfplay(score)
+        if ancestor.generation <= champion.generation:
+            break
+    return False
+
+
+def _has_proven_successor(state: ClusterState, row: ConfigRow, champion: Model) -> bool:
+    """Return whether a later model of the champion's track has scored at least even against it."""
+    for model in state.models.newest_first(champion.config):
+        if model.generation <= champion.generation:
+            break
+        match = model.matches.get(champion.sha256)
+        if (
+            match is not None
+            and sum(match.histogram) >= MIN_PROOF_OPENINGS
+            and _is_at_least_even(match)
+            and is_trusted(model, row.champion)
+            and not row.supersedes(model)
+            and find_track(state, model) == find_track(state, champion)
+        ):
+            return True
+    return False
+
+
+def _is_at_least_even(match: EvaluationOutcome) -> bool:
+    wins = sum(won * openings for won, openings in enumerate(match.histogram))
+    return wins >= sum(match.histogram)  # An even score is one win per opening.
+
+
+def _get_score(model: Model, opponent: str) -> Score | None:
+    match = model.matches.get(opponent)
+    return match and Score(match.histogram, match.distinct_openings, match.distinct_games)

@@ -1,0 +1,167 @@
+"""Remove old shards, dropped shards and surplus models from the state.
+
+Removal is permanent, but its causes can be mistakes: a mistyped window size, or a large import that
+pushes good games out of the window. A shard is therefore retired only after it has stayed outside
+the training window for `pipeline.undo_grace_s`. The start of that period is stored in the state, so
+it survives restarts and elections.
+
+Archive shards are never retired. They stay until an operator drops them.
+
+Long before a model is removed, its row is compacted: see `evidence.py`.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice, takewhile
+
+from msgspec import UNSET
+
+from ringrift.node.pipeline.training.training_jobs import compute_training_window
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.commands import (
+    MAX_SHARDS_PER_COMMAND,
+    Command,
+    CompactModels,
+    ForgetShards,
+    RetireModels,
+    RetireShards,
+    ScheduleRetirement,
+)
+from ringrift.node.state.formats import REPLICA_TRACKING, SAFE_OPERATIONS
+from ringrift.node.state.shards import Shard
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import TrainingWork
+
+RESERVE = 1.25
+"""Multiple of the training window that is kept, in case shards inside it are lost."""
+MIN_RETIRED_SHARDS = 32
+"""Minimum batch size for retiring shards, which avoids many small Raft log entries."""
+MAX_RETIRED_SHARDS = 128
+"""Maximum batch size for retiring shards. Applying it blocks the event loop for about 8 ms."""
+MAX_RETIRED_MODELS = 128
+"""Maximum batch size for retiring models, which keeps each entry quick to apply."""
+MAX_INDEXED_SHARDS = 18_000
+"""Index size above which the oldest shards are retired early to leave room for new games.
+
+It holds the largest training window of all twelve configurations, and takes about 7 MiB.
+"""
+MAX_KEPT_MODELS = 3_600
+"""Model limit, shared by all configurations, above which the older half is thinned out."""
+
+
+def retire(
+    state: ClusterState, settings: PipelineSettings, turn: int, now_ms: int
+) -> list[Command]:
+    """Return the removal commands for one configuration, chosen round-robin by `turn`."""
+    if state.charter.current.format < REPLICA_TRACKING or not state.configs.rows:
+        return []
+    config = sorted(state.configs.rows)[turn % len(state.configs.rows)]
+    cutoff_ms = now_ms - int(1000 * settings.undo_grace_s)
+    expired = [
+        shard.facts.sha256
+        for shard in state.shards.dropped(config)
+        if (shard.dropped_at_ms or 0) <= cutoff_ms
+    ]
+    return [
+        *(
+            RetireModels(models=batch)
+            for batch in batch_hashes(_select_surplus_models(state, config), MAX_RETIRED_MODELS)
+        ),
+        *(ForgetShards(shards=batch, only_dropped=True) for batch in batch_hashes(expired)),
+        *_retire_shards(state, config, settings, cutoff_ms),
+    ]
+
+
+def compact_models(
+    state: ClusterState, count_missing_replicas: Callable[[Sequence[str]], int]
+) -> list[Command]:
+    """Return a command that compacts the models in an evidence file, once it is replicated."""
+    file = state.models.find_pending_evidence_file()
+    if file is None or not file.copies or count_missing_replicas(file.copies):
+        return []
+    return [CompactModels(file=file.sha256)]
+
+
+def batch_hashes(
+    hashes: Sequence[str], size: int = MAX_SHARDS_PER_COMMAND
+) -> Iterator[tuple[str, ...]]:
+    """Split hashes into groups that fit into one command."""
+    for start in range(0, len(hashes), size):
+        yield tuple(hashes[start : start + size])
+
+
+def _retire_shards(
+    state: ClusterState, config: str, settings: PipelineSettings, cutoff_ms: int
+) -> list[Command]:
+    """Retire shards whose grace period began by `cutoff_ms`, and keep the schedule current."""
+    samples = int(RESERVE * compute_training_window(state, config, settings))
+    window = state.shards.newest(config, samples, archive=False)
+    outside = state.shards.count(config, archive=False) - len(window)
+
+    def iter_outside() -> Iterator[Shard]:
+        return islice(state.shards.oldest_first(config, archive=False), outside)
+
+    scheduled = state.configs.rows[config].retirement
+    through = 0 if scheduled is UNSET else scheduled.through
+    window_grew = bool(window) and window[0].index <= through
+    finished = not outside or next(iter_outside()).index > through
+    if (window_grew or finished) and state.charter.current.format >= SAFE_OPERATIONS:
+        before_window = islice(state.shards.newest_first(config, archive=False), len(window), None)
+        wanted = next(before_window).index if outside >= MIN_RETIRED_SHARDS else 0
+        if wanted != through:
+            return [ScheduleRetirement(config=config, through=wanted)]
+
+    excess = len(state.shards.rows) - MAX_INDEXED_SHARDS
+    if scheduled is not UNSET and scheduled.since_ms <= cutoff_ms:
+        due = takewhile(lambda shard: shard.index <= through, iter_outside())
+    elif state.full:
+        due = islice(iter_outside(), MAX_SHARDS_PER_COMMAND)
+    elif min(excess, outside) >= MIN_RETIRED_SHARDS:
+        due = islice(iter_outside(), excess)
+    else:
+        return []
+    in_use = {
+        sha256
+        for item in state.work.live(config, "training")
+        if isinstance(item.payload, TrainingWork)
+        for sha256 in item.payload.shards
+    }
+    unused = [shard.facts.sha256 for shard in due if shard.facts.sha256 not in in_use]
+    return [
+        RetireShards(config=config, shards=batch)
+        for batch in batch_hashes(unused, MAX_RETIRED_SHARDS)
+    ]
+
+
+def _select_surplus_models(state: ClusterState, config: str) -> list[str]:
+    """Select every other model in the older half for removal, which preserves the Elo curve.
+
+    Former champions are included only if they alone exceed half of the configuration's quota.
+    Transferred models are kept, because they record where their descendants came from. So are
+    their sources, with which `seeding` compares newer champions.
+    """
+    # Adding a configuration lowers every model quota, but that alone must not delete models.
+    if len(state.models.rows) <= MAX_KEPT_MODELS:
+        return []
+    models = state.models.for_config(config)
+    share = MAX_KEPT_MODELS // len(state.configs.rows)
+    if len(models) <= share:
+        return []
+    older = [
+        model
+        for model in models[: -(share // 2)]
+        if model.verdict is not None and model.transferred_from is None
+    ]
+    champions = [model for model in older if model.promoted]
+    surplus = [model for model in older if not model.promoted][1::2]
+    if len(champions) >= share // 2:
+        surplus += champions[1::2]
+    # A track that is waiting for a GPU continues from its newest model.
+    newest = {model.track: model.sha256 for model in models}.values()
+    sources = {
+        m.parent
+        for name in state.configs.rows
+        for m in state.models.list_imported(name)
+        if m.config != config
+    }
+    kept = {*newest, *sources}
+    return [model.sha256 for model in surplus if model.sha256 not in kept]
