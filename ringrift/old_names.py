@@ -29,7 +29,13 @@ MODULES: Final = {
     "engine.rules": "engine.state",
     "engine.scratch": "engine.state",
     "engine.symmetry": "engine.kernels.symmetry",
+    "engine.terminal": "play",
+    "engine.terminal.advisors": "play.advisors",
+    "engine.terminal.board": "play.board",
+    "engine.terminal.screen": "play.screen",
+    "engine.terminal.session": "play.session",
     "engine.terminal.textfile": "base.text",
+    "engine.terminal.trace": "engine.trace",
     "engine.text": "engine.notation",
     "engine.text.cells": "engine.notation",
     "engine.text.moves": "engine.notation",
@@ -222,7 +228,18 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "LOG": "FORCED_LOG_SIZE",
         "directions_of": "board_directions",
     },
-    "engine.terminal.board": {
+    "engine.trace": {
+        "record": "build_record",
+    },
+    "engine.verify": {
+        "EXAMPLES_KEPT": "MAX_EXAMPLES",
+        "Report.differ": "add_difference",
+        "field_of": "get_field",
+        "number_of": "get_integer",
+        "object_of": "get_object",
+        "steps_of": "get_steps",
+    },
+    "play.board": {
         "Marks": "Highlights",
         "Position.places": "coordinates",
         "account": "render_scoreboard",
@@ -238,7 +255,7 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "seat_ink": "seat_style",
         "written": "to_ansi",
     },
-    "engine.terminal.screen": {
+    "play.screen": {
         "PANEL": "MIN_PANEL_WIDTH",
         "SMALLEST": "MIN_SCREEN_SIZE",
         "View.frame": "render",
@@ -248,7 +265,7 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "keys": "parse_keys",
         "on_screen": "run_full_screen",
     },
-    "engine.terminal.session": {
+    "play.session": {
         "LISTED": "PAGE_SIZE",
         "PERSON": "HUMAN",
         "Played": "PlayedMove",
@@ -270,17 +287,6 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "picks": "selection_steps",
         "step_text": "format_step",
         "turn_texts": "format_turns",
-    },
-    "engine.terminal.trace": {
-        "record": "build_record",
-    },
-    "engine.verify": {
-        "EXAMPLES_KEPT": "MAX_EXAMPLES",
-        "Report.differ": "add_difference",
-        "field_of": "get_field",
-        "number_of": "get_integer",
-        "object_of": "get_object",
-        "steps_of": "get_steps",
     },
     "train.base.artifacts": {
         "fsync_descriptor": "base.writing:fsync_descriptor",

@@ -16,9 +16,9 @@ from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
-    from ringrift.engine.terminal.session import Session
-    from ringrift.engine.terminal.trace import Trace
+    from ringrift.engine.trace import Trace
     from ringrift.engine.verify import Report
+    from ringrift.play.session import Session
 
 app = App(name="engine")
 
@@ -131,8 +131,8 @@ def show(
     from ringrift.engine.config import EngineError
     from ringrift.engine.kernels import new_scratch
     from ringrift.engine.notation import format_legal_moves, parse_state
-    from ringrift.engine.terminal.board import Position, render_position, to_ansi, to_plain_text
-    from ringrift.engine.terminal.session import build_prompt
+    from ringrift.play.board import Position, render_position, to_ansi, to_plain_text
+    from ringrift.play.session import build_prompt
 
     state = "".join(normalize_input(state).split())
     try:
@@ -199,7 +199,7 @@ def play(
     announce_compilation()
     from ringrift.cli.play_setup import is_shard, load_shard_game
     from ringrift.engine.config import EngineError
-    from ringrift.engine.terminal.trace import load as load_trace
+    from ringrift.engine.trace import load as load_trace
 
     try:
         trace, from_shard = None, load is not None and is_shard(load)
@@ -228,14 +228,14 @@ def _create_session(
     """Resolve the players, and start a new game unless `trace` is given. Raises EngineError."""
     from ringrift.cli.play_setup import ModelAdvisor, choose_default_config, resolve_models
     from ringrift.engine.config import EngineError
-    from ringrift.engine.terminal.session import (
+    from ringrift.engine.trace import Trace, new_start
+    from ringrift.play.session import (
         BUILT_IN_PLAYERS,
         RECORDED,
         Session,
         parse_seats,
         split_seats,
     )
-    from ringrift.engine.terminal.trace import Trace, new_start
     from ringrift.player.positions import check_position
     from ringrift.registry import is_model_reference
 
@@ -265,7 +265,7 @@ def _run_session(session: "Session") -> None:
     from ringrift.base.text import read_input_lines
     from ringrift.cli.play_setup import exit_without_cleanup
     from ringrift.engine.config import EngineError
-    from ringrift.engine.terminal.screen import run_full_screen, run_line_mode
+    from ringrift.play.screen import run_full_screen, run_line_mode
 
     try:
         if sys.stdin.isatty() and sys.stdout.isatty():

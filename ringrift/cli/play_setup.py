@@ -15,8 +15,8 @@ from ringrift.wire.views import ModelQuery
 
 if TYPE_CHECKING:
     from ringrift.engine.game import Game
-    from ringrift.engine.terminal.advisors import Advice
-    from ringrift.engine.terminal.trace import Trace
+    from ringrift.engine.trace import Trace
+    from ringrift.play.advisors import Advice
     from ringrift.player.model import Model
     from ringrift.registry import ModelRegistry, ResolvedModel
 
@@ -36,8 +36,8 @@ def is_shard(path: Path) -> bool:
 
 def load_shard_game(path: Path, number: int | None) -> "Trace":
     """Load a shard's game by its position, starting at 1, for replay. Raises EngineError."""
-    from ringrift.engine.terminal.session import RECORDED
-    from ringrift.engine.terminal.trace import Trace, new_start
+    from ringrift.engine.trace import Trace, new_start
+    from ringrift.play.session import RECORDED
     from ringrift.train.data.shards import RecordError, read_shard
 
     try:
@@ -124,7 +124,7 @@ class ModelAdvisor:
         return self._model is not None
 
     def advise(self, game: "Game", simulations: int, seed: int | None) -> "Advice":
-        from ringrift.engine.terminal.advisors import Advice
+        from ringrift.play.advisors import Advice
         from ringrift.registry import ModelError
 
         try:

@@ -34,7 +34,7 @@ COMPILED_FOLDER = ENGINE_FOLDER.parent / "compiled"
 
 # No kernel imports these files, so editing them must not invalidate the cache.
 NOT_COMPILED = frozenset(
-    {"bench.py", "caches.py", "game.py", "kernel_cache.py", "notation.py", "terminal", "verify.py"}
+    {"bench.py", "caches.py", "game.py", "kernel_cache.py", "notation.py", "trace.py", "verify.py"}
 )
 
 # Row entries are int16, and int() does not widen them in compiled code, so passing one to a kernel

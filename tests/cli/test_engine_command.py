@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from ringrift.cli.engine import app
-from ringrift.engine.terminal.trace import load
+from ringrift.engine.trace import load
 
 DATA = Path(__file__).parent.parent / "engine" / "data"
 STATE = (

@@ -23,7 +23,7 @@ from ringrift.cli import import_games
 from ringrift.cli.imports import import_files
 from ringrift.cli.selfplay import selfplay
 from ringrift.client import node_socket_path
-from ringrift.engine.terminal import trace
+from ringrift.engine import trace
 from ringrift.node.api.actions import build_command
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.import_index import INDEX_NAME, ImportIndex

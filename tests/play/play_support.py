@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any
 
 from ringrift.engine.game import Game
-from ringrift.engine.terminal.board import Position
-from ringrift.engine.terminal.screen import View
-from ringrift.engine.terminal.session import Session, selection_steps
-from ringrift.engine.terminal.trace import Start, new_start
+from ringrift.engine.trace import Start, new_start
+from ringrift.play.board import Position
+from ringrift.play.screen import View
+from ringrift.play.session import Session, selection_steps
 
 DATA = Path(__file__).parent.parent / "engine" / "data"
 BOARDS = ("square8_2p", "square19_2p", "hex8_3p", "hexagonal_2p")

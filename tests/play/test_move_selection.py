@@ -15,8 +15,8 @@ from play_support import (
     replay_with_humans,
 )
 
-from ringrift.engine.terminal.screen import View
-from ringrift.engine.terminal.session import Session, abbreviate_move, build_prompt, match_moves
+from ringrift.play.screen import View
+from ringrift.play.session import Session, abbreviate_move, build_prompt, match_moves
 
 INPUT_METHODS = (play_by_number, play_by_text, play_by_cursor)
 MAX_MOVES_TRIED = 10

@@ -17,9 +17,9 @@ from play_support import (
 from ringrift.cli.engine import app as engine_app
 from ringrift.cli.engine import play
 from ringrift.engine.config import EngineError
-from ringrift.engine.terminal.session import Session
-from ringrift.engine.terminal.trace import load
+from ringrift.engine.trace import load
 from ringrift.engine.verify import verify_file
+from ringrift.play.session import Session
 
 
 def load_session(path: Path) -> Session:

@@ -11,11 +11,11 @@ from player_support import save_model
 from ringrift import EngineError, read_shard
 from ringrift.cli.engine import play
 from ringrift.cli.target import Target
-from ringrift.engine.terminal.advisors import Advice
-from ringrift.engine.terminal.board import to_plain_text
-from ringrift.engine.terminal.screen import View
-from ringrift.engine.terminal.session import Session
-from ringrift.engine.terminal.trace import load, new_start
+from ringrift.engine.trace import load, new_start
+from ringrift.play.advisors import Advice
+from ringrift.play.board import to_plain_text
+from ringrift.play.screen import View
+from ringrift.play.session import Session
 
 SHARD = Path(__file__).parents[1] / "train" / "data" / "version-2-hex8_2p.shard"
 

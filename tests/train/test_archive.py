@@ -23,9 +23,9 @@ from legacy_games import (
 from msgspec.structs import replace
 
 from ringrift.base.text import MAX_RECORD_BYTES
+from ringrift.engine import trace
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.game import Game
-from ringrift.engine.terminal import trace
 from ringrift.train.data.archive import batches, database, entries
 from ringrift.train.data.archive.conversion import ConvertedGame, Converter
 from ringrift.train.data.archive.errors import RejectedGameError, SourceError, UnrelatedFileError

@@ -7,11 +7,11 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
+from ringrift.engine import trace
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import new_scratch, write_planes
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import new_state, tables_for
-from ringrift.engine.terminal import trace
 from ringrift.train.data.game_export import write_arrays, write_records
 from ringrift.train.data.replay import Referee, play_random_turns, winning_seat
 from ringrift.train.data.shards import DecisionRow, GameRecord, ShardHeader

@@ -10,7 +10,7 @@ from selfplay_support import comparable_fields, make_job, read_games, run_selfpl
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.game import Game
 from ringrift.engine.state import tables_for
-from ringrift.engine.terminal.board import Position, cap_height
+from ringrift.play.board import Position, cap_height
 from ringrift.train.data.shards import GameRecord
 from ringrift.train.games.display import build_game_view
 from ringrift.train.games.sampler import MAX_TIME_SHARE, MIN_INTERVAL_S, GameSampler

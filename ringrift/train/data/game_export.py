@@ -15,7 +15,7 @@ from numpy.typing import DTypeLike, NDArray
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.kernels import new_scratch, write_planes
 from ringrift.engine.state import SEAT, tables_for
-from ringrift.engine.terminal.trace import build_record, new_start
+from ringrift.engine.trace import build_record, new_start
 from ringrift.train.data.replay import Replayer
 from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader
 

@@ -15,8 +15,8 @@ from typing import TextIO
 
 from ringrift.base.text import normalize_input
 from ringrift.engine.config import EngineError
-from ringrift.engine.terminal.advisors import Advice, BackgroundTask, Question
-from ringrift.engine.terminal.board import (
+from ringrift.play.advisors import Advice, BackgroundTask, Question
+from ringrift.play.board import (
     BOLD,
     DIM,
     PLAIN,
@@ -35,7 +35,7 @@ from ringrift.engine.terminal.board import (
     to_plain_text,
     wrap_paragraph,
 )
-from ringrift.engine.terminal.session import (
+from ringrift.play.session import (
     KEYS_HELP,
     Session,
     abbreviate_move,

@@ -15,14 +15,14 @@ from ringrift.engine.game import Game
 from ringrift.engine.heuristic import TURN_NAME
 from ringrift.engine.kernels import legal_moves, new_scratch
 from ringrift.engine.rng import seed_rng
-from ringrift.engine.terminal.advisors import (
+from ringrift.engine.trace import Start, build_record, save_record
+from ringrift.play.advisors import (
     HINT_SIMULATIONS,
     SIMULATION_LEVELS,
     Advice,
     Advisor,
     Question,
 )
-from ringrift.engine.terminal.trace import Start, build_record, save_record
 
 # For each move that has cells: its short label, and the indices of the words that the user selects
 # on the board, in order. Other fields, such as ring counts, are chosen from the list.
