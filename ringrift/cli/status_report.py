@@ -281,7 +281,7 @@ def _format_loops(status: StatusView) -> Block:
     return format_table(
         ("BACKGROUND LOOP", "STATE", "HEALTH", "FAILURES", "DETAILS"),
         (
-            (loop.name, loop.state, health[loop.healthy], text.count(loop.failures), loop.reason)
+            (loop.label, loop.state, health[loop.healthy], text.count(loop.failures), loop.reason)
             for loop in sorted(status.loops, key=lambda loop: list(health).index(loop.healthy))
         ),
         right=("FAILURES",),

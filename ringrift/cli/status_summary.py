@@ -146,7 +146,7 @@ def _format_wait_count(group: WaitCountView) -> str:
 
 
 def _describe_internals(status: StatusView) -> Iterator[str]:
-    if failing := [loop.name for loop in status.loops if loop.healthy is False]:
+    if failing := [loop.label for loop in status.loops if loop.healthy is False]:
         yield f"failing {'loop' if len(failing) == 1 else 'loops'}: {', '.join(failing)}"
     elif status.healthy is False:
         yield status.reason

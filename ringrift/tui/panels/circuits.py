@@ -117,7 +117,7 @@ def build_loop_table(
     is_known, count = total is not None or bool(rows), max(total or 0, len(rows))
     columns: list[Column[NodeLoop]] = [
         Column("NODE", lambda row: data.get_name(row.node)),
-        Column("LOOP", lambda row: (bad if row.view.healthy is False else Span)(row.view.name)),
+        Column("LOOP", lambda row: (bad if row.view.healthy is False else Span)(row.view.label)),
         Column("STATE", lambda row: _format_loop_state(row.view)),
         Column(
             "SINCE", lambda r: text.about(r.view.since_s), lambda r: r.view.since_s, True, drop=2

@@ -56,7 +56,7 @@ class LoopView(View, frozen=True):
     """A supervised background loop or controller on this node.
 
     Attributes:
-        name: The loop's name.
+        name: The loop's stable name, which metrics also use.
         state: The loop's lifecycle state.
         healthy: Whether it is healthy, or None if unknown.
         reason: The loop's latest status or error message.
@@ -68,6 +68,7 @@ class LoopView(View, frozen=True):
         figures: Loop-specific metrics.
         since_s: Seconds since its health last changed.
         advice: A suggested fix for its current failure.
+        display_name: The name for operators, such as `peer port`. Older nodes omit it.
     """
 
     name: str
@@ -82,6 +83,12 @@ class LoopView(View, frozen=True):
     figures: dict[str, MetricValue] = {}
     since_s: float | None = None
     advice: Advice | None = None
+    display_name: str | None = None
+
+    @property
+    def label(self) -> str:
+        """The name to show to an operator."""
+        return self.display_name or self.name
 
 
 class CircuitView(View, frozen=True):
