@@ -8,10 +8,10 @@ import msgspec
 from cyclopts import App, Parameter
 
 from ringrift.cli.submit import require_upgraded_node, submit_action
-from ringrift.cli.table import format_table
 from ringrift.cli.target import LOCAL_NODE, AsJson, Profile, Target, fail, open_client, print_json
-from ringrift.tui import text
-from ringrift.tui.summary import build_display_names
+from ringrift.present import text
+from ringrift.present.nodes import build_display_names
+from ringrift.present.table import format_table
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.setting_names import (
     DuplicateSettingError,

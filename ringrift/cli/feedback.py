@@ -7,8 +7,9 @@ from cyclopts import App, Parameter
 
 from ringrift.cli.submit import submit_action
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, open_client, print_json
-from ringrift.tui import text
-from ringrift.tui.summary import build_display_names
+from ringrift.present import text
+from ringrift.present.feedback import describe_effect
+from ringrift.present.nodes import build_display_names
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.text import printable
 from ringrift.wire.views import FEEDBACK_SETTING, FeedbackName, FeedbackView
@@ -53,8 +54,6 @@ def _format_feedback(row: FeedbackView) -> str:
 
 
 def _format_effect(row: FeedbackView) -> str:
-    from ringrift.tui.panels.feedback import describe_effect
-
     if row.adjustments is None:  # An earlier release reports only one factor.
         effect = f"× {row.factor:g} on {row.effect} ({row.low:g} to {row.high:g})"
         return effect if row.on else f"would be {effect}"

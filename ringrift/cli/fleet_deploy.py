@@ -17,12 +17,12 @@ from ringrift.cli.fleet_hosts import (
     require_inventory,
     run_and_report,
 )
-from ringrift.cli.table import format_table
 from ringrift.cli.target import AsJson, flag, print_json
 from ringrift.deploy.fleet import Fleet, RefusedRequestError
 from ringrift.deploy.inventory import Inventory
 from ringrift.deploy.provision import Deployment
 from ringrift.deploy.release import Release, build_release, load_release
+from ringrift.present.table import format_table
 
 
 def deploy(

@@ -10,12 +10,12 @@ from typing import Annotated, Final
 
 from cyclopts import Parameter
 
-from ringrift.cli.table import format_table
 from ringrift.cli.target import fail, flag, parse_duration, print_json
 from ringrift.deploy.fleet import Fleet, FleetError, HostReport, RefusedRequestError, Runtime
 from ringrift.deploy.inventory import Inventory, InventoryError
 from ringrift.deploy.inventory_file import load_inventory
 from ringrift.deploy.ssh import SshTransport
+from ringrift.present.table import format_table
 from ringrift.wire.text import printable_lines
 
 DEFAULT_INVENTORY: Final = Path("hosts.toml")

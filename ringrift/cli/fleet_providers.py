@@ -25,7 +25,6 @@ from ringrift.capacity.providers import (
     find_accounts,
 )
 from ringrift.cli.fleet_findings import format_finding, publish_report
-from ringrift.cli.table import format_table
 from ringrift.cli.target import (
     LOCAL_NODE,
     AsJson,
@@ -37,6 +36,7 @@ from ringrift.cli.target import (
     warn,
 )
 from ringrift.client import ClientError
+from ringrift.present.table import format_table
 from ringrift.wire.fleet import Finding
 from ringrift.wire.text import printable
 

@@ -11,10 +11,10 @@ from ringrift.cli.fleet_hosts import (
     print_errors,
     require_inventory,
 )
-from ringrift.cli.table import format_table
 from ringrift.cli.target import AsJson, print_json
 from ringrift.deploy.fleet import Fleet, HostReport
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
+from ringrift.present.table import format_table
 from ringrift.wire.text import printable
 
 

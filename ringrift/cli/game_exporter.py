@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, BinaryIO, cast
 
 from ringrift.base.writing import scratch_directory
 from ringrift.cli.export_file import check_output_path, create_output_file
-from ringrift.cli.game_report import NO_GAMES
 from ringrift.cli.submit import parse_config_name
 from ringrift.cli.target import fail, warn
+from ringrift.present.game_report import NO_GAMES
 from ringrift.registry import ModelRegistry
 from ringrift.registry.errors import FileUnavailableError
 from ringrift.registry.games import SelectedShard, read_games

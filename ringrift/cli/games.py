@@ -72,8 +72,8 @@ def list_games(
     as_json: AsJson = False,
 ) -> None:
     """List the stored games by shard, newest first. Dropped and retired games are not listed."""
-    from ringrift.cli.game_report import format_games
     from ringrift.node.runtime.clock import SystemClock
+    from ringrift.present.game_report import format_games
 
     with open_registry(target) as registry:
         selected = filters.select(registry)
@@ -91,7 +91,7 @@ def stats(
     *, config: GamesConfig = None, target: Target = LOCAL_NODE, as_json: AsJson = False
 ) -> None:
     """Show the seat balance, length and victory types of recent self-play games."""
-    from ringrift.cli.game_stats import LEGEND, format_game_stats
+    from ringrift.present.game_stats import LEGEND, format_game_stats
 
     name = None if config is None else parse_config_name(config)
     with open_client(target) as client:

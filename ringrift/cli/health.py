@@ -10,7 +10,8 @@ from ringrift.cli.submit import NodeName, select_node, submit_all
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, open_client, print_json
 from ringrift.node.health.codes import BACKUP_CIRCUIT, is_peer_circuit
 from ringrift.node.runtime.circuits import scoped_circuit_name
-from ringrift.tui.summary import build_display_names, find_unsettled_reason, format_problem
+from ringrift.present.nodes import build_display_names
+from ringrift.present.problems import find_unsettled_reason, format_problem
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.views import CircuitView, HealthView, StatusView
 from ringrift.wire.work_kinds import WORK_KINDS

@@ -3,7 +3,7 @@
 import re
 
 from ringrift.cli.target import fail
-from ringrift.tui.summary import build_display_names
+from ringrift.present.nodes import build_display_names
 from ringrift.wire.views import StatusView
 
 MAX_LISTED_NODES = 20

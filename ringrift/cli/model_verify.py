@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from ringrift.base.text import read_text
-from ringrift.cli.table import format_fields, format_table
 from ringrift.cli.target import AsJson, fail, print_json
+from ringrift.present.table import format_fields, format_table
 
 if TYPE_CHECKING:
     from ringrift.registry.verification import Verification
@@ -146,8 +146,8 @@ def _format_result(
     verification: "Verification",
     members: Path | None,
 ) -> list[str]:
+    from ringrift.present.certification import describe_approvals
     from ringrift.train.stats.panel.promotion import assess_certificate
-    from ringrift.tui.certification import describe_approvals
     from ringrift.wire.text import printable
 
     terms = certificate.evidence.terms

@@ -50,7 +50,7 @@ def list_models(
     as_json: AsJson = False,
 ) -> None:
     """List each configuration's champion, self-play model and newest models."""
-    from ringrift.cli.model_report import format_model_table
+    from ringrift.present.model_report import format_model_table
 
     name = None if config is None else parse_config_name(config)
     limit = None if show_all or as_json else RECENT_MODELS
@@ -91,7 +91,7 @@ def show(
     """Show a model's lineage, rating, matches and verdict. Files and builtin need no node."""
     import msgspec
 
-    from ringrift.cli.model_report import format_model, format_model_file
+    from ringrift.present.model_report import format_model, format_model_file
     from ringrift.registry import ModelUnavailableError, parse_reference
     from ringrift.registry.evidence import load_archived_details
     from ringrift.registry.lineage import build_export_metadata

@@ -5,7 +5,6 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.table import format_fields
 from ringrift.cli.target import (
     DEFAULT_PROFILE,
     AsJson,
@@ -19,6 +18,7 @@ from ringrift.cli.target import (
     resolve_known_urls,
 )
 from ringrift.connection.addresses import is_user_directory
+from ringrift.present.table import format_fields
 
 app = App(name="remote")
 

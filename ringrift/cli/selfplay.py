@@ -19,8 +19,8 @@ from cyclopts import Parameter
 from ringrift.base.bounded import UnsuitableFileError, read_bounded
 from ringrift.cli.model_file import MODEL_HELP, ModelName, load_model
 from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, print_json
+from ringrift.present import text
 from ringrift.train.base.context import JobContext, StopFlag
-from ringrift.tui import text
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import (
     ENDLESS_GAMES,

@@ -9,8 +9,6 @@ import msgspec
 from cyclopts import Parameter
 
 from ringrift.cli.closed_output import exit_when_output_closes
-from ringrift.cli.status_report import format_full_report, format_screen
-from ringrift.cli.table import format_table
 from ringrift.cli.target import (
     LOCAL_NODE,
     AsJson,
@@ -22,16 +20,19 @@ from ringrift.cli.target import (
     print_json,
     warn,
 )
-from ringrift.cli.work_report import fetch_work
-from ringrift.tui import text
-from ringrift.tui.fleet import (
+from ringrift.present import text
+from ringrift.present.events import event_matches
+from ringrift.present.fleet import (
     describe_cost,
     describe_upgrade,
     format_price,
     get_upgrade_label,
     has_hosting,
 )
-from ringrift.tui.summary import build_display_names, event_matches
+from ringrift.present.nodes import build_display_names
+from ringrift.present.status_report import format_full_report, format_screen
+from ringrift.present.table import format_table
+from ringrift.present.work_report import fetch_work
 from ringrift.wire.setting_names import DISPLAY_NAMES, display_name
 from ringrift.wire.views import MemberView, StatusView
 

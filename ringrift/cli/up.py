@@ -29,7 +29,7 @@ from ringrift.cli.target import (
     resolve_directory,
     warn,
 )
-from ringrift.tui import text
+from ringrift.present import text
 from ringrift.wire.events import event_level
 from ringrift.wire.views import EventView, ModelQuery, ModelsView, ModelView, StatusView
 

@@ -28,8 +28,8 @@ from ringrift.cli.target import (
     print_json,
     warn,
 )
-from ringrift.cli.work_report import fetch_work, format_work_detail, format_work_list
-from ringrift.tui.summary import build_display_names
+from ringrift.present.nodes import build_display_names
+from ringrift.present.work_report import fetch_work, format_work_detail, format_work_list
 from ringrift.wire import actions
 from ringrift.wire.details import WorkDetailView
 from ringrift.wire.views import ModelQuery, ModelView, StatusView
@@ -204,7 +204,7 @@ def add(
 
 def _pair_champions(models: Sequence[ModelView], config: str, count: int) -> list[tuple[str, str]]:
     """Return all (newer, older) pairs among the latest champions, or exit if there are too few."""
-    from ringrift.tui.model_index import was_champion
+    from ringrift.present.model_index import was_champion
 
     champions = [model.sha256 for model in models if model.config == config and was_champion(model)]
     if len(champions) < count:

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from ringrift.tui.summary import build_display_names
+from ringrift.present.nodes import build_display_names
 from ringrift.wire.views import StatusView
 
 MAX_NOTICES: Final = 3

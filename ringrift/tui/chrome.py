@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from typing import Final
 
-from ringrift.tui import text
+from ringrift.present import text
+from ringrift.present.problems import summarize_health
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,
@@ -27,7 +28,6 @@ from ringrift.tui.panels.nodes import describe_quorum, format_voter_symbol, is_u
 from ringrift.tui.panels.series import get_games_per_s
 from ringrift.tui.screens import SCREENS
 from ringrift.tui.state import ClusterData
-from ringrift.tui.summary import summarize_health
 
 SPACED_LINES: Final = 32
 """The terminal height from which a blank line follows the header."""

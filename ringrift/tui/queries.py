@@ -7,7 +7,7 @@ from typing import Final, Generic, TypeVar
 from msgspec.structs import replace
 
 from ringrift.client import AsyncClient
-from ringrift.tui.model_index import ModelIndex
+from ringrift.present.model_index import ModelIndex
 from ringrift.tui.notable import NOTABLE_EVENTS
 from ringrift.wire.details import NodeDetailView, WorkDetailView
 from ringrift.wire.games import GameSummaryView, GameView

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ringrift.client import Address, AsyncClient, Client, ClientError, Remote
+from ringrift.present.problems import summarize_health
 from ringrift.tui import queries
 from ringrift.tui.connection import Connection
 from ringrift.tui.draw.lines import fit, to_plain
@@ -14,7 +15,6 @@ from ringrift.tui.screen_names import ScreenName
 from ringrift.tui.screens import PAGES
 from ringrift.tui.session import Session
 from ringrift.tui.state import ClusterData
-from ringrift.tui.summary import summarize_health
 from ringrift.tui.svg import position_text
 from ringrift.wire.details import AccessView
 

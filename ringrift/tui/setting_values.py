@@ -4,7 +4,7 @@ from typing import Final, cast
 
 import msgspec
 
-from ringrift.tui import text
+from ringrift.present import text
 from ringrift.wire.views import FROM_PROFILE, SettingView
 
 _DECODE_ERRORS: Final = (msgspec.DecodeError, RecursionError)

@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
-from ringrift.tui.model_index import NO_MODELS, ModelIndex
+from ringrift.present.model_index import NO_MODELS, ModelIndex
+from ringrift.present.nodes import build_display_names
+from ringrift.present.text import UNKNOWN
 from ringrift.tui.queries import MODELS, WORK, Query, T
-from ringrift.tui.summary import build_display_names
-from ringrift.tui.text import UNKNOWN
 from ringrift.wire.details import AccessView
 from ringrift.wire.views import (
     ConfigView,

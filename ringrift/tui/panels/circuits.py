@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from ringrift.tui import text
+from ringrift.present import text
+from ringrift.present.problems import format_tier
 from ringrift.tui.draw.lines import Line, Span, bad, dim, join, separate, strong, warn
 from ringrift.tui.draw.table import Column, Folding, Table
 from ringrift.tui.state import ClusterData
-from ringrift.tui.summary import format_tier
 from ringrift.wire.views import CircuitView, LoopView
 
 _CIRCUIT_STATES: Final = {

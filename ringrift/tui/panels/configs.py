@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from ringrift.tui import text
+from ringrift.present import text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import LEVELS, pick
 from ringrift.tui.draw.lines import Line, Span, accent, bad, dim, join

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from ringrift.present.model_index import ModelIndex, was_champion
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import (
     AXIS_WIDTH,
@@ -14,7 +15,6 @@ from ringrift.tui.draw.charts import (
     smooth,
 )
 from ringrift.tui.draw.lines import Line, Span, accent, dim, join, panel, rule, separate
-from ringrift.tui.model_index import ModelIndex, was_champion
 from ringrift.wire.views import ModelView
 
 MIN_CHART_SIZE: Final = (20, 5)

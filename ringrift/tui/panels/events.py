@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from ringrift.tui import text
+from ringrift.present import text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Content, Span, dim
 from ringrift.tui.draw.table import Column, Table

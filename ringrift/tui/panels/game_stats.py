@@ -1,9 +1,9 @@
 """Show the seat balance, length and victory types of a configuration's recent games."""
 
-from ringrift.tui import text
+from ringrift.present import text
+from ringrift.present.game_stats import list_victories
 from ringrift.tui.draw.lines import Content, Line, align, dim, join, panel, separate, strong, warn
 from ringrift.tui.panels.board import format_seat
-from ringrift.tui.victories import list_victories
 from ringrift.wire.views.configs import ConfigView, GameStatsView
 
 

@@ -1,6 +1,8 @@
 """The Overview's three headline figures: health, Elo gain and throughput."""
 
-from ringrift.tui import text
+from ringrift.present import text
+from ringrift.present.model_index import average_gains
+from ringrift.present.work import format_progress
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_bar, draw_digits, find_maximum
 from ringrift.tui.draw.lines import (
@@ -15,12 +17,10 @@ from ringrift.tui.draw.lines import (
     rule,
     strong,
 )
-from ringrift.tui.model_index import average_gains
 from ringrift.tui.page import Frame
 from ringrift.tui.panels.series import choose_window, draw_history, get_games_per_s
 from ringrift.tui.panels.work import get_fraction_done, is_compiling
 from ringrift.tui.state import ClusterData
-from ringrift.tui.summary import format_progress
 from ringrift.wire.views import HealthView
 
 HEALTH_WIDTH, GAIN_WIDTH = 19, 29

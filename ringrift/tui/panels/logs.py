@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Line, Span, accent, align, dim, join, panel, wrap
 from ringrift.tui.page import Frame

@@ -4,7 +4,8 @@ from itertools import chain
 from typing import Final
 
 from ringrift.base.format import plural
-from ringrift.tui import certification, text
+from ringrift.present import certification, text
+from ringrift.present.model_index import ModelIndex, was_champion
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,
@@ -19,7 +20,6 @@ from ringrift.tui.draw.lines import (
     strong,
     wrap,
 )
-from ringrift.tui.model_index import ModelIndex, was_champion
 from ringrift.wire.views import CheckView, MatchView, ModelView, PanelView
 
 MODEL_STATUSES: Final = {

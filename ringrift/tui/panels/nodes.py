@@ -1,7 +1,8 @@
 """Format the state, load and voting role of nodes."""
 
 from ringrift.base.format import plural
-from ringrift.tui import text
+from ringrift.present import text
+from ringrift.present.fleet import describe_upgrade, format_price, get_upgrade_label
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Line,
@@ -16,7 +17,6 @@ from ringrift.tui.draw.lines import (
     strong,
     warn,
 )
-from ringrift.tui.fleet import describe_upgrade, format_price, get_upgrade_label
 from ringrift.tui.panels.problems import get_problem_style
 from ringrift.tui.state import ClusterData
 from ringrift.wire.views import NodeView

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from ringrift.tui import text
+from ringrift.present import text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,

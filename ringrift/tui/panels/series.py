@@ -4,7 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.tui import queries
 from ringrift.tui.draw.charts import (
     AXIS_WIDTH,
     Samples,

@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from typing import Final
 
-from ringrift.tui import text
+from ringrift.present import text
+from ringrift.present.work import estimate_remaining_s, format_progress
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_bar
 from ringrift.tui.draw.lines import Content, Line, Span, align, bad, dim, join, strong, warn
 from ringrift.tui.state import ClusterData
-from ringrift.tui.summary import estimate_remaining_s, format_progress
 from ringrift.wire.job import COMPILING
 from ringrift.wire.views import WorkView
 

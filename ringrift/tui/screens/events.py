@@ -4,7 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.tui import queries
 from ringrift.tui.draw.lines import Line, Span, accent, dim, good, join, separate, stack
 from ringrift.tui.draw.table import Column, Table, TableState
 from ringrift.tui.page import Frame, Page, toggle_alternate

@@ -4,7 +4,8 @@ from functools import partial
 from typing import Final
 
 from ringrift.base.format import plural
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.tui import queries
 from ringrift.tui.board import SEAT_COLORS, board_size, render_legend
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import Series, draw_bar, draw_lines

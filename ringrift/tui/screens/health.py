@@ -4,7 +4,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ringrift.base.format import plural
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import Samples, draw_bar, draw_sparkline
 from ringrift.tui.draw.lines import (

@@ -4,7 +4,7 @@ from math import ceil
 from typing import Final
 
 from ringrift.base.format import plural
-from ringrift.tui import text
+from ringrift.present import text
 from ringrift.tui.draw.charts import draw_bar
 from ringrift.tui.draw.lines import (
     Content,

@@ -2,7 +2,8 @@
 
 from typing import Final, NamedTuple
 
-from ringrift.tui import text
+from ringrift.present import text
+from ringrift.present.model_index import ModelIndex, label_matches
 from ringrift.tui.draw.charts import draw_bar
 from ringrift.tui.draw.lines import (
     Line,
@@ -16,7 +17,6 @@ from ringrift.tui.draw.lines import (
     strong,
 )
 from ringrift.tui.draw.table import Column, Table
-from ringrift.tui.model_index import ModelIndex, label_matches
 from ringrift.tui.page import Frame, Page
 from ringrift.tui.panels.configs import format_rating
 from ringrift.tui.panels.curves import draw_elo_panel

@@ -4,8 +4,9 @@ from functools import partial
 from typing import Final
 
 from ringrift.base.format import plural
-from ringrift.tui import queries, text
-from ringrift.tui.certification import classify_promotion
+from ringrift.present import text
+from ringrift.present.certification import classify_promotion
+from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,

@@ -2,7 +2,9 @@
 
 from typing import Final
 
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.present.work import estimate_remaining_s
+from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import Samples, draw_area
 from ringrift.tui.draw.lines import (
@@ -35,7 +37,6 @@ from ringrift.tui.panels.circuits import (
 from ringrift.tui.panels.logs import draw_log_tail
 from ringrift.tui.panels.series import HOUR_S, choose_window
 from ringrift.tui.state import ClusterData
-from ringrift.tui.summary import estimate_remaining_s
 from ringrift.wire.details import NodeDetailView
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import NodeView, WorkView

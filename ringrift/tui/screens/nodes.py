@@ -4,7 +4,9 @@ from collections.abc import Callable
 from typing import Final
 
 from ringrift.base.format import plural
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.present.fleet import describe_cost, format_price, has_hosting, is_upgrading
+from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import LEVELS, Samples, draw_area, draw_sparkline, pick
 from ringrift.tui.draw.lines import (
@@ -23,7 +25,6 @@ from ringrift.tui.draw.lines import (
     strong,
 )
 from ringrift.tui.draw.table import Column, Table
-from ringrift.tui.fleet import describe_cost, format_price, has_hosting, is_upgrading
 from ringrift.tui.page import Frame, Page, toggle_alternate
 from ringrift.tui.panels import nodes
 from ringrift.tui.panels.logs import draw_log_tail

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.base.format import inflect, plural
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_sparkline
 from ringrift.tui.draw.lines import (

@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Content, Line, Span, align, dim, panel, stack, strong, wrap
 from ringrift.tui.draw.table import Column, Table

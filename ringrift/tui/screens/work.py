@@ -5,7 +5,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.base.format import plural
-from ringrift.tui import queries, text
+from ringrift.present import text
+from ringrift.present.work import estimate_remaining_s
+from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_sparkline
 from ringrift.tui.draw.lines import (
@@ -30,7 +32,6 @@ from ringrift.tui.page import Frame, Page
 from ringrift.tui.panels import work
 from ringrift.tui.panels.series import HOUR_S, choose_window
 from ringrift.tui.state import ClusterData
-from ringrift.tui.summary import estimate_remaining_s
 from ringrift.wire.views import WorkView
 
 HISTORY_S: Final = 6 * HOUR_S

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringrift.tui.text import player
+from ringrift.present.text import player
 from ringrift.wire.views import MatchView, ModelsView, ModelView
 from ringrift.wire.views.models import STANDARD_ERRORS_95
 

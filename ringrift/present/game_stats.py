@@ -1,11 +1,14 @@
 """Format the statistics of recent self-play games."""
 
 from collections.abc import Iterable
+from typing import Final
 
-from ringrift.cli.table import format_table
-from ringrift.tui import text
-from ringrift.tui.victories import list_victories
+from ringrift.present import text
+from ringrift.present.table import format_table
 from ringrift.wire.views import ConfigView
+from ringrift.wire.views.configs import GameStatsView
+
+VICTORY_LABELS: Final = {"lps_rounds": "last player standing", "last_survivor": "last survivor"}
 
 LEGEND = (
     "Seat wins count only games from the standard start; their number is in parentheses.\n"
@@ -32,3 +35,16 @@ def _format_row(config: ConfigView) -> tuple[str, ...]:
         text.UNKNOWN if stats.mean_moves is None else f"{stats.mean_moves:,.0f}",
         ", ".join(f"{share} {name}" for name, share in list_victories(stats)),
     )
+
+
+def list_victories(stats: GameStatsView) -> list[tuple[str, str]]:
+    """Return the label and percentage of each victory type that occurred, most frequent first."""
+    ranked = sorted(stats.victories.items(), key=lambda entry: -entry[1])
+    return [
+        (
+            VICTORY_LABELS.get(name, name),
+            f"{games / stats.games:.0%}" if 200 * games > stats.games else "<1%",
+        )
+        for name, games in ranked
+        if games
+    ]

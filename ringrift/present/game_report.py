@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from ringrift.cli.table import format_table
+from ringrift.present import text
+from ringrift.present.table import format_table
 from ringrift.registry.games import SelectedShard
-from ringrift.tui import text
 from ringrift.wire.files import ShardView
 from ringrift.wire.views import ModelView
 

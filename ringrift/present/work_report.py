@@ -4,9 +4,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from ringrift.cli.table import format_fields, format_table
-from ringrift.tui import text
-from ringrift.tui.summary import estimate_remaining_s, format_progress
+from ringrift.present import text
+from ringrift.present.table import format_fields, format_table
+from ringrift.present.work import estimate_remaining_s, format_progress
 from ringrift.wire.details import PlacementView, WorkDetailView
 from ringrift.wire.views import StatusView, WaitReasonView, WorkView
 

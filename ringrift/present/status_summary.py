@@ -5,9 +5,9 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from ringrift.base.format import plural
-from ringrift.tui import text
-from ringrift.tui.fleet import describe_cost, describe_upgrade, get_upgrade_label
-from ringrift.tui.summary import summarize_health
+from ringrift.present import text
+from ringrift.present.fleet import describe_cost, describe_upgrade, get_upgrade_label
+from ringrift.present.problems import summarize_health
 from ringrift.wire.views import NodeView, StatusView, WaitCountView
 
 CALM_MEMORY_TIERS = (None, "NORMAL", "CAUTION")

@@ -1,7 +1,7 @@
 """Describe costs and upgrade progress, for the dashboard and the CLI."""
 
 from ringrift.base.format import plural
-from ringrift.tui import text
+from ringrift.present import text
 from ringrift.wire.views import StatusView
 
 

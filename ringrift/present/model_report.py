@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
-from ringrift.cli.table import format_fields, format_table
+from ringrift.present import certification, text
+from ringrift.present.model_index import label_matches
+from ringrift.present.table import format_fields, format_table
 from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile, TrainingStage
-from ringrift.tui import certification, text
-from ringrift.tui.model_index import label_matches
 from ringrift.wire.views import ModelsView, ModelView, PanelView, RatingView, SeedView
 
 MAX_SHOWN_ANCESTORS = 8

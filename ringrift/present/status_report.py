@@ -9,18 +9,20 @@ from msgspec.structs import replace
 from rich.cells import cell_len
 
 from ringrift.base.format import plural
-from ringrift.cli.game_stats import format_game_stats
-from ringrift.cli.status_summary import (
+from ringrift.present import text
+from ringrift.present.game_stats import format_game_stats
+from ringrift.present.nodes import build_display_names
+from ringrift.present.problems import format_problem as format_full_problem
+from ringrift.present.problems import format_tier
+from ringrift.present.status_summary import (
     Topic,
     format_verdict,
     list_node_conditions,
     list_topics,
     sort_nodes,
 )
-from ringrift.cli.table import clip, format_table
-from ringrift.tui import text
-from ringrift.tui.summary import UNIT_LABELS, build_display_names, estimate_remaining_s, format_tier
-from ringrift.tui.summary import format_problem as format_full_problem
+from ringrift.present.table import clip, format_table
+from ringrift.present.work import UNIT_LABELS, estimate_remaining_s
 from ringrift.wire.fixes import format_fix
 from ringrift.wire.views import ConfigView, ProblemView, StatusView, WorkView
 

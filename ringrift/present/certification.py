@@ -3,8 +3,8 @@
 from typing import Final, Literal
 
 from ringrift.base.format import plural
-from ringrift.tui import text
-from ringrift.tui.model_index import was_champion
+from ringrift.present import text
+from ringrift.present.model_index import was_champion
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelView, PanelMemberView, PanelPhase, PanelView
 

@@ -1,23 +1,14 @@
-"""Summarize cluster status as text. The dashboard and the CLI share these functions."""
+"""Describe the health of a cluster, its problems and its circuit breakers."""
 
-from collections import Counter
-from typing import Final, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from ringrift.base.format import plural
-from ringrift.tui import text
-from ringrift.wire import job
+from ringrift.present import text
 from ringrift.wire.fixes import format_fix
 from ringrift.wire.text import printable
-from ringrift.wire.views import CircuitView, EventView, ProblemView, ProgressView, StatusView
+from ringrift.wire.views import CircuitView, ProblemView, StatusView
 
 Level = Literal["good", "warn", "bad"]
-
-UNIT_LABELS: Final = {
-    job.SAMPLES_UNIT: "samples",
-    job.EXPORT_UNIT: "samples loaded",
-    job.SHARDS_UNIT: "shards loaded",
-}
-"""Display names for progress units, whose own values cannot change."""
 
 
 class Verdict(NamedTuple):
@@ -73,50 +64,6 @@ def format_problem(problem: ProblemView) -> list[str]:
     for number, line in enumerate(format_fix(problem)):
         lines.append(f"  {'' if number else 'fix':<8}{line}")
     return [printable(line) for line in lines]
-
-
-def format_progress(progress: ProgressView) -> str:
-    """Format a job's progress, such as `212 of 256 games · 6.60/s`."""
-    unit = UNIT_LABELS.get(progress.unit, progress.unit)
-    parts = [f"{progress.done:,} of {progress.total:,} {unit}"]
-    if progress.rate:
-        parts.append(text.rate(progress.rate))
-    if kernels := progress.figures.get("kernels"):
-        parts.append(plural(int(kernels), "kernel"))
-    if (score := progress.figures.get("score")) is not None:
-        parts.append(f"score {text.percent(100 * score)}")
-    elif decisions := progress.figures.get("decisions"):
-        parts.append(f"{decisions:,.0f} decisions")
-    policy, value = progress.figures.get("policy_loss"), progress.figures.get("value_loss")
-    if policy is not None and value is not None:
-        parts.append(f"loss {text.losses(policy, value)}")
-    return " · ".join(parts)
-
-
-def estimate_remaining_s(progress: ProgressView | None) -> float | None:
-    """Estimate the seconds until a job's current phase ends, or return None if unknown."""
-    if progress is None or not progress.rate:
-        return None
-    return max(0, progress.total - progress.done) / progress.rate
-
-
-def build_display_names(status: StatusView) -> dict[str, str]:
-    """Map member IDs to names. Members that share a name also get the end of their ID."""
-    given = {node.id: node.name for node in status.nodes}
-    given |= {member.id: member.name for member in status.members}
-    uses = Counter(given.values())
-    names = {
-        member: name if uses[name] == 1 else f"{name}-{member.rpartition('-')[2]}"
-        for member, name in given.items()
-    }
-    uses = Counter(names.values())
-    return {member: name if uses[name] == 1 else member for member, name in names.items()}
-
-
-def event_matches(event: EventView, words: str) -> bool:
-    """Return whether every word occurs in the event, ignoring case."""
-    searched = " ".join((event.name, event.config or "", event.node or "", event.text)).lower()
-    return all(word in searched for word in words.lower().split())
 
 
 def format_tier(circuit: CircuitView) -> str:

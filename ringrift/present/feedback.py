@@ -1,0 +1,63 @@
+"""Describe a feedback loop's signal and effect."""
+
+from typing import Final
+
+from ringrift.base.format import plural
+from ringrift.wire.views import FeedbackView
+
+_ADJUSTMENT_LABELS: Final = {"sample_reuse": "reuse", "learning_rate": "LR", "batch_size": "batch"}
+_SWITCH_EFFECTS: Final = {"regression": "train from the champion", "growth": "use a larger network"}
+"""The effects of the loops whose factor is a switch, where 0 means that the loop acts."""
+
+
+def describe_signal(view: FeedbackView) -> str:
+    """Describe what a loop has measured."""
+    signal = view.signal
+    if signal is None:
+        return view.cause or "no data yet"
+    match view.name:
+        case "quality":
+            return (
+                f"data quality {signal:.1f} %"
+                if view.cause is None
+                else f"dropped to {signal:.1f} %"
+            )
+        case "exploration":
+            return view.cause or "no anomaly"
+        case "velocity":
+            return f"{signal:+.0f} Elo per slot-hour"
+        case "promotion":
+            return (
+                f"{plural(round(signal), 'rejection')} in a row"
+                if signal
+                else view.cause or "last candidate promoted"
+            )
+        case "regression":
+            even = 100 / int(view.config[-2])
+            return f"latest model scores {even - signal:.0f} %"
+        case "growth":
+            return f"{signal:.1f}× games, no promotion"
+        case _:
+            return f"{signal:.1f} {view.unit}"
+
+
+def describe_effect(view: FeedbackView) -> str:
+    """Describe what a loop changes, or would change if it were enabled."""
+    effects = ", ".join(list_effects(view))
+    if not effects:
+        return "no change"
+    return effects if view.on else f"{effects} if on"
+
+
+def list_effects(view: FeedbackView) -> list[str]:
+    """List what a loop changes. The list is empty while the loop is neutral."""
+    is_switch = view.name in _SWITCH_EFFECTS
+    effects = [_SWITCH_EFFECTS[view.name]] if is_switch and view.factor != 1 else []
+    adjustments = view.adjustments
+    if adjustments is None:  # An earlier release reports only one factor.
+        is_neutral = is_switch or view.factor == 1
+        adjustments = {} if is_neutral else {view.effect.removeprefix("self-play "): view.factor}
+    return effects + [
+        f"{_ADJUSTMENT_LABELS.get(name, name)} ×{round(factor, 2):g}"
+        for name, factor in adjustments.items()
+    ]
