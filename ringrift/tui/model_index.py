@@ -1,0 +1,3 @@
+"""Import path that the tests still use."""
+
+from ringrift.present.model_index import *  # noqa: F403

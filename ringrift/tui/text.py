@@ -1,0 +1,3 @@
+"""Import path that the tests still use."""
+
+from ringrift.present.text import *  # noqa: F403
