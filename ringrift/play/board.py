@@ -15,7 +15,11 @@ from ringrift.engine.state import Tables
 Run = tuple[str, str]  # text, SGR codes separated by ";"
 Line = list[Run]
 
-PLAIN, BOLD, DIM, UNDERLINE, REVERSE = "", "1", "2", "4", "7"
+PLAIN = ""
+BOLD = "1"
+DIM = "2"
+UNDERLINE = "4"
+REVERSE = "7"
 _MAX_NON_COLOUR_SGR = 9
 
 
@@ -127,10 +131,13 @@ def cap_height(rings: str) -> int:
     return len(rings) - len(rings.rstrip(rings[-1]))
 
 
-STACKS, MARKERS = "●○▲△", "•◦▴▵"
+STACKS = "●○▲△"
+MARKERS = "•◦▴▵"
 _SUPERSCRIPTS = str.maketrans("0123456789", "⁰¹²³⁴⁵⁶⁷⁸⁹")
 _MARGIN = 4  # columns reserved for row labels
-_SQUARE_WIDTHS, _HEX_WIDTHS = (7, 6, 5, 4), (8, 6, 4)  # per cell; hex rows shift by half a cell
+# Columns per cell, widest first. Hex rows shift by half a cell, so their widths are even.
+_SQUARE_WIDTHS = (7, 6, 5, 4)
+_HEX_WIDTHS = (8, 6, 4)
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,7 +169,8 @@ class _Canvas:
 
 
 def _format_stack(rings: str, available: int) -> str:
-    height, top = len(rings), cap_height(rings)
+    height = len(rings)
+    top = cap_height(rings)
     label = f"{STACKS[int(rings[-1]) - 1]}{height}"
     if top == height:
         return label
@@ -253,14 +261,17 @@ def draw_board(
 
     If `whole` is set, render the entire board even if it exceeds that size.
     """
-    grid, canvas = _Grid.best_fit(p.board, columns, rows), _Canvas()
+    grid = _Grid.best_fit(p.board, columns, rows)
+    canvas = _Canvas()
     _paint_cells(canvas, grid, p, marks)
     _paint_column_labels(canvas, grid)
-    side, r = p.board.side, p.board.radius
+    side = p.board.side
+    r = p.board.radius
     size = (side * grid.width + 1, (side - 1) * grid.pitch + 1)
     available, height = size if whole else (min(columns - _MARGIN, size[0]), min(rows - 1, size[1]))
     row, column = grid.locate(*p.coordinates.get(centre, (side // 2 - r, side // 2 - r)))
-    left, top = _viewport_start(column, available, size[0]), _viewport_start(row, height, size[1])
+    left = _viewport_start(column, available, size[0])
+    top = _viewport_start(row, height, size[1])
     left -= left % (grid.width // 2 if r else grid.width)
     # Column labels are pinned on square boards and scroll with their row on hex boards.
     shown = [-1 + (top if r else 0), *range(top, top + height)]
@@ -285,7 +296,8 @@ def render_scoreboard(p: Position, t: Tables, names: tuple[str, ...], columns: i
     """Render each seat's rings in hand and its progress towards both victory thresholds."""
     rows = [("", "hand", "elim", "terr")]
     for q, name in enumerate(names):
-        out, territory_text = f"{p.eliminated[q]}/{t.threshold}", f"{p.territory[q]}/{t.territory}"
+        out = f"{p.eliminated[q]}/{t.threshold}"
+        territory_text = f"{p.territory[q]}/{t.territory}"
         rows.append((name, p.hand[q], out, territory_text))
     widths = [1 + max(len(row[at]) for row in rows) for at in (1, 2, 3)]
     available = columns - 5 - sum(widths)

@@ -126,7 +126,9 @@ class View:
         if now == self._seen:
             return
         self._seen = now
-        self.picked, self.listing, self.at = [], False, 0
+        self.picked = []
+        self.listing = False
+        self.at = 0
         if self.session.waiting_for != "person":
             return
         legal = self.session.legal
@@ -170,10 +172,12 @@ class View:
 
     def _edit_input(self, name: str) -> None:
         if name == "enter":
-            line, self.input = self.input, ""
+            line = self.input
+            self.input = ""
             self._run_command(line)
         elif name == "esc":
-            self.input, self.session.asking_for_file = "", False
+            self.input = ""
+            self.session.asking_for_file = False
         elif name == "backspace":
             self.input = self.input[:-1]
         elif name == "ctrl-u":
@@ -188,9 +192,11 @@ class View:
         self.message = replies[0] if replies and not self.helping else ""
         steps = selection_steps(self.session.hinted)[len(self.picked) :] if line == "h" else ()
         if steps:
-            self.cursor, self.listing = min(steps[0]), False
+            self.cursor = min(steps[0])
+            self.listing = False
         if self.session.narrowed is not narrowed:
-            self.picked, self.at = [], 0
+            self.picked = []
+            self.at = 0
 
     def _handle_selection_key(self, name: str) -> None:
         handlers: dict[str, Callable[[], None]] = {
@@ -255,7 +261,8 @@ class View:
             return
         session.play_or_narrow(found)
         if session.narrowed:
-            self.picked, self.at = picked, 0
+            self.picked = picked
+            self.at = 0
             self._focus_nearest(selectable_cells(found, picked))
 
     def render(self, columns: int, rows: int) -> list[Line]:
@@ -393,7 +400,8 @@ class View:
 
 
 _ESCAPE_TIMEOUT_S = 0.05
-_ENTER_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[?25l", "\x1b[0m\x1b[?25h\x1b[?1049l"
+_ENTER_SCREEN = "\x1b[?1049h\x1b[?25l"
+_LEAVE_SCREEN = "\x1b[0m\x1b[?25h\x1b[?1049l"
 _KEY = re.compile(r"\x1b(?:\[[0-9;?]*[A-Za-z~]|O[A-Z])|.", re.DOTALL)
 _KEY_NAMES = {
     **{
@@ -432,7 +440,8 @@ def run_line_mode(session: Session, lines: Iterable[str], out: TextIO) -> None:
         game = session.game
         print_lines(*map(to_plain_text, render_position(game.state, game.tables, session.players)))
 
-    commands, seen = iter(lines), (0, "")
+    commands = iter(lines)
+    seen = (0, "")
     while not session.left:
         while session.waiting_for in ("forced", "computer"):
             print_lines(format_step(session.step()))
@@ -507,7 +516,8 @@ def run_full_screen(session: Session, colour: bool) -> None:
     """
     _load_move_kernels(session)
     session.is_async = True
-    view, fd = View(session), sys.stdin.fileno()
+    view = View(session)
+    fd = sys.stdin.fileno()
     with _raw_terminal(fd) as resized:
         while not session.left:
             task = view.start_thinking()

@@ -185,7 +185,8 @@ def parse_seats(
 
 def choose_baseline_move(name: str, game: Game, seed: int) -> str:
     """Return the named baseline's move. The result is deterministic for a given seed."""
-    tables, row = game.tables, game.row
+    tables = game.tables
+    row = game.row
     scratch = new_scratch(tables)
     n = legal_moves(tables, row, scratch.moves, scratch)
     moves = np.array(scratch.moves[:n])
@@ -197,7 +198,9 @@ Waiting = Literal["person", "computer", "forced", "over"]
 
 PAGE_SIZE = 20
 _MAX_INDEX_DIGITS = 6
-_HINT_SALT, _STEP_SALT = 1 << 40, 1 << 20  # hints and computer moves use separate seeds
+# Hints and computer moves use separate seeds.
+_HINT_SALT = 1 << 40
+_STEP_SALT = 1 << 20
 
 HELP = (
     "Type a move, part of a move (3,4 5,6 or place 3,4 or skip) or its number in the list.",
@@ -249,8 +252,11 @@ class Session:
         models: Mapping[str, Advisor] | None = None,
         simulations: int = 64,
     ) -> None:
-        self.start, self.seats, self.seed = start, seats, seed
-        self.models, self.simulations = dict(models or {}), simulations
+        self.start = start
+        self.seats = seats
+        self.seed = seed
+        self.models = dict(models or {})
+        self.simulations = simulations
         self.is_async = False
         self.shows_estimate = True
         self._estimate: tuple[float, ...] | None = None
@@ -335,10 +341,14 @@ class Session:
         return f"Seat {result.winner} ({self.player_label(result.winner)}) won{reason}{ranks}"
 
     def _play(self, text: str) -> None:
-        seat, turn, by = self.game.seat, self.game.turn, self.waiting_for
+        seat = self.game.seat
+        turn = self.game.turn
+        by = self.waiting_for
         self.game.play(text)
         self.played.append(PlayedMove(text, seat, turn, by))
-        self.narrowed, self.hinted, self._wants_hint = [], "", False
+        self.narrowed = []
+        self.hinted = ""
+        self._wants_hint = False
 
     def step(self) -> PlayedMove:
         """Play one forced or computer move and return it."""
@@ -352,7 +362,8 @@ class Session:
 
     def _build_question(self) -> Question:
         """Return the question for the computer's move or, on a human's turn, for a hint."""
-        player, seed = self.player(self.game.seat), self.seed * 1_000_003 + len(self.played)
+        player = self.player(self.game.seat)
+        seed = self.seed * 1_000_003 + len(self.played)
         if player != HUMAN:
             return Question(player, self.game.state, self.simulations, seed + _STEP_SALT)
         if self.models:
@@ -386,7 +397,8 @@ class Session:
             self._answered = (question, advice)
             self._estimate = advice.win_probabilities or self._estimate
             if self._wants_hint:
-                self.hinted, self._wants_hint = advice.move, False
+                self.hinted = advice.move
+                self._wants_hint = False
 
     def think(self) -> Advice:
         """Return the computer's move or hint for the current decision, computing it if needed."""
@@ -457,7 +469,9 @@ class Session:
         return [f"Simulations per move: {self.simulations}"]
 
     def _toggle_estimate(self) -> list[str]:
-        self.shows_estimate, self._estimate, self._answered = not self.shows_estimate, None, None
+        self.shows_estimate = not self.shows_estimate
+        self._estimate = None
+        self._answered = None
         return [f"Win estimate {'shown' if self.shows_estimate else 'hidden'}"]
 
     def _undo(self) -> list[str]:
@@ -472,7 +486,9 @@ class Session:
         while len(self.played) > at:
             self.played.pop()
             self.game.undo()
-        self.narrowed, self.hinted, self._wants_hint = [], "", False
+        self.narrowed = []
+        self.hinted = ""
+        self._wants_hint = False
         self._estimate = self._answered = None
         return [f"Undid {undone}"]
 
@@ -498,7 +514,9 @@ class Session:
 
     def _save(self, name: str) -> str:
         moves = list(self._replay or (played.text for played in self.played))
-        seats, seed, resigned = self.seats, self.seed, self.resigned
+        seats = self.seats
+        seed = self.seed
+        resigned = self.resigned
         found = build_record(self.start, moves, seats=seats, seed=seed, resigned=resigned)
         try:
             path = Path(name).expanduser()

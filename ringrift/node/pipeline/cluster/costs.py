@@ -82,7 +82,8 @@ def size_training_job(state: ClusterState, item: AddWork, unreachable: AbstractS
 
 def size_match(state: ClusterState, item: AddWork, unreachable: AbstractSet[str]) -> AddWork:
     """Add a match's cost to its needs. A match with a GPU model prefers a GPU node."""
-    work, config = item.payload, item.config
+    work = item.payload
+    config = item.config
     assert isinstance(work, EvaluationWork)
     candidate, opponent = (state.models.rows.get(name) for name in (work.candidate, work.opponent))
     models = [model for model in (candidate, opponent) if model is not None]
@@ -90,7 +91,8 @@ def size_match(state: ClusterState, item: AddWork, unreachable: AbstractSet[str]
     size = [0 if model is None else model.provenance.bytes for model in (candidate, opponent)]
     if not has_tracks(state) or not (prefers_gpu or max(size) >= LARGE_MODEL_BYTES):
         return item
-    parsed, totals = Config.parse(config), state.shards.selfplay_totals_for(config)
+    parsed = Config.parse(config)
+    totals = state.shards.selfplay_totals_for(config)
     decisions = totals.decisions / totals.games if totals.games else parsed.board_spec.cells
     # In each opening's games, the candidate takes every seat once and the opponent the others.
     parameters = (size[0] + (parsed.players - 1) * size[1]) / _BYTES_PER_PARAMETER

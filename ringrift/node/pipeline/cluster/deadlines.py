@@ -14,7 +14,8 @@ INTERVAL_SAMPLES: Final = 8
 DEADLINE_FACTOR: Final = 4
 MIN_DEADLINE_S: Final = 600.0
 """Lower bound on a deadline, which is otherwise four times the median of eight intervals."""
-MAX_SELFPLAY_DEADLINE_S, MAX_EVALUATION_DEADLINE_S = 6 * 3600.0, 24 * 3600.0
+MAX_SELFPLAY_DEADLINE_S = 6 * 3600.0
+MAX_EVALUATION_DEADLINE_S = 24 * 3600.0
 """Upper bounds on deadlines, so that persistent starvation never counts as normal."""
 
 

@@ -232,7 +232,8 @@ class LeaseTable:
         self._term = term
         self._leases = ClaimTimers()
         self._running = ClaimTimers()
-        self._constrained, self._waiting_for_gpu = TimeoutTracker[int](), TimeoutTracker[int]()
+        self._constrained = TimeoutTracker[int]()
+        self._waiting_for_gpu = TimeoutTracker[int]()
         self._idle_sessions = TimeoutTracker[tuple[int, int]]()
         self._stranded = TimeoutTracker[int]()
         self._lost = TimeoutTracker[str]()

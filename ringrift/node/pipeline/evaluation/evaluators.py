@@ -73,7 +73,8 @@ class Evaluators:
         CPU nodes are slow with a GPU model, so they count only if the GPU nodes do not suffice: for
         a panel if consensus is required, or else for an evaluator other than the model's trainer.
         """
-        state, pipeline = self.state, self.settings.pipeline
+        state = self.state
+        pipeline = self.settings.pipeline
         opponent = state.configs.rows[model.config].champion or HEURISTIC
         simulations = choose_match_simulations(state, model.config, pipeline)
         work = EvaluationWork(model.sha256, opponent, pipeline.evaluation_openings, simulations)

@@ -97,7 +97,8 @@ def _describe_anomaly(outcome: TrainingOutcome, generation: int, earlier: list[f
 
 
 def _sum_validation_losses(outcome: TrainingOutcome) -> float | None:
-    policy, value = outcome.holdout_policy_loss, outcome.holdout_value_loss
+    policy = outcome.holdout_policy_loss
+    value = outcome.holdout_value_loss
     return None if policy is None or value is None else policy + value
 
 

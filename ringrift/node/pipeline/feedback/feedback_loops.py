@@ -117,7 +117,8 @@ class EffectTracker:
         if self._started_ms is None:
             self._started_ms = now_ms
         new = None if now_ms - self._started_ms < STARTUP_GRACE_MS else now_ms
-        before, self._seen = self._seen, dict[tuple[str, str], tuple[FeedbackView, int | None]]()
+        before = self._seen
+        self._seen = dict[tuple[str, str], tuple[FeedbackView, int | None]]()
         for row in rows:
             last, since_ms = before.get((row.name, row.config), (row, None))
             same = _summarize_effect(last) == _summarize_effect(row)
@@ -247,7 +248,8 @@ def _seconds_since_evaluation(state: ClusterState, model: Model, now_ms: int) ->
 
 def _measure_velocity(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
     """Measure Elo gain per slot-hour, which is independent of share size and idle time."""
-    seconds, track = inputs.seconds_per_game.get(config), find_champion_track(state, config)
+    seconds = inputs.seconds_per_game.get(config)
+    track = find_champion_track(state, config)
     known_elo = (
         (model, Snapshot(model.games_seen * seconds / 3600, elo, error))
         for model in reversed(inputs.models.get(config, []))
@@ -331,14 +333,16 @@ def _find_related_promotion(
     state: ClusterState, config: str, inputs: FeedbackInputs
 ) -> tuple[Model | None, float]:
     """Return the recently promoted model that transfers best to `config`, and by what fraction."""
-    best, best_share = None, 0.0
+    best = None
+    best_share = 0.0
     for other in sorted(state.configs.rows.keys() - {config}):
         decided = _list_recently_decided_models(state, other, inputs.now_ms)
         if promoted := [model for model in decided if model.promoted]:
             lead = _compute_champion_elo_lead(state, other, config, inputs)
             share = transfer_share(Config.parse(other), Config.parse(config), lead) or 0.0
             if share > best_share:
-                best, best_share = promoted[-1], share
+                best = promoted[-1]
+                best_share = share
     return best, best_share
 
 
@@ -367,14 +371,16 @@ def _measure_regression(
     """
     champion = state.configs.rows[config].champion
     newest = next(state.models.newest_first(config), None)
-    challengers, reason = list[Model](), None
+    challengers = list[Model]()
+    reason = None
     if champion is not None and newest is not None:
         challengers, reason = check_regression(state, champion, newest.at_ms)
     drop = error = age_s = regression = None
     if challengers and champion is not None:
         histogram = challengers[0].matches[champion].histogram
         share, _, high = confidence_interval(histogram)
-        drop, error = 100 * (Score(histogram).even - share), 100 * (high - share) / NORMAL_95
+        drop = 100 * (Score(histogram).even - share)
+        error = 100 * (high - share) / NORMAL_95
         age_s = _seconds_since_evaluation(state, challengers[0], inputs.now_ms)
         if _has_learning_controls(state):
             regression = find_regression(challengers, champion)

@@ -29,7 +29,8 @@ from ringrift.train.stats.scores import NORMAL_95, Score, confidence_interval
 MIN_SCORED_GAMES: Final = 100
 """Number of games that a configuration needs before its data is scored."""
 SCORED_BATCHES: Final = 6
-MIN_BATCH_SHARDS, MAX_BATCH_SHARDS = 2, 100
+MIN_BATCH_SHARDS = 2
+MAX_BATCH_SHARDS = 100
 MAX_SCORED_SHARDS: Final = 16
 """Number of shards that are sampled from each batch, limited to avoid blocking the event loop."""
 CRITICAL_DROP: Final = 0.15
@@ -73,7 +74,8 @@ class ShardScorer:
     """Scores a configuration's shards from the metrics recorded when they were written."""
 
     def __init__(self, state: ClusterState, config: str, settings: PipelineSettings) -> None:
-        self._state, self._config = state, config
+        self._state = state
+        self._config = config
         self._simulations = scale_search_budget(settings, config).full_simulations
         self._elo_gaps: dict[str, float] = {}
 
@@ -107,7 +109,8 @@ class ShardScorer:
         outcome = None if player is None or champion is None else player.matches.get(champion)
         if outcome is None:
             return 0.0
-        even, (_, _, high) = Score(outcome.histogram).even, confidence_interval(outcome.histogram)
+        even = Score(outcome.histogram).even
+        (_, _, high) = confidence_interval(outcome.histogram)
         if high >= even:
             return 0.0
         return 400 * math.log10(high * (1 - even) / (even * (1 - high)))
@@ -123,7 +126,8 @@ def estimate_quality(
     scores = [_score_batch(scorer, batch) for batch in batches]
     if games < MIN_SCORED_GAMES or not scores or scores[0] is None:
         return None
-    newest, at_ms = scores[0], batches[0][0].at_ms
+    newest = scores[0]
+    at_ms = batches[0][0].at_ms
     known = [score for score in scores if score is not None]
     drops = [_find_critical_drop(score, known[age + 1 :]) for age, score in enumerate(known)]
     last = next(state.models.newest_first(config), None)
@@ -144,7 +148,8 @@ def _split_into_batches(state: ClusterState, config: str, samples: int) -> Itera
         size += shard.facts.full_rows
         if len(batch) >= (MIN_BATCH_SHARDS if size >= samples else MAX_BATCH_SHARDS):
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield batch
 
@@ -159,7 +164,8 @@ def _score_batch(scorer: ShardScorer, batch: Sequence[Shard]) -> _BatchScore | N
     ]
     if not scored:
         return None
-    count, total = len(scored), sum(games for _, games in scored)
+    count = len(scored)
+    total = sum(games for _, games in scored)
     mean = sum(score * games for score, games in scored) / total
     spread = sum((games / total * (score - mean)) ** 2 for score, games in scored)
     return _BatchScore(mean, math.sqrt(spread * count / (count - 1)) if count > 1 else None)

@@ -30,7 +30,8 @@ def summarize_architectures(
     """
     views: list[ArchitectureView] = []
     for config in configs:
-        sums, seen = dict[str | None, _Usage](), Counter[str]()
+        sums = dict[str | None, _Usage]()
+        seen = Counter[str]()
         for model in state.models.for_config(config):
             training = model.training
             if training is None:

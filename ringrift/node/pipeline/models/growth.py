@@ -79,10 +79,8 @@ def measure_plateau(
     ]
     if not unsuccessful or architectures_differ(later[0], champion):
         return None
-    ratio, preset = (
-        unsuccessful[0].games_seen / champion.games_seen,
-        find_preset(architecture_name(champion)),
-    )
+    ratio = unsuccessful[0].games_seen / champion.games_seen
+    preset = find_preset(architecture_name(champion))
     plateaued = ratio >= PLATEAU_GAMES_RATIO and len(unsuccessful) >= MIN_CHALLENGERS
     larger = NEXT_LARGER_PRESET.get(preset) if plateaued and preset else None
     if larger and (

@@ -33,7 +33,8 @@ def build_verdict_panel_view(verdict: Verdict | None, names: Mapping[str, str]) 
 def _describe(
     evidence: Evidence, votes: Sequence[Vote], phase: PanelPhase, names: Mapping[str, str]
 ) -> PanelView:
-    terms, approvals = evidence.terms, {vote.member: vote.approve for vote in votes}
+    terms = evidence.terms
+    approvals = {vote.member: vote.approve for vote in votes}
     opponent = terms.champion or HEURISTIC
     scores = {it.member: Score(it.histogram) for it in evidence.matches if it.opponent == opponent}
     members = tuple(

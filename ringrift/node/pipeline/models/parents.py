@@ -105,7 +105,8 @@ def can_start_training(
     Training restarts only if no member holds any of `models`, never just because the holders are
     unreachable.
     """
-    available, stored = state.available_models(unreachable), state.available_models(frozenset())
+    available = state.available_models(unreachable)
+    stored = state.available_models(frozenset())
     models = list_eligible_models(models, row)
     return any(model.sha256 in available for model in models) or not any(
         model.sha256 in stored for model in models

@@ -182,7 +182,8 @@ def _find_seeds(
             seed = seeds.get(model.parent, previous)
         seeds[model.sha256] = seed
         if model.training is not None or not has_trained_model:
-            previous, has_trained_model = seed, model.training is not None
+            previous = seed
+            has_trained_model = model.training is not None
     return seeds
 
 

@@ -87,8 +87,10 @@ class ShareAllocator:
     """A cache of the current shares, backed by running totals of recent games."""
 
     def __init__(self) -> None:
-        self._played, self._effects = RecentGames(), EffectTracker()
-        self._computed_ms, self._shares = -REFRESH_INTERVAL_MS, NO_SHARES
+        self._played = RecentGames()
+        self._effects = EffectTracker()
+        self._computed_ms = -REFRESH_INTERVAL_MS
+        self._shares = NO_SHARES
         self._rated_at = -math.inf
         self._are_architectures_due = False
 
@@ -315,7 +317,9 @@ def _estimate_seconds_per_game(state: ClusterState, configs: Iterable[str]) -> d
                 assert isinstance(work, SelfplayWork), work
                 search = work.full_simulations, work.cheap_simulations, work.full_fraction
                 if search != newest:
-                    newest, milliseconds, games = search, 0, 0
+                    newest = search
+                    milliseconds = 0
+                    games = 0
                 milliseconds += max(0, item.ended_at_ms - item.claim.at_ms)
                 games += item.outcome.games
         if games and milliseconds:
@@ -329,7 +333,8 @@ def _build_share_views(
     if not needs:
         return {}
     inputs = {Config.parse(name): need for name, need in needs.items()}
-    wanted, actual = selfplay_shares(inputs), _compute_actual_shares(needs, games, seconds)
+    wanted = selfplay_shares(inputs)
+    actual = _compute_actual_shares(needs, games, seconds)
     multipliers = {config: factors(config, need) for config, need in inputs.items()}
     total = sum(math.prod(values.values()) for values in multipliers.values())
     return {
@@ -368,7 +373,8 @@ MAX_ITEM_SHRINK = 16
 
 Startup overhead makes games in small items appear slower, which would shrink items indefinitely.
 """
-_DEFAULT_GAME_S, _SMALLEST_BOARD_CELLS = 1.0, 61
+_DEFAULT_GAME_S = 1.0
+_SMALLEST_BOARD_CELLS = 61
 """Assumed seconds per game on the smallest board, and its cell count."""
 
 

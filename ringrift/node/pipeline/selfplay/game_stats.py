@@ -18,10 +18,12 @@ from ringrift.wire.views.configs import GameStatsView
 WINDOW_GAMES = 200
 """The games from the standard start in a window. A seat's share has a standard error of 3.5%
 or less."""
-MAX_SHARDS, MAX_UPDATES = 1_000, 3
+MAX_SHARDS = 1_000
+MAX_UPDATES = 3
 """The shards to read per configuration, which take up to 5 ms, and the configurations to update in
 one call. Both are limited to avoid blocking the event loop."""
-COLLAPSE_ODDS, RECOVERY_ODDS = 9.0, 4.5
+COLLAPSE_ODDS = 9.0
+RECOVERY_ODDS = 4.5
 """A seat's odds of winning, relative to even odds, at which a collapse begins and ends.
 
 A collapse begins at 90%, 82% or 75% with 2, 3 or 4 players, and ends below 82%, 69% or 60%.
@@ -93,7 +95,8 @@ def _take_window(shards: Iterable[_ShardStats]) -> Iterator[_ShardStats]:
 
 def _slide_window(seat_wins: Iterable[Sequence[int]]) -> Iterator[tuple[int, ...]]:
     """Yield the wins in the latest full window, and then in each window that preceded it."""
-    window, total = deque[Sequence[int]](), tuple[int, ...]()
+    window = deque[Sequence[int]]()
+    total = tuple[int, ...]()
     for wins in seat_wins:
         window.append(wins)
         total = _sum_columns([total, wins])

@@ -27,7 +27,8 @@ from ringrift.node.state.work import (
 
 QUEUE_RESERVE = 100
 """Queue capacity reserved for other kinds of work."""
-STOP_AT, RESUME_AT = 500, 200
+STOP_AT = 500
+RESUME_AT = 200
 """High and low watermarks on the number of pending items."""
 
 NAME = "populator"
@@ -77,7 +78,8 @@ class SelfplayScheduler:
             or _is_needed_upgrade_pending(state, settings)
         ):
             return commands
-        blocked_slots, wanted = blocked_slots or {}, slots * settings.selfplay_pending_per_slot
+        blocked_slots = blocked_slots or {}
+        wanted = slots * settings.selfplay_pending_per_slot
         missing = _count_missing_items(state, shares.views.keys() - blocked_slots.keys(), wanted)
         if missing <= 0 or not shares.views:
             return commands

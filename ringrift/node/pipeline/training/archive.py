@@ -70,7 +70,8 @@ def select_archive_shards(
         window_start_rows: The size below which a window is filled up from the archive.
         usable: Returns whether a shard's file is available.
     """
-    totals, room = state.shards.totals_for(config), MAX_TRAINING_SHARDS - len(selfplay)
+    totals = state.shards.totals_for(config)
+    room = MAX_TRAINING_SHARDS - len(selfplay)
     if room == 0 or state.shards.selfplay_totals_for(config).games == totals.games:
         return ArchiveSelection([], Coverage(totals.games, totals.full_rows))
     untrained = _list_newest_shards(state, config, totals.games - attempted.games)

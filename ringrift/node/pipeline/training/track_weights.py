@@ -32,7 +32,8 @@ def measure_elo_gap(state: ClusterState, config: str, track: str) -> float | Non
     if not recent:
         return None
     pooled = tuple(map(sum, zip(*recent, strict=True)))
-    wins, score = sum(won * openings for won, openings in enumerate(pooled)), Score(pooled)
+    wins = sum(won * openings for won, openings in enumerate(pooled))
+    score = Score(pooled)
     odds = (wins + score.even) / (score.games - wins + 1 - score.even)  # one extra, even game
     return 400 * math.log10(odds * (1 - score.even) / score.even)
 
