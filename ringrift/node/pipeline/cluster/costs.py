@@ -21,9 +21,11 @@ from ringrift.node.state.work import EvaluationWork, Kind, Needs, TrainingWork
 from ringrift.wire.presets import PARAMETERS, TRAINING_FLOPS_FACTOR
 
 CUDA_CONTEXT_BYTES: Final = 1_000_000_000
+"""GPU memory that a process uses before it loads a model, rounded up."""
 TRAINING_WEIGHT_COPIES: Final = 6
 """Weights, their average, gradients, two Adam moments and the buffer for combining gradients."""
 MIN_MICRO_BATCH: Final = 16
+"""A job splits a batch that does not fit, so it needs memory for only this many samples."""
 ACTIVATION_BYTES_PER_CELL: Final = 1 / 90
 """Training activations per sample, cell and parameter, as estimated for `v3`."""
 _BYTES_PER_PARAMETER: Final = 4

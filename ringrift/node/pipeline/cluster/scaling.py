@@ -23,12 +23,14 @@ MAX_SCALE: Final = 64
 MAX_WINDOW_START: Final = 250_000
 """KataGo's initial window, which was tuned for dozens of GPUs."""
 SCALE_PER_SEARCH_DOUBLING: Final = 8
+"""Most extra throughput becomes more games: the search doubles once per factor of this size."""
 MIN_SPAN_S: Final = 60
 MAX_SPAN_S: Final = 600
 """The period over which throughput is measured."""
 MAX_SAMPLED_SHARDS: Final = 128
 """Shards of that period that are read. More would not change a result that is a power of two."""
 MAX_SKIPPED_IMPORTS: Final = 1_000
+"""Bounds the search for the newest self-play shard after a large import."""
 _WIDTHS: Final[dict[Preset | None, int]] = {
     "v2": 96,
     "v3": 192,
@@ -38,6 +40,7 @@ _WIDTHS: Final[dict[Preset | None, int]] = {
     "v5-heavy-large": 256,
 }
 _TUNED_WIDTH: Final = 32
+"""The channel count that the default learning rate was tuned for."""
 
 
 def _is_enabled(state: ClusterState, settings: PipelineSettings) -> bool:

@@ -53,6 +53,7 @@ FALLBACK_TIMEOUT_S: Final = 30.0
 MAX_STAGE_RESTARTS: Final = 2
 """A stage that needs more restarts lasts about as long as the members stay."""
 VOTE_TIMEOUT_S: Final = 300.0
+"""A vote needs no games, so this is long enough for a member to restart."""
 STAGE_TIMEOUT_FACTOR: Final = 2
 """A stage's timeout relative to that of an evaluation job, which may first wait for a slot."""
 AUDIT_MEMORY_MS: Final = 7 * 86_400_000

@@ -40,6 +40,7 @@ from ringrift.wire.views import ModelsView, RatingView
 
 NAME = "rating-matches"
 TARGET_DURATION_S = 60.0
+"""A rating match cannot be preempted, so it must not delay a promotion match for long."""
 MIN_OPENINGS = 4
 MAX_PAIR_OPENINGS = 200
 """Number of openings after which a pair is no longer chosen automatically."""
@@ -52,7 +53,9 @@ MAX_WAIT_MS = 5_000
 BACKOFF_MS = {"cancelled": 300_000, "failed": 3_600_000}
 """Pause in a configuration's rating matches after one of them ended without a result."""
 _REFERENCE_GAMES = 40
+"""Pairings are compared by how much a match of this length would reduce the variance."""
 _UNRATED_VARIANCE = 400.0**2
+"""Larger than the variance of any rated model, so unrated models play first."""
 
 Ratings = Mapping[str, RatingView]
 

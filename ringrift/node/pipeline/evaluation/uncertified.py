@@ -37,6 +37,7 @@ SEQUENTIAL_TIMEOUT_FACTOR: Final = 4.0
 MIN_CONCURRENT_CHUNKS: Final = 3
 """The confirmation ignores one node's games, so three nodes lose a third and two lose half."""
 CHUNK_GROWTH: Final = 0.25
+"""A chunk is at most this fraction of the match so far, which bounds the games after a decision."""
 TARGET_CHUNK_S: Final = 20.0
 """Chunks grow with a test until they take this long, because each job takes a second to start."""
 MAX_CHUNK_OPENINGS: Final = 200

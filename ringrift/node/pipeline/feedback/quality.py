@@ -30,7 +30,9 @@ MIN_SCORED_GAMES: Final = 100
 """Number of games that a configuration needs before its data is scored."""
 SCORED_BATCHES: Final = 6
 MIN_BATCH_SHARDS = 2
+"""A batch's margin of error needs at least two shard scores."""
 MAX_BATCH_SHARDS = 100
+"""Bounds the time that the controller spends on scoring."""
 MAX_SCORED_SHARDS: Final = 16
 """Number of shards that are sampled from each batch, limited to avoid blocking the event loop."""
 CRITICAL_DROP: Final = 0.15

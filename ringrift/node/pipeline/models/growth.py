@@ -27,6 +27,7 @@ NEXT_LARGER_PRESET: Final[dict[Preset, Preset]] = {
     "v2": "v3",
 }
 PLATEAU_GAMES_RATIO: Final = 4.0
+"""Strength grows with each doubling of the games, so two doublings without a gain are a plateau."""
 MIN_CHALLENGERS: Final = 10
 
 

@@ -29,6 +29,7 @@ It applies to the large boards, whose games are long and take many times as long
 FINE_TUNING_GAMES: Final = 700
 """The games after a seed's first job until regular training, whose window then holds about 600."""
 LEARNING_RATE_FACTOR: Final = 1 / 3
+"""A seed has no optimizer state, and the full rate would undo part of its training."""
 
 
 class Shortfall(NamedTuple):

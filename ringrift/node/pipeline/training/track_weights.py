@@ -10,12 +10,14 @@ from ringrift.node.state.state import ClusterState
 from ringrift.train.stats.scores import Score
 
 ELO_PER_HALVING: Final = 100.0
+"""A track's share halves for each gap of this size to the best track."""
 MIN_WEIGHT: Final = 0.25
 """The least training that a track gets, so that it can still catch up."""
 GRACE_MODELS: Final = 8
 """A new track trains at full intensity until it has this many models."""
 RECENT_MATCHES: Final = 3
 _MAX_MODELS: Final = 50
+"""Bounds the search for `RECENT_MATCHES`, because most candidates are never evaluated."""
 
 
 def measure_elo_gap(state: ClusterState, config: str, track: str) -> float | None:

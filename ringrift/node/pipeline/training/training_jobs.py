@@ -68,6 +68,7 @@ MIN_GPU_STEPS = 1_000
 With few new samples, a GPU has time to spare, and a model learns more from many small steps.
 """
 MAX_JOBS_PER_ROUND = 3
+"""Each job lists its whole window of shards, so more would block the event loop."""
 MAX_SHARDS_PER_ROUND = 500
 """A round ends once its jobs list this many shards. Planning takes about 15 ms per 1,000."""
 
