@@ -440,9 +440,12 @@ class GameBatch:
                 return _sample_choice(weights, exploration.temperature, game.rng)
         elif exploration.greedy and game.full and not starts_branch:
             # The value of a choice that sequential halving dropped early is unreliable.
-            weights = np.where(visits >= max(1, visits.max() // 2), decision.policy, 0.0)
-            if weights.any():
-                return int(weights.argmax())
+            # On such short arrays, `argmax` is several times as fast as `max` and `any`.
+            min_visits = max(1, int(visits[visits.argmax()]) // 2)
+            weights = decision.policy * (visits >= min_visits)
+            best = int(weights.argmax())
+            if weights[best] > 0:
+                return best
         return decision.winner
 
     def _play_opponent_moves(self, game: _Game, choices: Moves) -> bool:
