@@ -46,11 +46,14 @@ nightly: $(VENV)/.dev  ## run the slow tests, long cluster simulations and rando
 	$(BIN)/ringrift sim --seeds 200 --nodes 5 --tier driver
 	$(BIN)/ringrift sim --seeds 100 --tier pipeline
 	$(BIN)/ringrift sim --seeds 1 --nodes 50 --tier pipeline --hours 48
-	$(BIN)/python tests/engine/fresh_games.py 2000
+	$(BIN)/python -m tests.support.engine.fresh_games 2000
 	$(BIN)/python -m pytest -m slow
 
 soak: $(VENV)/.dev  ## train on a local cluster whose workers fail, lie and leave (20 to 60 minutes)
 	@$(BIN)/python -m pytest tests/soak --capture=no --tb=short $(ARGS)
+
+soak-%: $(VENV)/.dev  ## run a fault or soak script in tests/soak, as in `make soak-faults`
+	@$(BIN)/python -m tests.soak.$* $(ARGS)
 
 wheel: export XDG_CACHE_HOME = $(CURDIR)/build
 wheel: export RINGRIFT_COMPILED = $(CURDIR)/build/ringrift/numba

@@ -10,10 +10,9 @@ from collections import Counter, deque
 from functools import partial
 
 import trio
-from cluster_support import CONFIG, make_boot, match, training_outcome
 from msgspec.structs import replace
-from state_size import fake_hash, make_item, make_shard
 
+from benchmarks.state_size import fake_hash, make_item, make_shard
 from ringrift.consensus import SigningKey
 from ringrift.node.node import Node
 from ringrift.node.pipeline.evaluation.tournament import build_rating_match
@@ -37,7 +36,8 @@ from ringrift.node.state.work import (
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.work_kinds import WORK_KINDS
-from tests.node.pipeline.panel_support import PanelCluster
+from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.node.state.cluster import CONFIG, make_boot, match, training_outcome
 
 NODES = tuple(f"gpu-worker-{number:02}-{number:06x}" for number in range(50))
 SLOTS = 256

@@ -1,6 +1,6 @@
 """Measure a real leader and a real worker on the state of a month-old fleet (Linux only).
 
-    PYTHONPATH=.:tests python benchmarks/aged_fleet_load.py [--seconds 60] [--rate 20] [--trace]
+    python -m benchmarks.aged_fleet_load [--seconds 60] [--rate 20] [--trace]
 
 Both nodes are processes that run no jobs. The other 50 nodes exist only in the state: the leader's
 process proposes their results, and both processes treat them as alive. The first phase has no
@@ -28,9 +28,9 @@ from typing import Any
 import httpx
 import psutil
 import trio
-from aged_fleet import NODES, FleetTraffic, add_fleet
-from voter_cluster import LagMonitor
 
+from benchmarks.aged_fleet import NODES, FleetTraffic, add_fleet
+from benchmarks.voter_cluster import LagMonitor
 from ringrift.node.__main__ import main as run_node
 from ringrift.node.lifecycle import recovery
 from ringrift.node.lifecycle.sentinel import build_node_environment
@@ -41,8 +41,8 @@ from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import MAX_STATE_BYTES
 from ringrift.wire.actions import CreateToken
-from tests.node.process_cluster import ringrift
-from tests.node.process_support import NodeProcess
+from tests.support.node.process import NodeProcess
+from tests.support.node.process_cluster import ringrift
 
 MAX_WORKER_MS_PER_RESULT = 10.0
 MAX_BLOCKED_MS = 50.0
@@ -176,7 +176,15 @@ class MeasuredNode:
 @contextmanager
 def start_measured(site: NodeProcess, rate: float, is_traced: bool) -> Iterator[MeasuredNode]:
     arguments = site.command("")[3:]
-    command = [sys.executable, __file__, "--host", "--rate", str(rate), *arguments]
+    command = [
+        sys.executable,
+        "-m",
+        "benchmarks.aged_fleet_load",
+        "--host",
+        "--rate",
+        str(rate),
+        *arguments,
+    ]
     errors = site.data.parent / "stderr"
     with (
         errors.open("w") as stderr,

@@ -1,7 +1,7 @@
 """Compare the single-core cost of self-play and training between this checkout and another.
 
     git worktree add ../baseline REVISION
-    python benchmarks/compare_versions.py ../baseline [CONFIG ...] [--model FILE] [--jobs training]
+    python -m benchmarks.compare_versions ../baseline [CONFIG ...] [--model FILE] [--jobs training]
 
 The checkouts alternately run the same job. The model is a `hex8_2p` file, which is transferred to
 each configuration. Without one, self-play uses an untrained `tiny` and training an untrained
@@ -29,7 +29,8 @@ from typing import Any, NamedTuple
 
 import psutil
 
-ROOT = Path(__file__).parents[1]
+from tests.support.paths import ROOT
+
 BATCH_SIZE = 128
 Message = dict[str, Any]
 

@@ -1,6 +1,6 @@
 """Measure the dashboard in a pseudo-terminal against a synthetic cluster.
 
-    python benchmarks/dashboard_speed.py [--nodes 200] [--items 5000] [--size 200x60]
+    python -m benchmarks.dashboard_speed [--nodes 200] [--items 5000] [--size 200x60]
 
 It reports the time from process start to the first cluster data, the time from a key press to the
 end of the resulting output, and the CPU use while idle. The peer is a minimal Textual application
@@ -30,11 +30,11 @@ from urllib.parse import parse_qs, urlsplit
 
 import msgspec
 import psutil
-from synthetic_cluster import SyntheticCluster
 
 from ringrift.wire.details import WorkListView
 from ringrift.wire.games import GamesView
 from ringrift.wire.views import EventsView
+from tests.support.tui.synthetic_cluster import SyntheticCluster
 
 QUIET_S = 0.06
 """The pause between key presses."""

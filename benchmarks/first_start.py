@@ -1,7 +1,7 @@
 """Measure how long a new node with an empty kernel cache takes to its first games and champion.
 
     git worktree add ../baseline REVISION
-    python benchmarks/first_start.py . ../baseline
+    python -m benchmarks.first_start . ../baseline
 
 Each checkout runs `ringrift up --profile laptop` in turn, on loopback and in a temporary directory.
 The wall time is meaningful only on an idle machine. The CPU time covers the node and its jobs.

@@ -1,6 +1,6 @@
 """Measure inference, self-play and training throughput on a GPU, or on the CPU if there is none.
 
-    python benchmarks/gpu.py [--config hex8_2p] [--preset v3] [--device cuda] [--quick]
+    python -m benchmarks.gpu [--config hex8_2p] [--preset v3] [--device cuda] [--quick]
 
 Prints three Markdown tables. The baseline in each is the raw forward pass, at its best batch size,
 on data that is already on the device.

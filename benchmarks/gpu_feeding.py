@@ -1,6 +1,6 @@
 """Measure whether the CPU side can keep a GPU busy. No GPU is needed.
 
-    python benchmarks/gpu_feeding.py [--config hex8_2p] [--peer OLD_CHECKOUT/.venv/bin/python]
+    python -m benchmarks.gpu_feeding [--config hex8_2p] [--peer OLD_CHECKOUT/.venv/bin/python]
 
 Prints three Markdown tables. Rates are per CPU second, so they describe one core.
 

@@ -1,6 +1,6 @@
 """Measure the time and memory that `ringrift import` needs for archives of the old service.
 
-    python benchmarks/import_speed.py [--games 10000 100000] [--format sqlite] [--directory DIR]
+    python -m benchmarks.import_speed [--games 10000 100000] [--format sqlite] [--directory DIR]
 
 For each size, writes random hex8_2p games in the old format (about 115 KB each) and imports them
 into a new node that runs no jobs. Files in --directory are kept and reused. Memory is the peak sum
@@ -24,9 +24,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 import psutil
-from legacy_games import play_games, write_database, write_jsonl
 
 from ringrift.client import Client, ClientError
+from tests.support.train.legacy_games import play_games, write_database, write_jsonl
 
 PROFILE = """
 [peers]

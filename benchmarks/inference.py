@@ -1,6 +1,6 @@
 """Measure single-core inference throughput for each network preset.
 
-    python benchmarks/inference.py [CONFIG ...] [--presets NAME ...]
+    python -m benchmarks.inference [CONFIG ...] [--presets NAME ...]
 
 Runs untrained networks on batches of 64 positions from random games. "PyTorch" is the speedup over
 plain PyTorch. "ONNX" is the speedup over ONNX Runtime on one thread, which needs `pip install onnx
@@ -19,10 +19,10 @@ from collections.abc import Callable
 from functools import partial
 
 import numpy as np
-import onnx_peer
 import torch
 from torch.utils.flop_counter import FlopCounterMode
 
+from benchmarks import onnx_peer
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.jit import kernel
 from ringrift.engine.kernels.encoding import write_batch

@@ -1,6 +1,6 @@
 """Measure the CPU cost of streaming the Raft log to many observers.
 
-    python benchmarks/log_streaming.py [--observers 50] [--rate 50] [--seconds 20] [--tls]
+    python -m benchmarks.log_streaming [--observers 50] [--rate 50] [--seconds 20] [--tls]
 
 A single voter commits `--rate` commands per second, first without observers and then with them. The
 difference in its CPU usage is reported as a fraction of one core. Observers run in a separate

@@ -1,6 +1,6 @@
 """Measure the cost of lookahead features and the peak memory of jobs on the large boards.
 
-    python benchmarks/lookahead.py [CONFIG ...] [--model FILE --source CONFIG]
+    python -m benchmarks.lookahead [CONFIG ...] [--model FILE --source CONFIG]
 
 "ratio" is the CPU time of the features divided by that of the `scout` trunk, which includes the
 stem and both heads. The positions are a random sample from `heuristic-2` games and, with --model,

@@ -1,6 +1,6 @@
 """A TCP proxy that simulates packet loss as retransmission delay.
 
-    python benchmarks/lossy_proxy.py
+    python -m benchmarks.lossy_proxy
 
 Reads `{"loss": 0.05, "links": [[listen_port, target_port], ...]}` from stdin and runs until stdin
 closes. Each segment of up to 1,448 bytes is delayed with probability `loss` by 200 ms, the minimum

@@ -1,9 +1,9 @@
 """Measure gossip detection latency and false positives in virtual time.
 
-    python benchmarks/membership.py detection       [--trials 200]
-    python benchmarks/membership.py false-positives [--hours 3000]
-    python benchmarks/membership.py starved         [--trials 40]
-    python benchmarks/membership.py all --json
+    python -m benchmarks.membership detection       [--trials 200]
+    python -m benchmarks.membership false-positives [--hours 3000]
+    python -m benchmarks.membership starved         [--trials 40]
+    python -m benchmarks.membership all --json
 
 Simulates 30 nodes, including five voters, with 5% message loss. In the "open" setup, all nodes
 accept inbound connections. In "nat", 18 do not, and each uses three relays.
@@ -25,12 +25,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 
-from fleet import Fleet
-
 from ringrift.node.membership.member_state import Peer
 from ringrift.node.membership.timing import GossipTiming, derive_gossip_timing
 from ringrift.node.raft.timing import TIMINGS, Profile
 from ringrift.node.sim.network import NetworkConditions
+from tests.support.node.membership.fleet import Fleet
 
 SIZE, VOTERS, LOSS_RATE = 30, 5, 0.05
 INBOUND = {"open": SIZE, "nat": 12}

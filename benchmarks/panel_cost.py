@@ -1,6 +1,6 @@
 """Measure the CPU time that panels add to evaluation, with four real nodes on loopback.
 
-Usage: python benchmarks/panel_cost.py CHAMPION CANDIDATE [CANDIDATE ...]
+Usage: python -m benchmarks.panel_cost CHAMPION CANDIDATE [CANDIDATE ...]
 
 The arguments are model files of one configuration. The peer is the same cluster with
 `promotion.consensus=off`. The length of a sequential test varies too much to compare a few totals,
@@ -8,7 +8,6 @@ so this reports the CPU time per game; `panel_statistics.py` compares the number
 """
 
 import argparse
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -19,9 +18,7 @@ from msgspec import UNSET
 from ringrift.node.lifecycle.backup import load
 from ringrift.node.state.models import Model
 from ringrift.train.base.model_export import inspect_model_file
-
-sys.path.insert(0, str(Path(__file__).parents[1]))
-from tests.node.process_cluster import Cluster, cluster, ringrift
+from tests.support.node.process_cluster import Cluster, cluster, ringrift
 
 IDLE_S = 30
 PROFILE = """

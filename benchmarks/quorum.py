@@ -1,12 +1,12 @@
 """Measure Raft throughput and failover with voter processes, loopback mutual TLS and real disks.
 
-    python benchmarks/quorum.py write    [--voters 3] [--seconds 10]
-    python benchmarks/quorum.py claims   [--voters 3] [--seconds 10]
-    python benchmarks/quorum.py kill     [--voters 5] [--times 50]
-    python benchmarks/quorum.py transfer [--voters 5] [--times 50]
-    python benchmarks/quorum.py stall    [--voters 5] [--times 3]
-    python benchmarks/quorum.py soak     [--voters 5] [--minutes 30] [--timing lan]
-    python benchmarks/quorum.py snapshot [--voters 3] [--rate 200]
+    python -m benchmarks.quorum write    [--voters 3] [--seconds 10]
+    python -m benchmarks.quorum claims   [--voters 3] [--seconds 10]
+    python -m benchmarks.quorum kill     [--voters 5] [--times 50]
+    python -m benchmarks.quorum transfer [--voters 5] [--times 50]
+    python -m benchmarks.quorum stall    [--voters 5] [--times 3]
+    python -m benchmarks.quorum soak     [--voters 5] [--minutes 30] [--timing lan]
+    python -m benchmarks.quorum snapshot [--voters 3] [--rate 200]
 
 - write: latency of sequential durable writes, and throughput with 256 in flight.
 - claims: throughput of sequential, concurrent and batched claims from a queue of 256 items, which
@@ -42,9 +42,10 @@ from pathlib import Path
 
 import msgspec
 import trio
-from state_size import build_full_state
-from stress import PauseInjector, saturate_cpus
-from voter_cluster import (
+
+from benchmarks.state_size import build_full_state
+from benchmarks.stress import PauseInjector, saturate_cpus
+from benchmarks.voter_cluster import (
     CLUSTER_ID,
     Cluster,
     Process,
@@ -55,7 +56,6 @@ from voter_cluster import (
     start_cluster,
     voter_names,
 )
-
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.replica import NotLeaderError
 from ringrift.node.raft.storage import SnapshotWriter, bootstrap_storage

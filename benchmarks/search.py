@@ -1,6 +1,6 @@
 """Measure search overhead per simulation and inference throughput during self-play.
 
-    python benchmarks/search.py [CONFIG ...]
+    python -m benchmarks.search [CONFIG ...]
 
 Run it on an idle core. The default is all 12 configurations. Columns:
 

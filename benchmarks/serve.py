@@ -1,6 +1,6 @@
 """Compare a served move with the bare search, and promote a model under load.
 
-    python benchmarks/serve.py [--preset scout] [--positions 200] [--clients 50]
+    python -m benchmarks.serve [--preset scout] [--positions 200] [--clients 50]
 
 It starts a node that runs no jobs, imports two untrained hex8_2p models and runs `ringrift serve`
 on one core. It needs Linux and takes about a minute. Exits 1 if a target is missed.

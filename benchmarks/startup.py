@@ -1,6 +1,6 @@
 """Measure CLI startup time and the import times of its dependencies.
 
-    python benchmarks/startup.py
+    python -m benchmarks.startup
 
 Prints the median and maximum over fresh processes. The target for `ringrift --help` is 0.25 s.
 """

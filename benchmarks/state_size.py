@@ -1,6 +1,6 @@
 """Measure the size of a full replicated state and the time to snapshot and restore it.
 
-    python benchmarks/state_size.py [--scale 1.0]
+    python -m benchmarks.state_size [--scale 1.0]
 
 Fills every table to its row limit (times `--scale`) with realistic rows, then saves and loads a
 snapshot chunk by chunk, as a voter does. Timings use CPU time to reduce noise from other processes.

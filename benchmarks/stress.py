@@ -12,8 +12,8 @@ from contextlib import contextmanager
 
 import msgspec
 import trio
-from voter_cluster import Cluster
 
+from benchmarks.voter_cluster import Cluster
 from ringrift.wire.job import SelfplayJob
 
 

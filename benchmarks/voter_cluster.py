@@ -51,7 +51,6 @@ CLUSTER_ID = "7" * 32
 PORT = 18_775
 PROXY_PORT = 18_800
 CLIENT_NAME = "load"
-PROXY_SCRIPT = Path(__file__).with_name("lossy_proxy.py")
 
 
 def voter_names(count: int) -> tuple[str, ...]:
@@ -285,9 +284,11 @@ def voter_port(name: str) -> int:
 class Process:
     """A subprocess controlled through stdin and stdout."""
 
-    def __init__(self, *arguments: str, file: Path = Path(__file__)) -> None:
+    def __init__(self, *arguments: str, module: str = "benchmarks.voter_cluster") -> None:
         self._child = subprocess.Popen(
-            [sys.executable, str(file), *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            [sys.executable, "-m", module, *arguments],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
         )
         self.pid = self._child.pid
 
@@ -398,7 +399,7 @@ async def run_cluster(cluster: Cluster) -> AsyncIterator[Cluster]:
     proxy: Process | None = None
     try:
         if cluster.loss is not None:
-            proxy = Process(file=PROXY_SCRIPT)
+            proxy = Process(module="benchmarks.lossy_proxy")
             proxy.send(cluster.build_proxy_config())
             assert await proxy.read_line() == "ready\n"
         for name in cluster.names:

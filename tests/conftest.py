@@ -15,17 +15,15 @@ from pathlib import Path
 
 import hypothesis
 import pytest
-from power_loss import PowerLoss, track_power_loss
-from replacing import ConstantPatcher, ObjectPatcher
 
 from ringrift.node.runtime.limits import detect_usable_cores
+from tests.support.power_loss import PowerLoss, track_power_loss
+from tests.support.replacing import ConstantPatcher, ObjectPatcher
 
 hypothesis.settings.register_profile("suite", deadline=None, derandomize=True)
 hypothesis.settings.load_profile("suite")
 
-DIRECTORIES_WITHOUT_KERNELS = frozenset(
-    {"base", "client", "connection", "learn", "node", "simulation", "tui"}
-)
+DIRECTORIES_WITHOUT_KERNELS = frozenset({"base", "client", "connection", "learn", "node", "tui"})
 
 # Shells ignore SIGINT in background jobs, and test subprocesses would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

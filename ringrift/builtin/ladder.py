@@ -35,5 +35,5 @@ class CalibrationMatch(msgspec.Struct, frozen=True):
 
 
 def read_calibration(path: Path = CALIBRATION_PATH) -> list[CalibrationMatch]:
-    """Read a file of calibration matches, which `benchmarks/calibrate_anchors.py` writes."""
+    """Read the calibration matches that `benchmarks/experiments/calibrate_anchors.py` writes."""
     return json_decoder(CalibrationMatch).decode_lines(path.read_bytes())

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.capacity.pool_file import PoolError, load_pool
+from tests.support.paths import ROOT
 
 TOP = 'name = "gpu"\ntarget = 2\n'
 SLURM = '[slurm]\ndirectory = "jobs"\n'
@@ -55,6 +56,6 @@ def test_invalid_pool_names_the_field(tmp_path: Path, text: str, expected: str) 
 
 @pytest.mark.parametrize("guide", ["slurm", "rented-gpus"])
 def test_pool_file_in_the_guide_is_valid(tmp_path: Path, guide: str) -> None:
-    text = (Path(__file__).parents[2] / "docs" / "guides" / f"{guide}.md").read_text()
+    text = (ROOT / "docs/guides" / f"{guide}.md").read_text()
     (tmp_path / "pool.toml").write_text(re.findall(r"```toml\n(.*?)```", text, re.DOTALL)[0])
     assert load_pool(tmp_path / "pool.toml").target

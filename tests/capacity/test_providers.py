@@ -1,6 +1,5 @@
 """Provider lists and their comparison with the members. No test contacts a real provider."""
 
-import dashboard
 import httpx
 import pytest
 from msgspec.structs import replace
@@ -14,6 +13,7 @@ from ringrift.capacity.providers import (
     ProviderInstance,
     find_accounts,
 )
+from tests.support import dashboard
 
 KEY = "the-api-key"
 

@@ -2,11 +2,11 @@
 
 import pytest
 from msgspec.structs import replace
-from scaling_simulation import ViolationError, World, simulate
 
 from ringrift.capacity import autoscaler, policy
 from ringrift.capacity.backend import BackendError
 from ringrift.capacity.ledger import Launch
+from tests.support.scaling_simulation import ViolationError, World, simulate
 
 
 @pytest.mark.parametrize("seeds", [range(15), pytest.param(range(1000), marks=pytest.mark.slow)])

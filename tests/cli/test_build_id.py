@@ -12,9 +12,9 @@ from packaging.version import Version
 from ringrift import __version__
 from ringrift.build import build_id, source_commit
 from ringrift.node.state.formats import NEWEST
-from tests.cli.in_process import ringrift
+from tests.support.cli import ringrift
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 BUILD_INPUTS = (
     "pyproject.toml",
     "README.md",

@@ -7,8 +7,6 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from in_process import ringrift
-from registry_support import stopped_node
 
 import ringrift as package
 from ringrift.base.text import read_input_lines
@@ -19,6 +17,8 @@ from ringrift.engine.config import CONFIGS
 from ringrift.registry import ModelReferenceError, ModelRegistry, is_model_reference
 from ringrift.serve.follower import ModelFollower
 from ringrift.train.base.model_export import inspect_model_file
+from tests.support.cli import ringrift
+from tests.support.registry import stopped_node
 
 
 @pytest.fixture(autouse=True)

@@ -12,11 +12,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-import dashboard
 import msgspec
 import pytest
-from fake_node import FakeNode, fake_node
-from in_process import ringrift
 
 from ringrift.cli.commands import COMMAND_GROUPS, COMMANDS
 from ringrift.cli.join import resolve_node_name
@@ -32,6 +29,9 @@ from ringrift.wire.actions import (
     ShareSettings,
 )
 from ringrift.wire.views import EventView, SettingsView, SettingView, StatusView
+from tests.support import dashboard
+from tests.support.cli import ringrift
+from tests.support.fake_node import FakeNode, fake_node
 
 TIMEOUT_S = 240.0
 

@@ -5,7 +5,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from in_process import ringrift
+
+from tests.support.cli import ringrift
 
 COMPLETE_IN_BASH = """
 source "$1"; shift

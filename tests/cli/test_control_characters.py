@@ -11,7 +11,6 @@ from typing import get_args
 
 import msgspec
 import pytest
-from fake_node import fake_node
 
 from ringrift.cli.main import main
 from ringrift.client import AsyncClient, node_socket_path
@@ -20,6 +19,7 @@ from ringrift.tui.connection import Connection
 from ringrift.tui.run import render_text
 from ringrift.tui.screen_names import ScreenName
 from ringrift.wire.text import printable, sanitize_json
+from tests.support.fake_node import fake_node
 
 UNSAFE = "[/x]\x1b[2J\x1b]0;title\x07\x9b31m\r\u202e"
 FREE_TEXT = {"name", "text", "reason", "error", "source", "cause", "fix", "by"}

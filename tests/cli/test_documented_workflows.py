@@ -18,14 +18,14 @@ from unittest.mock import patch
 
 import psutil
 import pytest
-from in_process import ringrift as run_in_process
 
 from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
-from tests.node.process_support import FAKE, free_offset
+from tests.support.cli import ringrift as run_in_process
+from tests.support.node.process import free_offset
+from tests.support.paths import FAKE_JOB, ROOT
 
-ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 900.0  # The first run may have to compile kernels.
 
 
@@ -61,7 +61,7 @@ class Machine:
         self.home = home
         self.offset = free_offset()
         self.running: list[subprocess.Popen[bytes]] = []
-        command = ",".join((sys.executable, str(FAKE), "good", "3"))
+        command = ",".join((sys.executable, str(FAKE_JOB), "good", "3"))
         self.environment = os.environ | {
             "HOME": str(home),
             "RINGRIFT_PEERS_LISTEN": "127.0.0.1",

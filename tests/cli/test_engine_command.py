@@ -11,8 +11,9 @@ import pytest
 
 from ringrift.cli.engine import app
 from ringrift.engine.trace import load
+from tests.support.paths import ROOT
 
-DATA = Path(__file__).parent.parent / "engine" / "data"
+DATA = ROOT / "tests/engine/data"
 STATE = (
     "RR1|square8|n=2|ph=movement|p=1|hand=15,17|elim=0,0|terr=0,1|S=3,3:11;3,4:2|M=0,0:1;0,1:2"
     "|C=7,7:2|must=3,3|pend=-|rec=0|act=1|lps=1:1-:0:0|swap=0|win=-"

@@ -5,15 +5,14 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from registry_support import CHAMPION, NODE_DIRECTORY, blob_path
-
 from ringrift.registry.sources import read_stopped_node
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.wire.files import ShardQuery
-from tests.cli.in_process import ringrift as run_cli
-from tests.node.process_cluster import SETTINGS, ringrift
-from tests.node.process_support import NodeProcess
 from tests.node.test_remote_process import get_peer_url, join, run_rejected
+from tests.support.cli import ringrift as run_cli
+from tests.support.node.process import NodeProcess
+from tests.support.node.process_cluster import SETTINGS, ringrift
+from tests.support.registry import CHAMPION, NODE_DIRECTORY, blob_path
 
 IDLE_SETTINGS = SETTINGS.replace("[worker]", "[worker]\nkinds = []")
 

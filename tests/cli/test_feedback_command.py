@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from fake_node import FakeNode, fake_node
-from in_process import ringrift
 from msgspec.structs import replace
 
 from ringrift.client import node_socket_path
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.views import FeedbackView
+from tests.support.cli import ringrift
+from tests.support.fake_node import FakeNode, fake_node
 
 VELOCITY = FeedbackView(
     name="velocity", config="hex8_2p", signal=12.0, error=3.0, age_s=61.0,

@@ -10,11 +10,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from types import SimpleNamespace
 
-import dashboard
 import msgspec
 import pytest
-from fake_node import FakeNode, fake_node
-from in_process import CommandResult, ringrift
 from msgspec.structs import replace
 
 from ringrift.capacity.api_keys import KEY_VARIABLES
@@ -23,6 +20,9 @@ from ringrift.capacity.ledger_file import lock_ledger
 from ringrift.client import Client
 from ringrift.wire.fleet import FleetReport
 from ringrift.wire.views import ProblemView
+from tests.support import dashboard
+from tests.support.cli import CommandResult, ringrift
+from tests.support.fake_node import FakeNode, fake_node
 
 POOL = """
 name = "cpu"

@@ -7,11 +7,11 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from in_process import ringrift
 
 from ringrift.deploy.host import HostError, UnreachableError
 from ringrift.deploy.inventory import HostSpec
 from ringrift.deploy.ssh import SshTransport
+from tests.support.cli import ringrift
 
 FAKE_SSH = """#!/bin/sh
 printf '%s\\n' "$@" >> "$HOME/arguments"

@@ -13,10 +13,6 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from cluster_support import Ledger
-from fake_node import FakeNode, fake_node
-from in_process import ringrift
-from legacy_games import PlayedGame, play_games, write_database, write_jsonl
 from msgspec.structs import asdict, replace
 
 from ringrift.cli import import_games
@@ -35,8 +31,13 @@ from ringrift.train.data.archive.conversion import Converter
 from ringrift.train.data.shards import read_shard, write_shard
 from ringrift.wire.actions import ImportGames, ImportNetwork
 from ringrift.wire.views import ErrorView
+from tests.support.cli import ringrift
+from tests.support.fake_node import FakeNode, fake_node
+from tests.support.node.state.cluster import Ledger
+from tests.support.paths import ROOT
+from tests.support.train.legacy_games import PlayedGame, play_games, write_database, write_jsonl
 
-LEARN = Path(__file__).parents[1] / "released" / "learn"
+LEARN = ROOT / "tests/released/learn"
 SHARD = sorted((LEARN / "shards").glob("*.shard"))[0]
 (MODEL,), (OPTIMIZER,) = LEARN.glob("models/244e50a0*"), LEARN.glob("models/4484e8bd*")
 

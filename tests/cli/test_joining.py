@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from in_process import ringrift
 
 from ringrift.cli import enroll
 from ringrift.cli.join_token import TokenSource
@@ -25,6 +24,7 @@ from ringrift.node.lifecycle import intent
 from ringrift.node.net import certificates, credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.wire.join import TOKEN_VARIABLE, JoinReply, Place, Token, write_token
+from tests.support.cli import ringrift
 
 VOTER = Place("127.0.0.1", 8775)
 

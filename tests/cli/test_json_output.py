@@ -5,14 +5,14 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import dashboard
 import pytest
 from cyclopts import App
-from fake_node import FakeNode, fake_node
-from in_process import ringrift
 
 from ringrift.cli.main import build_parser
 from ringrift.client import node_socket_path
+from tests.support import dashboard
+from tests.support.cli import ringrift
+from tests.support.fake_node import FakeNode, fake_node
 
 WITHOUT_JSON = {"up", "node", "play", "completion"}
 """Commands that run until they are stopped, are interactive, or print a shell script."""

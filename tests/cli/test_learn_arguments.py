@@ -7,10 +7,11 @@ from pathlib import Path
 
 import psutil
 import pytest
-from in_process import ringrift
 
 from ringrift.cli.learn import learn
 from ringrift.learn.run import LearningRun
+from tests.support.cli import ringrift
+from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize(
@@ -52,7 +53,7 @@ def test_match_rejects_invalid_arguments_before_playing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, option: str, value: str, expected: str
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    (model,) = (Path(__file__).parents[1] / "released" / "learn").glob("models/244e50a0*")
+    (model,) = (ROOT / "tests/released/learn").glob("models/244e50a0*")
     (tmp_path / "weights.safetensors").write_bytes(model.read_bytes())
     (tmp_path / "torn").mkdir()
     (tmp_path / "torn" / "matches.jsonl").write_text('{"lone": "hex8')

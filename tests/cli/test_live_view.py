@@ -3,12 +3,12 @@
 import time
 from collections.abc import Iterator
 
-import dashboard
 import msgspec
 import pytest
 
 from ringrift.cli.up import LiveView, format_status_line
 from ringrift.wire.views import ModelsView, VerdictView
+from tests.support import dashboard
 
 change = msgspec.structs.replace
 EARLIER = change(dashboard.MODELS, models=dashboard.MODELS.models[:4])

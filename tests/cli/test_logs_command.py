@@ -15,7 +15,7 @@ from ringrift.client import NotRunningError, RefusedError
 from ringrift.node.runtime.log_records import encode_record
 from ringrift.node.runtime.reporting import logging_to
 from ringrift.wire.logs import LogsView
-from tests.cli.in_process import ringrift
+from tests.support.cli import ringrift
 
 # httpcore leaves the socket of a failed connect to the garbage collector.
 pytestmark = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from ringrift.consensus import Certificate, propose_promotion, vote_on_promotion
 from ringrift.train.base.model_export import ExportMetadata, add_export_metadata
 from ringrift.wire.views import MemberView
-from tests.cli.in_process import ringrift
-from tests.node.hashgraph.panel_trials import KEYS, Trial, make_terms
+from tests.support.cli import ringrift
+from tests.support.node.hashgraph.panel_trials import KEYS, Trial, make_terms
 
 
 def build_weights(name: str) -> bytes:

@@ -17,8 +17,9 @@ from ringrift.node.net.endorsements import sign_endorsement
 from ringrift.wire.join import Place, Token, write_token
 from ringrift.wire.panels import MatchTotals
 from ringrift.wire.votes import sign_vote
-from tests.cli.in_process import ringrift
 from tests.cli.test_model_verify import CERTIFICATE, EVIDENCE, KEYS, TERMS, export, list_members
+from tests.support import paths
+from tests.support.cli import ringrift
 
 # The signer has expired by the time that any of these tests can run.
 CREATED = dt.datetime(2026, 1, 2, tzinfo=dt.UTC)
@@ -270,6 +271,6 @@ def test_arbitrary_signed_evidence_raises_only_certificate_errors() -> None:
 
 
 def test_votes_of_released_certificates_stay_valid() -> None:
-    path = Path(__file__).parents[1] / "released" / "certificate-85ae028.json"
+    path = paths.ROOT / "tests/released/certificate-85ae028.json"
     certificate = msgspec.json.decode(path.read_bytes(), type=Certificate)
     assert verify_promotion(certificate).guarantee == "signatures"

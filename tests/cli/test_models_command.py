@@ -9,9 +9,6 @@ from pathlib import Path
 import numpy as np
 import pytest
 from cyclopts import App
-from in_process import CommandResult, ringrift
-from registry_support import CHAMPION, GAMES, LATEST, blob_path, serving_node, stopped_node
-from replacing import ObjectPatcher
 
 from ringrift.cli.export_file import create_output_file
 from ringrift.cli.main import build_parser
@@ -19,7 +16,10 @@ from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.base.process import limit_cpu_usage
 from ringrift.train.data.shards import read_shard
 from ringrift.train.training.validation import load_validated_model
-from tests.node.process_support import free_offset
+from tests.support.cli import CommandResult, ringrift
+from tests.support.node.process import free_offset
+from tests.support.registry import CHAMPION, GAMES, LATEST, blob_path, serving_node, stopped_node
+from tests.support.replacing import ObjectPatcher
 
 
 @pytest.fixture

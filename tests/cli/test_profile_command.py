@@ -4,9 +4,9 @@ import json
 from pathlib import Path
 
 import pytest
-from in_process import ringrift
 
 from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
+from tests.support.cli import ringrift
 
 
 def test_builtin_profiles_are_described_and_valid() -> None:

@@ -4,12 +4,12 @@ import io
 from contextlib import nullcontext
 from unittest.mock import Mock
 
-import dashboard
 import pytest
 
 from ringrift.cli import nodes, operator, submit
 from ringrift.wire.actions import ActionReply
 from ringrift.wire.impact import ActionWarning
+from tests.support import dashboard
 
 
 class Terminal(io.StringIO):

@@ -6,10 +6,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import dashboard
 import pytest
-from dashboard import change
-from in_process import ringrift
 
 from ringrift import client as client_module
 from ringrift.cli import enroll
@@ -21,6 +18,9 @@ from ringrift.node.lifecycle import known_nodes
 from ringrift.node.net import certificates, credentials
 from ringrift.wire.actions import ActionReply
 from ringrift.wire.join import JoinReply, Place, Token, write_token
+from tests.support import dashboard
+from tests.support.cli import ringrift
+from tests.support.dashboard import change
 
 A, B, C, TUNNEL = (f"https://127.0.0.1:{port}" for port in (1, 2, 3, 4))
 

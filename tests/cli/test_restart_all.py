@@ -4,7 +4,6 @@ import itertools
 import json
 from contextlib import nullcontext
 
-import dashboard
 import pytest
 from msgspec.structs import replace
 
@@ -13,6 +12,7 @@ from ringrift.cli.rolling_restart import RollingRestart, RollingRestartError, ch
 from ringrift.client import NotRunningError
 from ringrift.wire.actions import TransferLeadership
 from ringrift.wire.rolling import check_restart
+from tests.support import dashboard
 
 RESTART_S, CATCH_UP_S = 3.0, 2.0
 

@@ -11,8 +11,6 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from cluster_support import CONFIG, Ledger, make_boot, sha
-from in_process import ringrift
 from msgspec.structs import replace
 
 from ringrift.node.data.backup.snapshots import count_games
@@ -23,7 +21,9 @@ from ringrift.node.net import certificates
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
-from tests.node.backup_site import Site, cli, damage
+from tests.support.cli import ringrift
+from tests.support.node.data.backup_site import Site, cli, damage
+from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha
 
 NEW = NodePaths(Path("new"))
 TARGET = ("--data", "new", "--confirm", "abababab")

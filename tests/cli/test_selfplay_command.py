@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replacing import ObjectPatcher
 
 from ringrift.cli.selfplay import ProgressDisplay, selfplay
 from ringrift.engine.config import Config
@@ -20,6 +19,7 @@ from ringrift.train.data.shards import read_shard
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.job import Progress, SelfplayJob
+from tests.support.replacing import ObjectPatcher
 
 CARRY = "unfinished-hex8_2p.carry"
 SMALL = {"simulations": 4, "parallel": 3, "seed": 1}

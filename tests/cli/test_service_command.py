@@ -8,14 +8,14 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
-from in_process import CommandResult, ringrift
 
 from ringrift.cli import service as service_command
 from ringrift.deploy import service
 from ringrift.deploy.service_launchd import Launchd
 from ringrift.deploy.service_spec import ServiceSpec
 from ringrift.deploy.service_unit import read_data_directory
-from tests.service_support import FakeSystemd
+from tests.support.cli import CommandResult, ringrift
+from tests.support.systemd import FakeSystemd
 
 AWKWARD = "a b\"c'd%h$HOME\\e\nUser=x"
 

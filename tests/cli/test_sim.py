@@ -9,7 +9,6 @@ from dataclasses import replace
 
 import psutil
 import pytest
-from replacing import ObjectPatcher
 
 from ringrift.cli import sim
 from ringrift.node.raft.leader import LeaderState
@@ -20,6 +19,7 @@ from ringrift.node.sim.runner import run_seed, run_seeds
 from ringrift.node.state.commands import Promote
 from ringrift.node.state.results import Effect, Refused
 from ringrift.node.state.state import TRANSITIONS
+from tests.support.replacing import ObjectPatcher
 
 
 def assert_exit_code(*, code: int, **options: object) -> None:

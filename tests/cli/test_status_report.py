@@ -3,13 +3,13 @@
 import random
 import re
 
-import dashboard
 import pytest
-from dashboard import change
 
 from ringrift.cli.status_report import count_screen_lines, format_full_report, format_screen
 from ringrift.cli.table import format_table
 from ringrift.wire.views import FixStep, StatusView, WaitCountView, WaitReasonView
+from tests.support import dashboard
+from tests.support.dashboard import change
 
 LONG_COMMAND = "ringrift work retry 57 --url https://gpu-1:8775 --data /home/operator/" + "x" * 30
 

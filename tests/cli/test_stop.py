@@ -10,18 +10,18 @@ from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock
 
-import dashboard
 import psutil
 import pytest
-from fake_node import fake_node
-from in_process import ringrift
 
 from ringrift.cli import node_processes, stop
 from ringrift.cli.node_processes import SENTINEL_MODULE, NodeProcesses, parse_command_line
 from ringrift.cli.target import Target
 from ringrift.cli.up import sentinel_command
 from ringrift.client import node_socket_path
-from tests.node.process_support import NodeProcess
+from tests.support import dashboard
+from tests.support.cli import ringrift
+from tests.support.fake_node import fake_node
+from tests.support.node.process import NodeProcess
 
 # A failed connection to a Unix socket leaks the socket inside httpcore.
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")

@@ -11,12 +11,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from in_process import ringrift
 
 from ringrift.node.runtime.directory import NodePaths, save_profile_name
+from tests.support.cli import ringrift
 
 TIMEOUT_S = 240.0
-TESTS = Path(__file__).parents[1]
 
 UP = """
 import sys
@@ -27,10 +26,9 @@ up.sentinel_command = lambda profile, data, port_offset: [sys.executable, "-c", 
 sys.argv = ["ringrift", "up", "--data", data]
 main()
 """
-HEALTHY_SENTINEL = f"""
+HEALTHY_SENTINEL = """
 import pathlib, signal, sys, threading
-sys.path.insert(0, {str(TESTS)!r})
-from fake_node import fake_node
+from tests.support.fake_node import fake_node
 ended = threading.Event()
 signal.signal(signal.SIGTERM, lambda *_: ended.set())
 with fake_node(pathlib.Path(sys.argv[1]) / "node.sock"):

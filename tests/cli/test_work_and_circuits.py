@@ -5,12 +5,8 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import dashboard
 import msgspec
 import pytest
-from dashboard import change
-from fake_node import FakeNode, fake_node
-from in_process import ringrift
 
 from ringrift.client import node_socket_path
 from ringrift.wire.details import (
@@ -21,6 +17,10 @@ from ringrift.wire.details import (
     WorkListView,
 )
 from ringrift.wire.views import AuditLineView, AuditView, WaitReasonView
+from tests.support import dashboard
+from tests.support.cli import ringrift
+from tests.support.dashboard import change
+from tests.support.fake_node import FakeNode, fake_node
 
 REASON = WaitReasonView(code="no_slot", text="no free slot", detail="all 4 slots are in use")
 PENDING = change(dashboard.WORK[2], id=900, waiting=REASON)

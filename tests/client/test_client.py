@@ -6,14 +6,11 @@ from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
 
-import dashboard
 import httpx
 import msgspec
 import pytest
-from fake_node import FakeNode, fake_node
 from hypothesis import given
 from hypothesis import strategies as st
-from replacing import ConstantPatcher
 
 from ringrift.client import (
     AddressError,
@@ -28,7 +25,10 @@ from ringrift.client import (
 from ringrift.client.transport import map_transport_error
 from ringrift.wire.actions import SetConfigMode
 from ringrift.wire.backup import BackupRequest
-from tests.node.net.peer_server import reserve_closed_port
+from tests.support import dashboard
+from tests.support.fake_node import FakeNode, fake_node
+from tests.support.node.net.peer_server import reserve_closed_port
+from tests.support.replacing import ConstantPatcher
 
 
 @pytest.fixture

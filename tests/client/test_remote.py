@@ -23,8 +23,8 @@ from ringrift.node.net import credentials as own
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state import commands as c
 from ringrift.wire.actions import SetConfigMode
-from tests.node.net.authority import NOW, Certificates
-from tests.node.net.peer_server import (
+from tests.support.node.net.authority import NOW, Certificates
+from tests.support.node.net.peer_server import (
     ClientIdentity,
     PeerServer,
     reserve_closed_port,

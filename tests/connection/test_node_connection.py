@@ -2,14 +2,14 @@
 
 from itertools import islice
 
-import dashboard
 import pytest
-from dashboard import change
 
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.connection import events, failover
 from ringrift.connection.events import follow_events
 from ringrift.connection.failover import MAX_CONNECTION_AGE_S, NodeConnection
+from tests.support import dashboard
+from tests.support.dashboard import change
 
 
 class FakeClient:

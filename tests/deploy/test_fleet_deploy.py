@@ -4,12 +4,12 @@ import itertools
 from pathlib import Path
 
 import pytest
-from fake_fleet import NEW, OLD, Interrupted, World, list_outcomes
 
 from ringrift.deploy.fleet import Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError
 from ringrift.deploy.inventory import HostSpec, Inventory
 from ringrift.deploy.provision import Deployment
+from tests.support.deploy.fake_fleet import NEW, OLD, Interrupted, World, list_outcomes
 
 
 def prepare(world: World, root_key: Path) -> tuple[Fleet, Deployment]:

@@ -4,7 +4,6 @@ import itertools
 from contextlib import nullcontext
 
 import pytest
-from fake_fleet import NEW, OLD, Interrupted, World, list_outcomes, make_release
 
 from ringrift.deploy.fleet import Fleet, FleetError, RefusedRequestError, Runtime
 from ringrift.deploy.follow import follow_branch
@@ -13,6 +12,14 @@ from ringrift.deploy.release import Release
 from ringrift.deploy.rollout import restart_fleet
 from ringrift.deploy.rollout_plan import Restart, plan_step
 from ringrift.deploy.upgrade import BadReleaseError, Upgrade, UpgradeOptions, finalize_format
+from tests.support.deploy.fake_fleet import (
+    NEW,
+    OLD,
+    Interrupted,
+    World,
+    list_outcomes,
+    make_release,
+)
 
 
 def upgrade(world: World, release: Release = NEW, raises: type | None = None, **options) -> Fleet:

@@ -4,10 +4,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from fake_fleet import make_wheel
 
 from ringrift.deploy.fleet import RefusedRequestError
 from ringrift.deploy.release import RELEASE_NAME, GitSource, load_release
+from tests.support.deploy.fake_fleet import make_wheel
 
 
 def test_renamed_wheel_is_identified_by_its_content(tmp_path: Path) -> None:

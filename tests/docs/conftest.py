@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.process_cluster import SETTINGS, ringrift
-from tests.node.process_support import NodeProcess
+from tests.support.node.process import NodeProcess
+from tests.support.node.process_cluster import SETTINGS, ringrift
 
 
 class DocumentedNode(NodeProcess):

@@ -15,12 +15,12 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from manual_support import PAGES, ROOT, find_code_blocks, format_page_id
 
 from ringrift import Config, WeightsInfo, initial_network, save_weights
 from ringrift.cli.main import build_parser
 from ringrift.engine.caches import cache_directory
 from ringrift.wire.actions import ActionRequest
+from tests.support.manual import PAGES, ROOT, find_code_blocks, format_page_id
 
 PARSER = build_parser()
 COMMAND_PREFIX = re.compile(r"[|&;(]+|\w+=.*|sudo|exec|do|then|if|until")

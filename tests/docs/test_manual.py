@@ -5,7 +5,8 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from manual_support import CODE_BLOCK, DOCS, PACKAGE, PAGES, ROOT, format_page_id, read_source
+
+from tests.support.manual import CODE_BLOCK, DOCS, PACKAGE, PAGES, ROOT, format_page_id, read_source
 
 
 def find_links(page: Path) -> list[tuple[Path, str]]:

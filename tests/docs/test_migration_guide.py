@@ -3,12 +3,12 @@
 import re
 
 import pytest
-from manual_support import PACKAGE, ROOT, read_source
 
 from ringrift.cli.main import build_parser
 from ringrift.node.api.exposure import EXPOSED_PATHS
 from ringrift.node.runtime.legacy_variables import REPLACEMENTS
 from ringrift.node.runtime.variables import PUBLIC, SETTINGS, variable_name
+from tests.support.manual import PACKAGE, ROOT, read_source
 
 GUIDE = (ROOT / "docs/guides/migration.md").read_text()
 ROWS = re.findall(r"^\| .* \| (.*) \|$", GUIDE, re.MULTILINE)

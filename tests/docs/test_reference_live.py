@@ -7,13 +7,13 @@ from typing import get_args
 import httpx
 import msgspec
 import pytest
-from manual_support import read_reference
 
 from ringrift import Remote
 from ringrift.wire.actions import CreateToken
 from ringrift.wire.join import Role
-from tests.node.process_cluster import ringrift
-from tests.node.process_support import DEADLINE_S
+from tests.support.manual import read_reference
+from tests.support.node.process import DEADLINE_S
+from tests.support.node.process_cluster import ringrift
 from tools.docgen.http_api import Listener, read_routes
 
 ROUTES = read_routes()

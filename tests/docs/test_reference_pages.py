@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 from cyclopts import App
-from manual_support import PACKAGE, read_reference, read_source
 
 import ringrift
 from ringrift.cli.main import build_parser
 from ringrift.node.net import access
 from ringrift.node.runtime.directory import NodePaths
-from tests.cli.in_process import ringrift as run_cli
+from tests.support.cli import ringrift as run_cli
+from tests.support.manual import PACKAGE, read_reference, read_source
 from tools.docgen import RENDERERS
 
 

@@ -29,9 +29,10 @@ from ringrift.engine.config import Config
 from ringrift.train.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.views import StatusView
-from tests.node.process_support import DEADLINE_S, FAKE, descendants, free_offset
+from tests.support.node.process import DEADLINE_S, descendants, free_offset
+from tests.support.paths import FAKE_JOB, ROOT
 
-TUTORIAL = Path(__file__).parents[2] / "docs/tutorial.md"
+TUTORIAL = ROOT / "docs/tutorial.md"
 INSTALL_COMMANDS = ["make .venv/.runtime", "source .venv/bin/activate"]
 STEP = re.compile(r"^\$ (.+)$|^<!-- wait: (.+) -->$", re.MULTILINE)
 POLL_INTERVAL_S = 0.25
@@ -76,7 +77,7 @@ class Shell:
             "RINGRIFT_NODE_DISK_FLOOR_BYTES": "0",
             "RINGRIFT_NODE_MEMORY_TIERS": "96,97,98,99",
             "RINGRIFT_PIPELINE_MIN_NEW_SAMPLES": "320",
-            "RINGRIFT_WORKER_COMMAND": f"{sys.executable},{FAKE},good,3",
+            "RINGRIFT_WORKER_COMMAND": f"{sys.executable},{FAKE_JOB},good,3",
         }
         self._bash = subprocess.Popen(
             ["bash", "-o", "pipefail"],

@@ -11,8 +11,9 @@ import pytest
 from ringrift.doctor import runner
 from ringrift.doctor.catalog import CHECKS
 from ringrift.node.runtime.lock import DirectoryLock
-from tests.cli.in_process import ringrift
-from tests.doctor.doctor_site import Site, open_site
+from tests.support.cli import ringrift
+from tests.support.doctor_site import Site, open_site
+from tests.support.paths import ROOT
 
 RELEASED_NAMES = {
     "torch": ("computes",),
@@ -62,7 +63,7 @@ def test_list_runs_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_guide_lists_every_check() -> None:
-    guide = (Path(__file__).parents[2] / "docs" / "guides" / "doctor.md").read_text()
+    guide = (ROOT / "docs/guides/doctor.md").read_text()
     assert [spec.id for spec in CHECKS if f"| `{spec.id}` |" not in guide] == []
 
 

@@ -20,7 +20,7 @@ from ringrift.node.net import certificates
 from ringrift.node.runtime import gpu_check, hardware
 from ringrift.node.runtime.gpu_features import GpuCheckReport
 from ringrift.wire import views
-from tests.doctor.doctor_site import (
+from tests.support.doctor_site import (
     DAY_S,
     ENGINE_REPORT,
     NAMES,

@@ -28,7 +28,7 @@ from ringrift.doctor.report import format_report
 from ringrift.doctor.runner import all_passed, run_and_repair, run_checks
 from ringrift.engine.caches import CacheError
 from ringrift.train.runner import kernel_status, precompile
-from tests.doctor.doctor_site import ENGINE_REPORT, TORCH_RESULT
+from tests.support.doctor_site import ENGINE_REPORT, TORCH_RESULT
 
 DATA = Path("/nowhere")
 

@@ -1,6 +1,6 @@
 """Select the recorded games to bundle with the test suite.
 
-    python tests/engine/make_subset.py CORPUS.jsonl.gz VECTORS.jsonl.gz
+    python -m tests.engine.make_subset CORPUS.jsonl.gz VECTORS.jsonl.gz
 
 A greedy set cover minimizes total steps while including every move kind, ending and start type per
 configuration, and every rule variant. Legal move lists and intermediate states are kept only as

@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from engine_support import DATA, subset_games
 
 from ringrift.engine.config import CONFIGS, EngineError
 from ringrift.engine.verify import Report, verify_file
+from tests.support.engine.games import DATA, subset_games
 
 
 def _ignore_progress(report: Report) -> None:

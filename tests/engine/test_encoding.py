@@ -4,12 +4,12 @@ from collections import Counter
 
 import numpy as np
 import pytest
-from engine_support import random_game
 
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import action_index, list_choices, new_scratch, write_planes
 from ringrift.engine.notation import format_state, parse_state
 from ringrift.engine.state import PHASE, PHASE_PLANES, SEAT_PLANES, Row, Tables, tables_for
+from tests.support.engine.games import random_game
 
 
 def _encode(t: Tables, s: Row) -> np.ndarray:

@@ -1,10 +1,10 @@
 """The `Game` and `Config` APIs."""
 
 import pytest
-from engine_support import subset_games
 
 from ringrift.engine.config import BOARDS, CONFIGS, Config, EngineError
 from ringrift.engine.game import Game, Result
+from tests.support.engine.games import subset_games
 
 
 def test_recorded_game_replays_to_the_recorded_result() -> None:

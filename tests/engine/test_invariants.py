@@ -4,8 +4,6 @@ from collections import Counter
 
 import numpy as np
 import pytest
-from engine_support import random_game
-from fresh_games import check_game
 
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import advance, apply_move, new_scratch, ranking
@@ -17,6 +15,8 @@ from ringrift.engine.state import (
     new_state,
     tables_for,
 )
+from tests.support.engine.fresh_games import check_game
+from tests.support.engine.games import random_game
 
 
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda c: c.name)

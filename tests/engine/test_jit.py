@@ -6,14 +6,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from engine_support import kernel_digest, random_game
-
 from ringrift.engine import baselines, heuristic, jit, kernels
 from ringrift.engine.config import CONFIGS
 from ringrift.engine.state import tables_for
+from tests.support.engine.games import kernel_digest, random_game
+from tests.support.paths import ROOT
 
 GAMES, STEPS = 40, 150
-SUPPORT = Path(__file__).parent / "engine_support.py"
+SUPPORT = ROOT / "tests/support/engine/games.py"
 
 
 def test_compiled_kernels_match_interpreted_kernels() -> None:

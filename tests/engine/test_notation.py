@@ -4,7 +4,6 @@ from collections import deque
 from itertools import islice
 
 import pytest
-from engine_support import load_vectors, random_game, subset_games
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -19,6 +18,7 @@ from ringrift.engine.notation import (
     parse_state,
 )
 from ringrift.engine.state import PHASE, new_state, tables_for
+from tests.support.engine.games import load_vectors, random_game, subset_games
 
 SMALL = [c for c in CONFIGS if c.board_spec.cells < 100]
 START = "RR1|hex8|n=2|ph=ring_placement|p=1|hand=18,18|elim=0,0|terr=0,0|S=|M=|C=|must=-|pend=-"

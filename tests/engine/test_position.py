@@ -5,7 +5,6 @@ from functools import cache
 
 import numpy as np
 import pytest
-from engine_support import get_choices, get_scratch, random_game, replay, subset_games
 
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import (
@@ -20,6 +19,7 @@ from ringrift.engine.kernels import (
 )
 from ringrift.engine.moves import RECOVER_LINE, RECOVER_STRIKE, RECOVER_WINDOW, move_kind
 from ringrift.engine.state import OPTION, PART, Row, Tables, tables_for
+from tests.support.engine.games import get_choices, get_scratch, random_game, replay, subset_games
 
 
 def enumerate_completions(t: Tables, s: Row) -> dict[tuple[int, ...], int]:

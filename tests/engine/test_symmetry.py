@@ -5,15 +5,6 @@ from collections.abc import Iterator
 
 import numpy as np
 import pytest
-from engine_support import (
-    apply_choice,
-    assert_symmetries_commute,
-    get_choices,
-    random_game,
-    replay,
-    subset_games,
-    transform_position,
-)
 
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.kernels import (
@@ -24,6 +15,15 @@ from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.moves import RECOVER_LINE, RECOVER_STRIKE, REGION, SLIDE, move_kind
 from ringrift.engine.notation import format_state
 from ringrift.engine.state import Row, Tables, tables_for
+from tests.support.engine.games import (
+    apply_choice,
+    assert_symmetries_commute,
+    get_choices,
+    random_game,
+    replay,
+    subset_games,
+    transform_position,
+)
 
 SMALL = [config for config in CONFIGS if config.board in ("square8", "hex8")]
 

@@ -4,12 +4,9 @@ import os
 import subprocess
 import sys
 from itertools import islice
-from pathlib import Path
 
 import numpy as np
 import pytest
-from engine_support import random_game
-from players_support import choices_digest, measure_win_rate, play_decisions, random_opening
 
 from ringrift.engine.baselines import find_baseline
 from ringrift.engine.config import CONFIGS, Config
@@ -47,8 +44,16 @@ from ringrift.engine.state import (
     new_state,
     tables_for,
 )
+from tests.support.engine.games import random_game
+from tests.support.engine.players import (
+    choices_digest,
+    measure_win_rate,
+    play_decisions,
+    random_opening,
+)
+from tests.support.paths import ROOT
 
-SUPPORT = Path(__file__).parent / "players_support.py"
+SUPPORT = ROOT / "tests/support/engine/players.py"
 HEX8 = tables_for(Config.parse("hex8_2p"))
 
 

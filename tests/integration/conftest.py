@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.hosts import Network
+from tests.support.integration.hosts import Network
 
 
 @pytest.fixture

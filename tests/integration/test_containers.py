@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from tests.integration.hosts import Network, wait_for
-from tests.integration.kubernetes import NAMESPACE, ApiServer, Kubelet, Pod
-from tests.integration.podman import IMAGE, Podman, start_podman
-from tests.integration.wheels import ROOT
+from tests.support.integration.hosts import Network, wait_for
+from tests.support.integration.kubernetes import NAMESPACE, ApiServer, Kubelet, Pod
+from tests.support.integration.podman import IMAGE, Podman, start_podman
+from tests.support.integration.wheels import ROOT
 
 MANIFESTS = ROOT / "deploy/kubernetes"
 CHEAP_GAMES = {

@@ -12,9 +12,9 @@ from ringrift.train.data import shards
 from ringrift.train.network.network import initial_network
 from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.job import GameStats, ShardQuality
-from tests.cluster_support import CLUSTER_ID
 from tests.integration import test_mixed_versions as mixed
 from tests.node.worker.test_job_recovery import write_test_shard
+from tests.support.node.state.cluster import CLUSTER_ID
 
 directory, old = mixed.directory, mixed.old
 FIXTURE = mixed.ROOT / f"tests/released/format-{mixed.RELEASE_FORMAT}"

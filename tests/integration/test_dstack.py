@@ -6,13 +6,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.integration.cluster import is_listening
-from tests.integration.hosts import RINGRIFT, Host, Network, wait_for
-from tests.integration.root_tree import cached_directory
+from tests.support.integration.cluster import is_listening
+from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
+from tests.support.integration.root_tree import cached_directory
+from tests.support.paths import ROOT
 
 DSTACK_VERSION = "0.22.5"
 API_TOKEN = "dstack-admin-token"
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "rented-gpus.md"
+GUIDE = ROOT / "docs/guides/rented-gpus.md"
 POST = """
 import sys, httpx
 url, token, body = sys.stdin.read().split(maxsplit=2)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.node.state.formats import NEWEST
-from tests.integration.fleet_checks import (
+from tests.support.integration.fleet_checks import (
     JOB_TIMEOUT_S,
     NAMES,
     VOTERS,
@@ -25,9 +25,9 @@ from tests.integration.fleet_checks import (
     wait_for_new_games,
     wait_until_ready,
 )
-from tests.integration.hosts import RINGRIFT, wait_for
-from tests.integration.servers import VOTER, Servers, open_servers
-from tests.integration.wheels import ROOT, build_wheel, modify_wheel
+from tests.support.integration.hosts import RINGRIFT, wait_for
+from tests.support.integration.servers import VOTER, Servers, open_servers
+from tests.support.integration.wheels import ROOT, build_wheel, modify_wheel
 
 MAX_WRITE_PAUSE_S = 2.0
 AWKWARD_TEXT = "a\\b $HOME \"q\" `id` %h 'y'"

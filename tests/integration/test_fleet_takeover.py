@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.node.state.formats import NEWEST
-from tests.integration.fleet_checks import (
+from tests.support.integration.fleet_checks import (
     NAMES,
     VOTERS,
     check_games_are_kept,
@@ -18,9 +18,9 @@ from tests.integration.fleet_checks import (
     read_pids,
     wait_for_new_games,
 )
-from tests.integration.hosts import wait_for
-from tests.integration.servers import INSTALL_ENV, SHARED, Server, Servers, open_servers
-from tests.integration.wheels import ROOT, build_wheel, modify_wheel
+from tests.support.integration.hosts import wait_for
+from tests.support.integration.servers import INSTALL_ENV, SHARED, Server, Servers, open_servers
+from tests.support.integration.wheels import ROOT, build_wheel, modify_wheel
 
 RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "93622d3", "0.1.0", 9
 ENV = {

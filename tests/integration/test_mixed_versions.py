@@ -22,9 +22,9 @@ from ringrift.wire.actions import (
     SetNodeMode,
     ShareSettings,
 )
-from tests.integration.mixed_cluster import Build, Cluster
+from tests.support.integration.mixed_cluster import Build, Cluster
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "93622d3", "0.1.0", 9
 CONFIG = "hex8_2p"
 IMPORTABLE = ROOT / "tests/released/learn"

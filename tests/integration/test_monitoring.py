@@ -17,14 +17,15 @@ import pytest
 from ringrift.node.health.alert_notifier import BATCH_WAIT_S, TAKEOVER_S
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
-from tests.deploy_support import PROMETHEUS, list_panel_queries
-from tests.integration.cluster import Cluster, data_directory, use_fake_jobs
-from tests.integration.hosts import RINGRIFT, Host, Network, wait_for
-from tests.node.net.authority import remove_server_name
+from tests.support.deploy.monitoring import PROMETHEUS, list_panel_queries
+from tests.support.integration.cluster import Cluster, data_directory, use_fake_jobs
+from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
+from tests.support.node.net.authority import remove_server_name
+from tests.support.paths import ROOT
 
 SECRET = "T0KEN-in-the-webhook-path"
 LISTEN = "127.0.0.1:9090"
-RECEIVER = Path(__file__).with_name("webhook_receiver.py")
+RECEIVER = ROOT / "tests/support/integration/webhook_receiver.py"
 PANELS_WITHOUT_DATA = {
     "GPU utilization",
     "GPU memory",

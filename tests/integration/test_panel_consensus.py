@@ -11,12 +11,13 @@ import pytest
 from ringrift.engine.caches import cache_directory
 from ringrift.node.state.models import Verdict
 from ringrift.train.base.model_export import inspect_model_file
-from tests.integration.cluster import Cluster, StandaloneNode, is_listening
-from tests.integration.hosts import RINGRIFT, Host, Network, wait_for
+from tests.support.integration.cluster import Cluster, StandaloneNode, is_listening
+from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
+from tests.support.paths import ROOT
 
 CONFIG = "hex8_2p"
-FALSIFIER = Path(__file__).with_name("falsifying_job.py")
-WEAK_MODELS = sorted((Path(__file__).parents[1] / "released/learn/models").glob("*.safetensors"))
+FALSIFIER = ROOT / "tests/support/jobs/falsifying_job.py"
+WEAK_MODELS = sorted((ROOT / "tests/released/learn/models").glob("*.safetensors"))
 VERDICT_TIMEOUT_S = 1800.0
 OUTAGE_S = 20
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cluster import (
+from tests.support.integration.cluster import (
     DROP_NEW_CONNECTIONS,
     PROXY_PASSWORD,
     Cluster,
@@ -16,7 +16,7 @@ from tests.integration.cluster import (
     has_intact_file,
     use_fake_jobs,
 )
-from tests.integration.hosts import RINGRIFT, Network, wait_for
+from tests.support.integration.hosts import RINGRIFT, Network, wait_for
 
 CONFIG = "hex8_2p"
 TRAINING_TIMEOUT_S = 1800.0

@@ -15,8 +15,8 @@ from ringrift.node.state import formats
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.fleet import Finding, FleetReport, Instance
 from tests.integration import test_mixed_versions as mixed
-from tests.integration.mixed_cluster import TIMEOUT_S, Cluster
 from tests.integration.test_mixed_versions import RELEASE_FORMAT, Operator
+from tests.support.integration.mixed_cluster import TIMEOUT_S, Cluster
 
 directory, old, new = mixed.directory, mixed.old, mixed.new
 MAX_WRITE_PAUSE_S = 2.0

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from ringrift.cli.node_processes import find_node_processes
-from tests.integration.hosts import wait_for
-from tests.integration.servers import INSTALL_ENV, SHARED, USER, Server, open_servers
-from tests.integration.wheels import ROOT, build_wheel
+from tests.support.integration.hosts import wait_for
+from tests.support.integration.servers import INSTALL_ENV, SHARED, USER, Server, open_servers
+from tests.support.integration.wheels import ROOT, build_wheel
 
 HOME = f"{SHARED}/host"
 RINGRIFT = f"{HOME}/venv/bin/ringrift"

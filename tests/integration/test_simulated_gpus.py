@@ -9,9 +9,9 @@ from ringrift.node.pipeline.selfplay.selfplay_models import has_matched_champion
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.job import Preset
 from ringrift.wire.presets import LOOKAHEAD_TRUNKS, TRUNKS, find_preset
-from tests.integration.cluster import ON_ONE_CORE, Cluster, StandaloneNode
-from tests.integration.hosts import RINGRIFT, Network, wait_for
-from tests.simulated_gpu import build_environment
+from tests.support.integration.cluster import ON_ONE_CORE, Cluster, StandaloneNode
+from tests.support.integration.hosts import RINGRIFT, Network, wait_for
+from tests.support.simulated_gpu import build_environment
 
 CONFIG = "hex8_2p"
 LEARNING_TIMEOUT_S = 3600.0

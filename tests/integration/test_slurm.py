@@ -7,8 +7,8 @@ from pathlib import Path
 
 import tomli_w
 
-from tests.integration.cluster import FAKE_JOB, Cluster
-from tests.integration.hosts import RINGRIFT, Host, Network, wait_for
+from tests.support.integration.cluster import FAKE_JOB, Cluster
+from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
 
 SLURM_CONF = """
 ClusterName=test

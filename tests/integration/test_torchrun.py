@@ -11,8 +11,8 @@ import msgspec
 from ringrift.engine.config import Config
 from ringrift.train.data.shards import write_shard
 from ringrift.wire.job import TrainingJob, Weights
-from tests.integration.hosts import Host, Network, wait_for
-from tests.train.conftest import play_record, shard_header
+from tests.support.integration.hosts import Host, Network, wait_for
+from tests.support.train.shards import play_record, shard_header
 
 
 def start_ranks(hosts: list[Host], port: int) -> None:

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from learn_support import SETTINGS, cpu_time_used, shard_added, training_finished
-from power_loss import PowerLoss
 
 from ringrift.learn.events import Event, RunCreated
 from ringrift.learn.journal import Journal, JournalError, encode_event, read_events
+from tests.support.learn import SETTINGS, cpu_time_used, shard_added, training_finished
+from tests.support.power_loss import PowerLoss
 
 EVENTS: list[Event] = [
     RunCreated(SETTINGS, "0"),

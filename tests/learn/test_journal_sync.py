@@ -1,12 +1,11 @@
 """Deriving missing journal events from cluster state."""
 
-from cluster_support import Ledger, sha, training
-from learn_support import SETTINGS
-
 from ringrift.learn.events import Event, RunCreated, TrainingFailed, TrainingStarted
 from ringrift.learn.journal_sync import find_missing_events
 from ringrift.learn.progress import replay_events
 from ringrift.node.state.commands import FailWork
+from tests.support.learn import SETTINGS
+from tests.support.node.state.cluster import Ledger, sha, training
 
 
 def test_training_failure_is_recorded_when_next_job_is_queued() -> None:

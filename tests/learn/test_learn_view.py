@@ -1,6 +1,10 @@
 """Text output of `ringrift learn`."""
 
-from learn_support import (
+from ringrift.learn import view
+from ringrift.learn.events import MatchFailed, PromotionDecided, Settings
+from ringrift.learn.view import JobActivity
+from ringrift.wire.job import Progress as Advance
+from tests.support.learn import (
     cpu_time_used,
     make_progress,
     match_played,
@@ -8,11 +12,6 @@ from learn_support import (
     shard_added,
     training_finished,
 )
-
-from ringrift.learn import view
-from ringrift.learn.events import MatchFailed, PromotionDecided, Settings
-from ringrift.learn.view import JobActivity
-from ringrift.wire.job import Progress as Advance
 
 
 def test_new_run_shows_placeholders() -> None:

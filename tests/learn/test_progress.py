@@ -2,14 +2,6 @@
 
 from hypothesis import given
 from hypothesis import strategies as st
-from learn_support import (
-    cpu_time_used,
-    make_progress,
-    match_played,
-    sha,
-    shard_added,
-    training_finished,
-)
 
 from ringrift.learn.events import (
     PromotionDecided,
@@ -17,6 +9,14 @@ from ringrift.learn.events import (
     ShardLost,
     TrainingFailed,
     TrainingStarted,
+)
+from tests.support.learn import (
+    cpu_time_used,
+    make_progress,
+    match_played,
+    sha,
+    shard_added,
+    training_finished,
 )
 
 

@@ -14,9 +14,6 @@ from typing import TypeVar
 import psutil
 import pytest
 import trio
-from cluster_support import make_boot
-from learn_support import make_run
-from single_voter import open_single_voter
 
 from ringrift.learn.events import (
     Event,
@@ -41,6 +38,9 @@ from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.commands import ImportNetwork, JoinMember
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done
+from tests.support.learn import make_run
+from tests.support.node.raft.single_voter import open_single_voter
+from tests.support.node.state.cluster import make_boot
 
 T = TypeVar("T")
 TIMEOUT_S = 240.0
@@ -247,16 +247,14 @@ def test_invalid_options_are_rejected(config: str, rate: float | None, message: 
 PARENT = """
 import sys, trio
 from pathlib import Path
-sys.path[:0] = {tests!r}
-from learn_support import make_run
+from tests.support.learn import make_run
 from ringrift.cli.learn import run_with_signals
 trio.run(run_with_signals, make_run(Path(sys.argv[1]), *sys.argv[2:]))
 """
 
 
 def start_learn_process(directory: Path, *behaviour: str) -> "subprocess.Popen[bytes]":
-    program = PARENT.format(tests=[str(folder) for folder in Path(__file__).parents[:2]])
-    return subprocess.Popen([sys.executable, "-c", program, str(directory), *behaviour])
+    return subprocess.Popen([sys.executable, "-c", PARENT, str(directory), *behaviour])
 
 
 def test_ctrl_z_suspends_job_processes(tmp_path: Path) -> None:

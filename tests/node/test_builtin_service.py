@@ -5,9 +5,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from cluster_support import CONFIG, Ledger, sha
 from msgspec.structs import replace
-from operator_support import perform
 
 from ringrift import builtin
 from ringrift.node.api.references import read_builtin_model
@@ -25,7 +23,9 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import FINE_TUNING
 from ringrift.wire.actions import AddEvaluation, SetChampion
 from ringrift.wire.presets import TRUNKS
-from tests.node.process_support import PROFILE, NodeProcess
+from tests.support.node.api.operator_actions import perform
+from tests.support.node.process import PROFILE, NodeProcess
+from tests.support.node.state.cluster import CONFIG, Ledger, sha
 
 OTHER = "square8_3p"
 SETTINGS = PipelineSettings(configs=(CONFIG, OTHER), initial_models="builtin")

@@ -11,7 +11,7 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.link import FrameReader, encode_frame
 from ringrift.wire import peer as p
-from tests.node.net.peer_server import run_peer_server
+from tests.support.node.net.peer_server import run_peer_server
 
 YEARS_MS = 2 * 365 * 86_400_000
 

@@ -5,13 +5,13 @@ import signal
 
 from ringrift.wire.actions import ChangeRole, SetNodeMode, TransferLeadership
 from ringrift.wire.views import StatusView
-from tests.node.process_cluster import (
+from tests.support.node.process import games
+from tests.support.node.process_cluster import (
     NAMES,
     cluster,
     find_leader,
     is_converged,
 )
-from tests.node.process_support import games
 
 
 def test_cluster_survives_leader_crash_drain_and_log_corruption() -> None:

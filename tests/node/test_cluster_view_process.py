@@ -14,8 +14,8 @@ from ringrift.client import Client, RefusedError, Remote
 from ringrift.wire.actions import CreateToken, SetNodeMode
 from ringrift.wire.details import AccessView
 from ringrift.wire.views import NodeView, StatusView
-from tests.node.process_cluster import SETTINGS, ringrift
-from tests.node.process_support import DEADLINE_S, NodeProcess
+from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process_cluster import SETTINGS, ringrift
 
 BEHIND_NAT = SETTINGS + "inbound = false\n"
 PROFILES = {

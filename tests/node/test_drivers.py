@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 import trio
-from cluster_support import join_command, shard
 from trio.testing import MockClock
 
 from ringrift.node.data.history import History, Recorder
@@ -30,8 +29,9 @@ from ringrift.node.state.formats import SINGLE_CIRCUIT_RESET
 from ringrift.node.state.members import Reach
 from ringrift.wire.events import AnyEvent, LoopFailed
 from ringrift.wire.views import EventView
-from tests.node.driver_support import make_membership, run_inline, run_voter
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.drivers import make_membership, run_inline, run_voter
+from tests.support.node.state.cluster import join_command, shard
+from tests.support.node.virtual_clock import VirtualClock
 
 
 async def test_registration_is_retried_when_a_relay_disappears(autojump_clock: MockClock) -> None:

@@ -15,7 +15,7 @@ import pytest
 from ringrift.client import RefusedError
 from ringrift.node.lifecycle import backup
 from ringrift.wire.actions import RestartNode, SetTiming
-from tests.node.process_support import DEADLINE_S, NodeProcess
+from tests.support.node.process import DEADLINE_S, NodeProcess
 
 RINGRIFT = str(Path(sys.executable).with_name("ringrift"))
 IDLE = "[node]\ndisk_floor_bytes = 0\n[worker]\nkinds = []\n"

@@ -5,16 +5,6 @@ import typing
 
 import msgspec
 import pytest
-from cluster_support import (
-    CONFIG,
-    Ledger,
-    apply_random_commands,
-    join_command,
-    make_boot,
-    sha,
-    shard,
-    training,
-)
 
 from ringrift.node.data.history import event_name
 from ringrift.node.state import commands as c
@@ -26,7 +16,17 @@ from ringrift.node.state.work import TransferOutcome, TransferWork
 from ringrift.wire import events as e
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.raft import Entry
-from tests.node.pipeline.panel_support import PanelCluster
+from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.node.state.cluster import (
+    CONFIG,
+    Ledger,
+    apply_random_commands,
+    join_command,
+    make_boot,
+    sha,
+    shard,
+    training,
+)
 
 LOCAL_EVENTS = {
     e.LoopFailed, e.EventLoopBlocked, e.LeaderElected, e.ProblemBegan, e.ProblemEnded,

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 import trio
-from cluster_support import CLUSTER_ID, CONFIG, sha
 from msgspec.structs import replace
 
 from ringrift.consensus import verify_promotion
@@ -35,7 +34,8 @@ from ringrift.registry.lineage import build_export_metadata
 from ringrift.tui.certification import describe_basis
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelQuery
-from tests.node.pipeline.panel_support import PanelCluster
+from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, sha
 
 NOW = dt.datetime(2026, 6, 1, tzinfo=dt.UTC)
 ROOT = certificates.create_root(NOW)

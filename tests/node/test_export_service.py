@@ -6,9 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 import trio.testing
-from cluster_support import CONFIG, Ledger, make_boot, sha, shard
 from msgspec.structs import replace
-from replacing import ConstantPatcher
 
 from ringrift.node.api.shard_listing import list_shards
 from ringrift.node.data.blobs import BlobStore
@@ -18,7 +16,9 @@ from ringrift.node.net.queries import NodeQueries
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha, shard
+from tests.support.node.virtual_clock import VirtualClock
+from tests.support.replacing import ConstantPatcher
 
 FILE = sha(1)
 

@@ -6,7 +6,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-import dashboard
 import httpx
 import msgspec
 import pytest
@@ -27,8 +26,9 @@ from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.wire import game_files
 from ringrift.wire.games import CellChange, GameStepView, GameSummaryView, GameView
-from tests.node.data.history_support import run_inline
-from tests.node.virtual_clock import VirtualClock
+from tests.support import dashboard
+from tests.support.node.data.history import run_inline
+from tests.support.node.virtual_clock import VirtualClock
 
 MODEL = "a" * 64
 PAST = 1_600_000_000.0

@@ -21,14 +21,15 @@ import pytest
 
 from ringrift.client import RefusedError
 from ringrift.wire.actions import CancelWork, CreateToken
-from tests.cli.in_process import ringrift as run_cli
-from tests.node.process_cluster import ringrift
-from tests.node.process_support import DEADLINE_S, NodeProcess
+from tests.support.cli import ringrift as run_cli
+from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process_cluster import ringrift
+from tests.support.paths import ROOT
 
 # httpcore leaves the socket of a failed connect to the garbage collector.
 pytestmark = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")
 
-LEAKY_JOB = Path(__file__).with_name("leaky_job.py")
+LEAKY_JOB = ROOT / "tests/support/jobs/leaky_job.py"
 COMMON_SETTINGS = """
 [node]
 log_level = "debug"

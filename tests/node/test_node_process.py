@@ -15,7 +15,6 @@ import httpx
 import psutil
 import pytest
 import trio
-from single_voter import open_single_voter
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.runtime.clock import SystemClock
@@ -23,13 +22,14 @@ from ringrift.node.runtime.directory import NodePaths, read_profile_name
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import RestartNode, SetNodeMode
-from tests.node.process_support import (
+from tests.support.node.process import (
     DEADLINE_S,
     NodeProcess,
     descendants,
     games,
     is_gone,
 )
+from tests.support.node.raft.single_voter import open_single_voter
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.node.process_cluster import SETTINGS, cluster, ringrift
+from tests.support.node.process_cluster import SETTINGS, cluster, ringrift
 
 FAST = SETTINGS.replace("'2']", "'1']").replace(
     "fit_first_rows = 320", "fit_first_rows = 40\nevaluation_share = 1.0"

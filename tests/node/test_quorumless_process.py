@@ -5,8 +5,8 @@ import time
 
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.wire.views import StatusView
-from tests.node.process_cluster import SETTINGS, Cluster, cluster, is_converged
-from tests.node.process_support import DEADLINE_S, NodeProcess, games, is_gone
+from tests.support.node.process import DEADLINE_S, NodeProcess, games, is_gone
+from tests.support.node.process_cluster import SETTINGS, Cluster, cluster, is_converged
 
 # Disable training, because a node cannot play offline with a model that it has not downloaded.
 SELFPLAY_ONLY = SETTINGS.replace("[worker]", "[worker]\noffline_selfplay_after_s = 1").replace(

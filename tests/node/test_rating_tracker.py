@@ -8,7 +8,6 @@ from typing import TypeVar
 
 import pytest
 import trio
-from cluster_support import CONFIG, Ledger
 from msgspec.structs import replace
 from trio.testing import MockClock
 
@@ -22,7 +21,8 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.views import ModelsView
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import CONFIG, Ledger
+from tests.support.node.virtual_clock import VirtualClock
 
 T = TypeVar("T")
 

@@ -12,9 +12,9 @@ import pytest
 from ringrift.client import Client, RefusedError, Remote
 from ringrift.wire.actions import CreateToken, RevokeMember, SetConfigMode
 from ringrift.wire.views import LoopView, StatusView
-from tests.cli.in_process import ringrift as run_cli
-from tests.node.process_cluster import SETTINGS, ringrift
-from tests.node.process_support import DEADLINE_S, NodeProcess
+from tests.support.cli import ringrift as run_cli
+from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process_cluster import SETTINGS, ringrift
 
 PRIVATE = b"-----BEGIN PRIVATE KEY-----"
 

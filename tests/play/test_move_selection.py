@@ -3,7 +3,10 @@
 import random
 
 import pytest
-from play_support import (
+
+from ringrift.play.screen import View
+from ringrift.play.session import Session, abbreviate_move, build_prompt, match_moves
+from tests.support.play import (
     BOARDS,
     advance_to_human,
     load_recorded_games,
@@ -14,9 +17,6 @@ from play_support import (
     play_by_text,
     replay_with_humans,
 )
-
-from ringrift.play.screen import View
-from ringrift.play.session import Session, abbreviate_move, build_prompt, match_moves
 
 INPUT_METHODS = (play_by_number, play_by_text, play_by_cursor)
 MAX_MOVES_TRIED = 10

@@ -15,13 +15,13 @@ from fcntl import ioctl
 from pathlib import Path
 
 import pytest
-from play_support import BOARDS, advance_to_human, new_session
 
 from ringrift.engine.verify import verify_file
 from ringrift.play.board import Position, line_width, to_ansi, to_plain_text
 from ringrift.play.screen import View, parse_keys, run_line_mode
+from tests.support.paths import ROOT
+from tests.support.play import BOARDS, advance_to_human, new_session
 
-ROOT = Path(__file__).parents[2]
 PROGRAM = (sys.executable, "-c", "from ringrift.cli.main import main; main()", "play")
 
 

@@ -5,14 +5,6 @@ import json
 from pathlib import Path
 
 import pytest
-from play_support import (
-    DATA,
-    advance_to_human,
-    load_recorded_games,
-    new_session,
-    replay_with_humans,
-    rows_equal,
-)
 
 from ringrift.cli.engine import app as engine_app
 from ringrift.cli.engine import play
@@ -20,6 +12,14 @@ from ringrift.engine.config import EngineError
 from ringrift.engine.trace import load
 from ringrift.engine.verify import verify_file
 from ringrift.play.session import Session
+from tests.support.play import (
+    DATA,
+    advance_to_human,
+    load_recorded_games,
+    new_session,
+    replay_with_humans,
+    rows_equal,
+)
 
 
 def load_session(path: Path) -> Session:

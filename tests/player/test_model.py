@@ -2,14 +2,6 @@
 
 import pytest
 import torch
-from player_support import (
-    RECOVERY,
-    build_network,
-    get_model,
-    get_start,
-    play_randomly,
-    save_model,
-)
 
 from ringrift import (
     Config,
@@ -25,6 +17,14 @@ from ringrift.engine.config import CONFIGS
 from ringrift.engine.notation import format_move
 from ringrift.player.positions import check_position
 from ringrift.train.games.player import Position, match_player
+from tests.support.player import (
+    RECOVERY,
+    build_network,
+    get_model,
+    get_start,
+    play_randomly,
+    save_model,
+)
 
 
 def build_constant_model(config: str, wins: list[float]) -> Model:

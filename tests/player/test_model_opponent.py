@@ -3,10 +3,8 @@
 import io
 import select
 import threading
-from pathlib import Path
 
 import pytest
-from player_support import save_model
 
 from ringrift import EngineError, read_shard
 from ringrift.cli.engine import play
@@ -16,8 +14,10 @@ from ringrift.play.advisors import Advice
 from ringrift.play.board import to_plain_text
 from ringrift.play.screen import View
 from ringrift.play.session import Session
+from tests.support.paths import ROOT
+from tests.support.player import save_model
 
-SHARD = Path(__file__).parents[1] / "train" / "data" / "version-2-hex8_2p.shard"
+SHARD = ROOT / "tests/train/data/version-2-hex8_2p.shard"
 
 
 class SlowAdvisor:

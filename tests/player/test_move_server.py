@@ -11,17 +11,14 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-import dashboard
 import httpx
 import pytest
 import trio
 import trio.testing
-from fake_node import fake_node
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
-from player_support import RECOVERY, get_model, get_start, save_model
 
 from ringrift import Game
 from ringrift.cli.serve import TOKEN_VARIABLE, check_host, read_token
@@ -39,6 +36,9 @@ from ringrift.serve.follower import ModelFollower
 from ringrift.serve.messages import Limits, ModelIdentity, MoveRequest
 from ringrift.serve.moves import ServedModel, compute_move
 from ringrift.serve.queue import QueueFullError, SearchQueue
+from tests.support import dashboard
+from tests.support.fake_node import fake_node
+from tests.support.player import RECOVERY, get_model, get_start, save_model
 
 LIMITS = Limits(simulations=2, max_simulations=16, max_queue=1, max_body_bytes=20_000)
 TOKEN = "0123456789abcdef"

@@ -4,7 +4,6 @@ import zlib
 
 import numpy as np
 import pytest
-from player_support import RECOVERY, get_model, play_randomly
 
 from ringrift import Game
 from ringrift.engine.state import ELIM, SWAP
@@ -13,6 +12,7 @@ from ringrift.player.search import PositionSearch, RankedChoice
 from ringrift.serve.messages import ModelIdentity, MoveRequest
 from ringrift.serve.moves import ServedModel, compute_move
 from ringrift.train.data.replay import Referee
+from tests.support.player import RECOVERY, get_model, play_randomly
 
 
 class HashValues:

@@ -1,6 +1,5 @@
 """The syntax of model references, and matching them against a list of models."""
 
-import dashboard
 import pytest
 from msgspec.structs import replace
 
@@ -14,6 +13,7 @@ from ringrift.registry import (
 from ringrift.registry.lineage import MAX_ANCESTORS, build_export_metadata
 from ringrift.registry.references import select_model
 from ringrift.wire.views import ModelView
+from tests.support import dashboard
 
 
 def make_model(config: str, generation: int, prefix: str, status: str = "retired") -> ModelView:

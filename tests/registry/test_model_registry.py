@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from registry_support import CHAMPION, LATEST, blob_path, serving_node, stopped_node
 
 from ringrift.client import node_socket_path
 from ringrift.node.model_list import save_model_list
@@ -20,7 +19,8 @@ from ringrift.node.runtime.directory import (
 from ringrift.registry import ModelReferenceError, ModelRegistry, ModelUnavailableError
 from ringrift.registry.cache import ModelCache
 from ringrift.registry.sources import read_stopped_node
-from tests.node.net.peer_server import reserve_closed_port
+from tests.support.node.net.peer_server import reserve_closed_port
+from tests.support.registry import CHAMPION, LATEST, blob_path, serving_node, stopped_node
 
 
 @pytest.fixture

@@ -23,6 +23,7 @@ from cluster_support import (
     training_outcome,
 )
 from msgspec.structs import replace
+from tests.node.backup_site import Site
 
 from ringrift.node.lifecycle.recovery import write_log
 from ringrift.node.raft.ready import HardState, Ready
@@ -34,7 +35,6 @@ from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.raft import Entry
-from tests.node.backup_site import Site
 
 HUGE = 2**53
 

@@ -5,7 +5,21 @@ import sys
 import typing
 from pathlib import Path
 
-from cluster_support import (
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from ringrift.node.raft.ready import HardState, Ready
+from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
+from ringrift.node.runtime.disk import RealDisk
+from ringrift.node.state import commands as c
+from ringrift.node.state import formats
+from ringrift.node.state.models import Verdict
+from ringrift.node.state.results import Done, ShardKept
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EvaluationWork, Needs, SelfplayOptions
+from ringrift.wire.job import GameStats, ShardQuality
+from ringrift.wire.raft import Entry
+from tests.support.node.state.cluster import (
     CLUSTER_ID,
     CONFIG,
     SELFPLAY,
@@ -19,9 +33,7 @@ from cluster_support import (
     training,
     training_outcome,
 )
-from msgspec import UNSET
-from msgspec.structs import replace
-from scenarios import (
+from tests.support.released.scenarios import (
     dropped_games,
     endorsements_and_evidence_files,
     panels_and_quarantine,
@@ -31,19 +43,7 @@ from scenarios import (
     training_tracks,
     transfers,
 )
-from transcript import Transcript
-
-from ringrift.node.raft.ready import HardState, Ready
-from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
-from ringrift.node.runtime.disk import RealDisk
-from ringrift.node.state import commands as c
-from ringrift.node.state import formats
-from ringrift.node.state.models import Verdict
-from ringrift.node.state.results import Done, ShardKept
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Needs, SelfplayOptions
-from ringrift.wire.job import GameStats, ShardQuality
-from ringrift.wire.raft import Entry
+from tests.support.released.transcript import Transcript
 
 SNAPSHOT, ENTRIES = 1_000, 1_400
 

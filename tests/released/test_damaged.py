@@ -8,7 +8,6 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
-from cluster_support import CLUSTER_ID, CONFIG, Ledger, join_command
 
 from ringrift.client.errors import InvalidResponseError
 from ringrift.node.lifecycle.recovery import OverlayDisk, inspect_log
@@ -19,9 +18,10 @@ from ringrift.node.state.formats import CHECKED_REPORTS, NEWEST
 from ringrift.node.state.shards import Totals
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.events import StateRepaired
-from tests.node.backup_site import cli
-from tests.node.process_support import NodeProcess
-from tests.node.state.consumers import consume, reload
+from tests.support.node.data.backup_site import cli
+from tests.support.node.process import NodeProcess
+from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, Ledger, join_command
+from tests.support.node.state.consumers import consume, reload
 
 REPAIRS = {"matches": 3, "models": 1, "shards": 3, "items": 2, "sessions": 1_984}
 

@@ -11,8 +11,8 @@ from msgspec import inspect
 from ringrift.cli.main import build_parser
 from ringrift.node.runtime.settings import SECTIONS
 from ringrift.wire.views import ModelsView, SentinelView, StatusView
-from tests.node.process_support import DEADLINE_S, NodeProcess
-from tests.released.name_support import is_missing
+from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.released.names import is_missing
 
 HERE = Path(__file__).parent
 PORTS = {"node": 8770, "sentinel": 8790}

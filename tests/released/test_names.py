@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.moved import MODULES
-from tests.released.name_support import is_missing
+from tests.support.released.names import is_missing
 
 # module:name or module:name(parameter,…), below `ringrift`
 RELEASED = Path(__file__).with_name("names.txt").read_text().split()

@@ -10,9 +10,7 @@ from typing import TypeVar
 
 import pytest
 import trio
-from cluster_support import CLUSTER_ID, CONFIG, make_boot, sha
 from msgspec import UNSET, UnsetType, defstruct
-from single_voter import open_single_voter
 
 from ringrift.engine.config import Config
 from ringrift.learn.journal import Journal
@@ -47,7 +45,9 @@ from ringrift.train.network.weights import load_weights
 from ringrift.wire.events import NodeStarted
 from ringrift.wire.job import ShardQuality
 from ringrift.wire.votes import verify_votes
-from tests.node.process_support import NodeProcess
+from tests.support.node.process import NodeProcess
+from tests.support.node.raft.single_voter import open_single_voter
+from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, make_boot, sha
 
 HERE = Path(__file__).parent
 BOARD = Config.parse(CONFIG)

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from scenarios import FIRST_FORMAT, transcript_path
-from transcript import RestoringTranscript, Transcript, render, run
 
 from ringrift.node.state import commands, formats, legacy_messages, messages
 from ringrift.node.state.table import encode_row
+from tests.support.released.scenarios import FIRST_FORMAT, transcript_path
+from tests.support.released.transcript import RestoringTranscript, Transcript, render, run
 
 STATE_PACKAGE = Path(formats.__file__).parent
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.soak.drill_cluster import FAULTS, VOTERS, CommandError, DrillCluster
-from tests.soak.drill_observer import OBSERVED_VOTER, Observer
+from tests.support.soak.drill_cluster import FAULTS, VOTERS, CommandError, DrillCluster
+from tests.support.soak.drill_observer import OBSERVED_VOTER, Observer
 
 MIN_PROMOTIONS = 3
 POLL_INTERVAL_S = 60.0

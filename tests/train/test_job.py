@@ -12,8 +12,6 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
-from replacing import ObjectPatcher
-from selfplay_support import make_quick_job
 
 from ringrift.node.worker.forkserver import SOCKET
 from ringrift.train.base.context import JobContext
@@ -46,6 +44,8 @@ from ringrift.wire.job import (
     TrainingJob,
     Weights,
 )
+from tests.support.replacing import ObjectPatcher
+from tests.support.train.selfplay import make_quick_job
 
 RUN = "0123456789abcdef" * 2
 TIMEOUT_S = 600  # kernels may have to be compiled first, on a busy machine

@@ -4,7 +4,8 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from synthetic_cluster import SyntheticCluster
+
+from tests.support.tui.synthetic_cluster import SyntheticCluster
 
 
 @pytest.fixture(autouse=True)

@@ -1,12 +1,12 @@
 """The dashboard loads the details of recent models, and only summaries of the others."""
 
 from msgspec.structs import replace
-from synthetic_cluster import SyntheticCluster
 
 from ringrift.node.api.model_listing import select_models
 from ringrift.tui import queries
 from ringrift.wire.views import ModelQuery, ModelsView
-from tests.tui.tui_support import PureDashboard
+from tests.support.tui.dashboard import PureDashboard
+from tests.support.tui.synthetic_cluster import SyntheticCluster
 
 
 class PagingNode:

@@ -2,12 +2,12 @@
 
 import pytest
 from msgspec.structs import replace
-from synthetic_cluster import SyntheticCluster
 
 from ringrift.node.api.model_listing import select_models
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
-from tests.node.pipeline.panel_support import PanelCluster
-from tests.tui.tui_support import PureDashboard
+from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.tui.dashboard import PureDashboard
+from tests.support.tui.synthetic_cluster import SyntheticCluster
 
 
 @pytest.mark.parametrize("size", [(80, 24), (160, 50)])

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 from msgspec.structs import replace
-from synthetic_cluster import get_node_id
-from tui_support import run_dashboard
 
 from ringrift.client import NotRunningError, OutcomeUnknownError, RefusedError
 from ringrift.wire import actions as api
+from tests.support.tui.dashboard import run_dashboard
+from tests.support.tui.synthetic_cluster import get_node_id
 
 pytestmark = pytest.mark.asyncio
 

@@ -1,6 +1,5 @@
 """Lines, tables, charts, colors and Elo gains."""
 
-import dashboard
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -14,6 +13,7 @@ from ringrift.tui.panels.configs import get_stage_age
 from ringrift.tui.panels.curves import draw_elo_panel
 from ringrift.tui.panels.series import Window
 from ringrift.wire.views import DayView
+from tests.support import dashboard
 
 SAMPLES = st.lists(st.none() | st.floats(0, 1), max_size=50)
 

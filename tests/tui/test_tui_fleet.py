@@ -4,12 +4,12 @@ from contextlib import nullcontext
 
 import pytest
 from msgspec.structs import replace
-from synthetic_cluster import SyntheticCluster
 
 from ringrift.cli import status as status_commands
 from ringrift.cli.status_report import format_screen
 from ringrift.wire.views import CostView, UpgradeView
-from tests.tui.tui_support import PureDashboard
+from tests.support.tui.dashboard import PureDashboard
+from tests.support.tui.synthetic_cluster import SyntheticCluster
 
 OLD, NEW = "0.2.0+7b1b784", "0.3.0+9c41e07"
 

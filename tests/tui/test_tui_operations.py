@@ -7,11 +7,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from terminal_support import Terminal, run_in_terminal
 
 from ringrift.wire.actions import AddSelfplay, CreateToken
-from tests.node.process_cluster import SETTINGS, ringrift
-from tests.node.process_support import NodeProcess
+from tests.support.node.process import NodeProcess
+from tests.support.node.process_cluster import SETTINGS, ringrift
+from tests.support.tui.terminal import Terminal, run_in_terminal
 
 VOTER = SETTINGS.replace("slots = 2", "kinds = []")
 WORKER = SETTINGS.replace("slots = 2", "slots = 1").replace(

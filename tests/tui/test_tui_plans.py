@@ -1,13 +1,13 @@
 """The requests and confirmations of dashboard actions."""
 
 import pytest
-from synthetic_cluster import get_model_hash, get_node_id
-from tui_support import PureDashboard
 
 from ringrift.tui import plans
 from ringrift.tui.commands import parse_command
 from ringrift.tui.setting_values import parse_value
 from ringrift.wire import actions as api
+from tests.support.tui.dashboard import PureDashboard
+from tests.support.tui.synthetic_cluster import get_model_hash, get_node_id
 
 ANVIL, BELLOWS, CRUCIBLE, EMBER, FORGE = map(get_node_id, range(5))
 OLD_MODEL, CHAMPION = get_model_hash("hex8_2p", 2), get_model_hash("hex8_2p", 9)

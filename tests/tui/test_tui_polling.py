@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from synthetic_cluster import SyntheticCluster
-from tui_support import FakeClient
 
 from ringrift.client import NotRunningError, RefusedError, Remote
 from ringrift.tui import queries
 from ringrift.tui.changes import describe_changes
 from ringrift.tui.connection import RETURN_INTERVAL_S, Connection
 from ringrift.tui.poller import Poller
+from tests.support.tui.dashboard import FakeClient
+from tests.support.tui.synthetic_cluster import SyntheticCluster
 
 CREDENTIALS = Remote("https://anvil.invalid:8775", Path("operator"))
 

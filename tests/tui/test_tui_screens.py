@@ -1,10 +1,7 @@
 """What each screen shows, at every size and for every kind of cluster."""
 
-import dashboard
 import pytest
 from msgspec.structs import replace
-from synthetic_cluster import TRACEBACK, SyntheticCluster
-from tui_support import PureDashboard
 
 from ringrift.cli.main import replace_with_ascii
 from ringrift.client import RefusedError
@@ -14,6 +11,9 @@ from ringrift.wire.details import AccessView
 from ringrift.wire.job import COMPILING
 from ringrift.wire.logs import LogLineView
 from ringrift.wire.views import ProgressView, SeedView
+from tests.support import dashboard
+from tests.support.tui.dashboard import PureDashboard
+from tests.support.tui.synthetic_cluster import TRACEBACK, SyntheticCluster
 
 TOUR = "12\rl\x1b\x1bm3\r45\r6789"
 """Keys that visit every page."""

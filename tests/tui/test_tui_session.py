@@ -1,11 +1,7 @@
 """Navigation, tables and the keys that each page offers."""
 
-from pathlib import Path
-
 import pytest
 from msgspec.structs import replace
-from synthetic_cluster import SyntheticCluster, get_node_id
-from tui_support import PureDashboard
 
 from ringrift.tui import queries
 from ringrift.tui.actions import ACTIONS, ACTIONS_BY_COMMAND
@@ -15,6 +11,9 @@ from ringrift.tui.page import Route
 from ringrift.tui.screens import PAGES
 from ringrift.tui.session import RunAction
 from ringrift.wire.details import AccessView
+from tests.support.paths import ROOT
+from tests.support.tui.dashboard import PureDashboard
+from tests.support.tui.synthetic_cluster import SyntheticCluster, get_node_id
 
 EVERY_TABLE = "12\rl\x1b\x1bm3\r45\r6789"
 
@@ -66,7 +65,7 @@ def test_every_action_is_offered_on_some_page():
 
 
 def test_every_action_is_in_the_manual():
-    manual = (Path(__file__).parents[2] / "docs/guides/dashboard.md").read_text(encoding="utf-8")
+    manual = (ROOT / "docs/guides/dashboard.md").read_text(encoding="utf-8")
     rows = [line.split("|") for line in manual.splitlines() if line.startswith("| `")]
     for action in ACTIONS:
         assert any(f"`{action.key}`" in row[1] and f"`{action.command}`" in row[2] for row in rows)

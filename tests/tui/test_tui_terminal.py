@@ -14,15 +14,15 @@ from pathlib import Path
 from typing import get_args
 
 import pytest
-from dashboard_speed import serve
-from fake_node import fake_node
-from synthetic_cluster import SyntheticCluster
 
+from benchmarks.dashboard_speed import serve
 from ringrift.cli.dashboard import tui
 from ringrift.cli.target import Target
 from ringrift.tui.screen_names import ScreenName
 from ringrift.tui.screens import SCREENS
 from ringrift.tui.svg import position_text
+from tests.support.fake_node import fake_node
+from tests.support.tui.synthetic_cluster import SyntheticCluster
 
 LIMIT_S = 240.0
 IN_A_LARGE_TERMINAL = """

@@ -1,10 +1,10 @@
 """Formatting of numbers, durations and names."""
 
-import dashboard
 import pytest
 
 from ringrift.tui import text
 from ringrift.wire.views import RatingView
+from tests.support import dashboard
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ The sequential test is a generalised sequential probability ratio test on block 
 den Bergh, "A practical introduction to the GSPRT", 2019) with Wald's (1945) stopping bounds. The
 null hypothesis is an even score, 1/n; the alternative is an advantage of `elo`. Scores are modelled
 as normal with the variance estimated from the blocks, which accounts for correlation between the
-games of a block. `benchmarks/promotion.py` measures the actual error rates.
+games of a block. `benchmarks/experiments/promotion.py` measures the actual error rates.
 
 A test for a large gain rejects small ones, and a test for a small gain is slow to accept large
 ones. `SMALL_GAIN_TEST` therefore averages the likelihood ratios of two alternatives. That average
@@ -346,8 +346,8 @@ def is_eligible_for_selfplay(reference: Score | None) -> bool:
     """Return True unless a valid match shows that the candidate is significantly worse.
 
     `reference` is the match against the champion, or against the random baseline if there is no
-    champion. A single check excludes at most 2.5% of equal candidates; `benchmarks/promotion.py`
-    covers other cases.
+    champion. A single check excludes at most 2.5% of equal candidates;
+    `benchmarks/experiments/promotion.py` covers other cases.
     """
     if reference is None or check_diversity(reference) is not None:
         return True

@@ -14,7 +14,7 @@ player then outweigh a long chain of tests.
 the baselines, those virtual losses accumulate and compress the scale. Here a virtual game is added
 only where a rating would otherwise be infinite.
 
-`benchmarks/ratings.py` measures the bias and the coverage of the resulting intervals.
+`benchmarks/experiments/ratings.py` measures the bias and the coverage of the resulting intervals.
 """
 
 import math

@@ -4,15 +4,6 @@ from typing import get_args
 
 import pytest
 import trio
-from cluster_support import (
-    SELFPLAY_DONE,
-    Ledger,
-    join_command,
-    make_abilities,
-    make_boot,
-    sha,
-    shard,
-)
 from msgspec.structs import replace
 from trio.testing import MockClock
 
@@ -58,7 +49,16 @@ from ringrift.wire.actions import (
 )
 from ringrift.wire.decoding import convert
 from ringrift.wire.raft import Entry
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import (
+    SELFPLAY_DONE,
+    Ledger,
+    join_command,
+    make_abilities,
+    make_boot,
+    sha,
+    shard,
+)
+from tests.support.node.virtual_clock import VirtualClock
 
 SETTINGS = Settings(profile="test")
 

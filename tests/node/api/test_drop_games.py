@@ -1,15 +1,15 @@
 """Dropping games from training, and undoing that."""
 
 import pytest
-from cluster_support import CONFIG, Ledger, sha, shard, training
 from msgspec.structs import replace
-from operator_support import PROFILE, perform
 
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.training.training_jobs import count_new_samples, plan_training_job
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.wire.actions import DropGames
+from tests.support.node.api.operator_actions import PROFILE, perform
+from tests.support.node.state.cluster import CONFIG, Ledger, sha, shard, training
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from ringrift.node.net import server
 from ringrift.node.runtime.listen import list_listen_addresses
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import HttpSettings, SettingsError
-from tests.node.process_support import NodeProcess
+from tests.support.node.process import NodeProcess
 from tools.docgen.http_api import read_routes
 
 EXPOSED = "127.0.0.2"

@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 
 import httpx
 import pytest
-from cluster_support import CONFIG, Ledger
 
 from ringrift.client import AsyncClient, RefusedError
 from ringrift.node.api.details import build_detail_routes
@@ -15,8 +14,9 @@ from ringrift.node.runtime import json_parts
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state import commands as c
 from ringrift.wire.views import ModelQuery, ModelsView
-from tests.node.api.view_support import FakeViewCache, make_observation, make_status
-from tests.node.pipeline.panel_support import PanelCluster
+from tests.support.node.api.views import FakeViewCache, make_observation, make_status
+from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.node.state.cluster import CONFIG, Ledger
 
 URL = "http://127.0.0.1:1"
 

@@ -4,7 +4,6 @@ import dataclasses
 import json
 
 import msgspec
-from cluster_support import Ledger, make_abilities, make_boot
 from msgspec.structs import replace
 
 from ringrift.node.health.reports import ReceivedReport
@@ -13,7 +12,8 @@ from ringrift.node.state import commands as c
 from ringrift.wire.peer import Gpu, SoftState
 from ringrift.wire.reports import NodeReport
 from ringrift.wire.views import StatusView
-from tests.node.api.view_support import make_observation, make_status
+from tests.support.node.api.views import make_observation, make_status
+from tests.support.node.state.cluster import Ledger, make_abilities, make_boot
 
 NOW_S = 1_000
 GIB = 1 << 30

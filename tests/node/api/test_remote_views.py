@@ -2,7 +2,6 @@
 
 import dataclasses
 
-from cluster_support import CONFIG, Ledger, join_command, sha, training
 from msgspec.structs import replace
 
 from ringrift.node.api.node_settings import list_changed_settings
@@ -23,7 +22,8 @@ from ringrift.wire.views import (
     LoopView,
     ProgressView,
 )
-from tests.node.api.view_support import FakeHistory, make_observation, make_status
+from tests.support.node.api.views import FakeHistory, make_observation, make_status
+from tests.support.node.state.cluster import CONFIG, Ledger, join_command, sha, training
 
 LOSSES = ProgressView(5, 10, "rows", 2.0, 0.5, {"policy_loss": 2.5})
 

@@ -3,18 +3,8 @@
 import random
 
 import pytest
-from cluster_support import (
-    CLUSTER_ID,
-    CONFIG,
-    Ledger,
-    apply_random_commands,
-    sha,
-    training,
-    win_promotion,
-)
 from hypothesis import given
 from hypothesis import strategies as st
-from operator_support import PROFILE, perform
 
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
@@ -25,6 +15,16 @@ from ringrift.node.state.results import Refused
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import SetChampion
+from tests.support.node.api.operator_actions import PROFILE, perform
+from tests.support.node.state.cluster import (
+    CLUSTER_ID,
+    CONFIG,
+    Ledger,
+    apply_random_commands,
+    sha,
+    training,
+    win_promotion,
+)
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from ringrift.node.net.server import BindError, bind_loopback, bind_unix, serve
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.wire.actions import ActionReply, ActionRequest, SetNodeMode
 from ringrift.wire.views import EventView
-from tests.node.api.view_support import FakeViewCache
+from tests.support.node.api.views import FakeViewCache
 
 EVENT = EventView(seq=7, at=1.0, name="X", config=None, node=None, index=3, text="x happened")
 

@@ -1,9 +1,7 @@
 """Unsetting cluster settings, and rejecting conflicts between them."""
 
 import pytest
-from cluster_support import Ledger, join_command
 from msgspec.structs import replace
-from operator_support import PROFILE, perform
 
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.net.access import RequestError
@@ -13,6 +11,8 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.views import FROM_PROFILE
+from tests.support.node.api.operator_actions import PROFILE, perform
+from tests.support.node.state.cluster import Ledger, join_command
 
 
 @pytest.fixture

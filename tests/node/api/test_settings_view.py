@@ -1,12 +1,11 @@
 """Descriptions, bounds and change history in the settings view."""
 
-from cluster_support import Ledger, join_command
-
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.pipeline import shared
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.wire.views import SettingView
+from tests.support.node.state.cluster import Ledger, join_command
 
 PROFILE = Settings(profile="test")
 

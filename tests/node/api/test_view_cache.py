@@ -6,8 +6,6 @@ from types import SimpleNamespace
 from typing import TypeVar
 
 import trio
-from cluster_support import Ledger, join_command
-from single_voter import open_single_voter
 from trio.testing import MockClock
 
 from ringrift.node.api.cache import POLL_INTERVAL_S, ViewCache
@@ -21,8 +19,10 @@ from ringrift.node.state.commands import SetConfigMode
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.peer import SoftState
-from tests.node.api.view_support import FakeHistory
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.api.views import FakeHistory
+from tests.support.node.raft.single_voter import open_single_voter
+from tests.support.node.state.cluster import Ledger, join_command
+from tests.support.node.virtual_clock import VirtualClock
 
 PROCESS = ProcessInfo("0" * 32, "n", "n", "1", "laptop", 42)
 T = TypeVar("T")

@@ -4,7 +4,6 @@ import dataclasses
 
 import msgspec
 import pytest
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, make_boot, sha, training
 from msgspec.structs import replace
 from prometheus_client import generate_latest
 
@@ -28,7 +27,8 @@ from ringrift.tui.model_index import NO_MODELS
 from ringrift.tui.panels.models import describe_training
 from ringrift.wire.peer import Gpu, SoftState
 from ringrift.wire.views import GpuView, LoopView, ProgressView, StatusView
-from tests.node.api.view_support import make_observation, make_status
+from tests.support.node.api.views import make_observation, make_status
+from tests.support.node.state.cluster import CONFIG, SELFPLAY_DONE, Ledger, make_boot, sha, training
 
 
 def make_loop(name: str, healthy: bool | None, reason: str = "running") -> LoopView:

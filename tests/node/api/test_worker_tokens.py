@@ -1,9 +1,7 @@
 """Reusable join tokens and the ephemeral members that they admit."""
 
 import pytest
-from cluster_support import Ledger, join_command, sha
 from msgspec.structs import replace
-from operator_support import TOKEN, perform
 
 from ringrift.node.api.tokens import build_tokens_view
 from ringrift.node.net.access import RequestError, authorize_proposal
@@ -12,6 +10,8 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.results import Done, Refused
 from ringrift.wire.actions import CreateToken, RevokeToken
+from tests.support.node.api.operator_actions import TOKEN, perform
+from tests.support.node.state.cluster import Ledger, join_command, sha
 
 
 @pytest.fixture

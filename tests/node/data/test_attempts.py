@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from cluster_support import SELFPLAY_DONE, Ledger
 
 from ringrift.node.data.history import History
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
+from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger
 
 
 @pytest.fixture

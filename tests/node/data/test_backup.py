@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from cluster_support import join_command
 
 from ringrift.node.backups import Backups
 from ringrift.node.data.backup.fallback import LOOP_NAME
@@ -27,7 +26,8 @@ from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker.workspace import BlobLostError
 from ringrift.wire.backup import BackupRequest
 from ringrift.wire.peer import SoftState
-from tests.node.backup_site import FILE_BYTES, Site, damage, is_intact
+from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, is_intact
+from tests.support.node.state.cluster import join_command
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from ringrift.node.data.backup.repository import file_name
 from ringrift.node.data.backup.store import BackupError, BackupUsageError
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.wire.proxy import parse_proxy
-from tests.node.backup_site import Site, cli, damage, is_intact
+from tests.support.node.data.backup_site import Site, cli, damage, is_intact
 
 
 class FaultyS3:

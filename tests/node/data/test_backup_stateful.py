@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 import trio
-from cluster_support import CONFIG, Ledger, join_command
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
@@ -38,7 +37,8 @@ from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import BlobLostError, InputDownload, publish_locally
 from ringrift.wire.views import FROM_PROFILE
-from tests.node.backup_site import FILE_BYTES, Site, damage, inline, is_intact
+from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, inline, is_intact
+from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
 WINDOW = "pipeline.window_start_rows"
 WIDE, NARROW = "1000000", "16"

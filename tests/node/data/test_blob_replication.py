@@ -6,7 +6,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import trio
-from cluster_support import CONFIG, Ledger, join_command, make_abilities, make_boot, sha
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from trio.testing import MockClock
@@ -24,9 +23,17 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.models import Verdict
 from ringrift.node.worker.workspace import publish_locally
-from tests.node.blob_cluster import put_blob, random_content
-from tests.node.data.replication_support import EMPTY, FORMAT, Fleet, run_inline
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.data.blob_cluster import put_blob, random_content
+from tests.support.node.data.replication import EMPTY, FORMAT, Fleet, run_inline
+from tests.support.node.state.cluster import (
+    CONFIG,
+    Ledger,
+    join_command,
+    make_abilities,
+    make_boot,
+    sha,
+)
+from tests.support.node.virtual_clock import VirtualClock
 
 REJECTED = Verdict("rejected", None, (), "weak")
 

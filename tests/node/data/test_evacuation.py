@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 import trio
-from cluster_support import sha, shard
 from msgspec.structs import replace
 from trio.testing import MockClock
 
@@ -18,9 +17,10 @@ from ringrift.node.data.stranded import StrandedData, StrandedReporter
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
-from tests.node.blob_cluster import put_blob
-from tests.node.data.replication_support import Fleet, run_inline
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.data.blob_cluster import put_blob
+from tests.support.node.data.replication import Fleet, run_inline
+from tests.support.node.state.cluster import sha, shard
+from tests.support.node.virtual_clock import VirtualClock
 
 GRACE_S = 30.0
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 import trio
-from replacing import ConstantPatcher
 from starlette.requests import Request
 from starlette.types import ASGIApp, Receive, Scope, Send
 
@@ -14,8 +13,9 @@ from ringrift.node.data.blobs import BlobError, BlobWriter
 from ringrift.node.data.fetch import MAX_CONCURRENT_FETCHES, RETRY_WINDOW_S, Fetcher
 from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
-from tests.node.blob_cluster import BlobCluster, BlobNode, put_blob, random_content
-from tests.node.net.authority import Certificates
+from tests.support.node.data.blob_cluster import BlobCluster, BlobNode, put_blob, random_content
+from tests.support.node.net.authority import Certificates
+from tests.support.replacing import ConstantPatcher
 
 DATA = random_content(1)
 

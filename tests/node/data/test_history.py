@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from replacing import ConstantPatcher
 
 from ringrift.node.data.history import History, event_name, open_history
 from ringrift.node.state.results import Applied, Done
 from ringrift.wire.events import AnyEvent, LoopFailed, ShardRegistered, WorkQueued
 from ringrift.wire.raft import Entry
 from ringrift.wire.views import EventView
+from tests.support.replacing import ConstantPatcher
 
 
 def make_entry(index: int) -> Applied:

@@ -14,7 +14,13 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.push import Pusher
 from ringrift.node.data.server import UploadHandler
 from ringrift.node.runtime.clock import SystemClock, ThreadRunner
-from tests.node.blob_cluster import BlobCluster, BlobNode, put_blob, random_content, sha256_hex
+from tests.support.node.data.blob_cluster import (
+    BlobCluster,
+    BlobNode,
+    put_blob,
+    random_content,
+    sha256_hex,
+)
 
 
 @pytest.fixture

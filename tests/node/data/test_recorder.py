@@ -17,8 +17,8 @@ from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.results import Applied, Done
 from ringrift.wire.events import ModelPromoted
 from ringrift.wire.raft import Entry
-from tests.node.data.history_support import CONFIG, FakeLog, ShardFeed, run_inline
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.data.history import CONFIG, FakeLog, ShardFeed, run_inline
+from tests.support.node.virtual_clock import VirtualClock
 
 
 async def test_initial_burst_is_not_reported_as_rate(

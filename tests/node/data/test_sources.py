@@ -2,16 +2,6 @@
 
 import random
 
-from cluster_support import (
-    ALL_KINDS,
-    Ledger,
-    make_abilities,
-    make_boot,
-    sha,
-    shard,
-    training,
-    training_outcome,
-)
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -27,6 +17,16 @@ from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
+from tests.support.node.state.cluster import (
+    ALL_KINDS,
+    Ledger,
+    make_abilities,
+    make_boot,
+    sha,
+    shard,
+    training,
+    training_outcome,
+)
 
 NODES = [f"node-{number}" for number in range(6)]
 REACHABLE = Reach(addresses=(Place("10.0.0.1", 8775),))

@@ -3,7 +3,6 @@
 from pathlib import Path
 from typing import Any
 
-import dashboard
 import pytest
 import trio
 from hypothesis import given
@@ -24,8 +23,9 @@ from ringrift.node.data.timeseries import (
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.wire.views import EventView
-from tests.node.data.history_support import CONFIG, ShardFeed, run_inline
-from tests.node.virtual_clock import VirtualClock
+from tests.support import dashboard
+from tests.support.node.data.history import CONFIG, ShardFeed, run_inline
+from tests.support.node.virtual_clock import VirtualClock
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.floats(0, 1)), min_size=1))

@@ -13,14 +13,14 @@ from ringrift.node.hashgraph.consensus import Consensus
 from ringrift.node.hashgraph.graph import Graph
 from ringrift.wire.hashgraph import NO_PARENT, Event
 from ringrift.wire.panels import compute_quorum, count_tolerated_faults
-from tests.node.hashgraph.gossip_simulation import (
+from tests.support.node.hashgraph.gossip_simulation import (
     GRAPH_ID,
     Simulation,
     list_order,
     sign_as,
     verify,
 )
-from tests.node.hashgraph.hashgraph_oracle import Oracle
+from tests.support.node.hashgraph.oracle import Oracle
 
 
 def generate_events(seed: int) -> tuple[list[str], int, list[Event]]:

@@ -25,7 +25,7 @@ from ringrift.wire.hashgraph import (
     verify_fork_proof,
 )
 from ringrift.wire.panels import MIN_STRAGGLER_TIMEOUT_S
-from tests.node.hashgraph.panel_trials import KEYS
+from tests.support.node.hashgraph.panel_trials import KEYS
 
 GRAPH = bytes(16)
 PUBLIC = [key.public_key for key in KEYS[:4]]

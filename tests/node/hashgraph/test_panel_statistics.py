@@ -25,7 +25,7 @@ from ringrift.train.stats.panel.verdict import assess_evidence
 from ringrift.train.stats.promotion import LARGE_GAIN_TEST, SMALL_GAIN_TEST
 from ringrift.wire.hashgraph import MAX_PAYLOAD_BYTES
 from ringrift.wire.votes import sign_vote
-from tests.node.hashgraph.panel_trials import CHAMPION, KEYS, Attack, Trial, make_terms
+from tests.support.node.hashgraph.panel_trials import CHAMPION, KEYS, Attack, Trial, make_terms
 
 TERMS = make_terms(4)
 STAGES = Trial(1, TERMS, 200, test=LARGE_GAIN_TEST).run().stages

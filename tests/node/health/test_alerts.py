@@ -18,8 +18,8 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.net.webhook import WebhookError
 from ringrift.wire.views import Advice, FixStep, LoopView, ProblemView
-from tests.node.health.monitor import Monitor
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.health.monitor import Monitor
+from tests.support.node.virtual_clock import VirtualClock
 
 STATUS = replace(Monitor().run(), voters=("a", "b", "c"), readiness="ready", loops=())
 NO_QUORUM = ProblemView(kind="quorum_lost", severity="problem", what="no quorum", because="")

@@ -5,7 +5,6 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-import dashboard
 import pytest
 from msgspec.structs import replace
 
@@ -16,7 +15,8 @@ from ringrift.tui.summary import format_problem
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import Place
 from ringrift.wire.views import Advice, FixStep, ProblemView
-from tests.node.health.monitor import HEALTHY, Monitor, data_of
+from tests.support import dashboard
+from tests.support.node.health.monitor import HEALTHY, Monitor, data_of
 
 REMOTE = RemoteAccess("https://x.example:8775", "/home/me/my credentials")
 

@@ -10,7 +10,7 @@ from ringrift.node.net.access import RequestError
 from ringrift.wire import reports as r
 from ringrift.wire.fleet import MAX_INSTANCES, Finding, FleetReport, Instance
 from ringrift.wire.views import CostView
-from tests.node.health.monitor import Monitor
+from tests.support.node.health.monitor import Monitor
 
 NOT_JOINED = Finding("instance_not_joined", "pod-9 has not joined", "it is silent", fix="Stop it")
 

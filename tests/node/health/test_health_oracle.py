@@ -8,18 +8,6 @@ import random
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
-from cluster_support import (
-    CONFIG,
-    SELFPLAY,
-    SELFPLAY_DONE,
-    Ledger,
-    make_abilities,
-    make_boot,
-    match,
-    sha,
-    training,
-    training_outcome,
-)
 from msgspec.structs import replace
 
 from ringrift.node.health.problems import ProblemTracker
@@ -31,7 +19,19 @@ from ringrift.node.state.work import EvaluationWork, Kind, Outcome, Payload
 from ringrift.tui.summary import summarize_health
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import HealthView, ProblemView
-from tests.node.health.health_support import observed
+from tests.support.node.health.observations import observed
+from tests.support.node.state.cluster import (
+    CONFIG,
+    SELFPLAY,
+    SELFPLAY_DONE,
+    Ledger,
+    make_abilities,
+    make_boot,
+    match,
+    sha,
+    training,
+    training_outcome,
+)
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 TITLES = {

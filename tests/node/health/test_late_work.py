@@ -2,8 +2,6 @@
 
 import dataclasses
 
-from cluster_support import CONFIG, Ledger, sha, training
-
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
 from ringrift.node.pipeline.selfplay.allocation import Shares
@@ -12,8 +10,9 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.models import Verdict
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import ProblemView
-from tests.node.health.health_support import cluster, observed
-from tests.node.pipeline.toy_learner import ToyLearner
+from tests.support.node.health.observations import cluster, observed
+from tests.support.node.pipeline.toy_learner import ToyLearner
+from tests.support.node.state.cluster import CONFIG, Ledger, sha, training
 
 TRAINING_STALLED, EVALUATION_STALLED = (
     f"training is stalled for {CONFIG}",

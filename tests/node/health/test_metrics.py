@@ -17,7 +17,7 @@ from ringrift.wire.views import (
     TrainingView,
     WorkView,
 )
-from tests.node.health.monitor import Monitor
+from tests.support.node.health.monitor import Monitor
 
 
 def test_memory_is_exported_for_each_gpu() -> None:

@@ -3,7 +3,6 @@
 from contextlib import nullcontext
 from types import SimpleNamespace
 
-import dashboard
 import pytest
 from msgspec.structs import replace
 
@@ -21,7 +20,8 @@ from ringrift.tui.summary import summarize_health
 from ringrift.wire import actions
 from ringrift.wire.impact import action_warnings
 from ringrift.wire.views import StatusView
-from tests.node.health.monitor import HEALTHY, NODES, Monitor
+from tests.support import dashboard
+from tests.support.node.health.monitor import HEALTHY, NODES, Monitor
 
 
 def exit_code(status: StatusView) -> object:

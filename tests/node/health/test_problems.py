@@ -3,7 +3,6 @@
 import dataclasses
 
 import pytest
-from cluster_support import CONFIG, Ledger, make_boot, sha, training
 from msgspec.structs import replace
 
 from ringrift.node.health.observed import Observation
@@ -14,7 +13,8 @@ from ringrift.node.state.members import Abilities
 from ringrift.node.state.models import Verdict
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import LoopView, ProblemView
-from tests.node.health.health_support import cluster, observed
+from tests.support.node.health.observations import cluster, observed
+from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha, training
 
 HOUR_MS = 3_600_000
 TAKEOVER = "other nodes take over its work where they can"

@@ -2,14 +2,13 @@
 
 from dataclasses import replace
 
-from cluster_support import CONFIG
-from health_support import observed
-
 from ringrift.node.health.problems import find_problems
 from ringrift.node.health.score import score_cluster_health
 from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
-from tests.node.pipeline.panel_support import PanelCluster
+from tests.support.node.health.observations import observed
+from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.node.state.cluster import CONFIG
 
 
 def create_cluster(size: int = 3, **promotion) -> PanelCluster:

@@ -11,7 +11,7 @@ from ringrift.node.health.score import score_cluster_health, score_node_resilien
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import CircuitView, LoopView, ProblemView
-from tests.node.health.health_support import cluster, observed
+from tests.support.node.health.observations import cluster, observed
 
 HEALTHY = {node: SoftState(sick_loops=()) for node in ("n", "a", "b", "x")}
 

@@ -14,7 +14,7 @@ from ringrift.wire.events import (
     ProblemEnded,
 )
 from ringrift.wire.views import CircuitView, ProblemView, StatusView
-from tests.node.health.health_support import cluster, observed
+from tests.support.node.health.observations import cluster, observed
 
 
 def test_leader_and_problem_changes_become_events() -> None:

@@ -8,7 +8,7 @@ import pytest
 from ringrift.node.membership.addresses import parse_tailscale_status
 from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
-from tests.node.health.monitor import NODES, Monitor
+from tests.support.node.health.monitor import NODES, Monitor
 
 NOW = "2027-01-01T00:00:00Z"
 ADDRESSES = {node: f"100.64.0.{number}" for number, node in enumerate(NODES, start=1)}

@@ -7,7 +7,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from cluster_support import CONFIG, SELFPLAY, Ledger, make_abilities, make_boot, sha, training
 from msgspec.structs import replace
 from trio.testing import MockClock
 
@@ -27,8 +26,17 @@ from ringrift.node.worker.workspace import Workspace
 from ringrift.wire.reports import NodeReport
 from ringrift.wire.views import WaitReasonView
 from ringrift.wire.work_kinds import WORK_KINDS
-from tests.node.api.view_support import make_observation, make_status
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.api.views import make_observation, make_status
+from tests.support.node.state.cluster import (
+    CONFIG,
+    SELFPLAY,
+    Ledger,
+    make_abilities,
+    make_boot,
+    sha,
+    training,
+)
+from tests.support.node.virtual_clock import VirtualClock
 
 OTHER_CONFIG = "square8_2p"
 NO_JOBS = SimpleNamespace(start_soon=lambda *arguments: None)

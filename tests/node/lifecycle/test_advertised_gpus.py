@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 import trio
-from cluster_support import join_command
 from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.health.machine import GpuReading
 from ringrift.node.lifecycle.member import find_gpu_model
-from tests.node.driver_support import make_membership, run_voter
-from tests.node.process_support import DEADLINE_S, PROFILE, NodeProcess, games
+from tests.support.node.drivers import make_membership, run_voter
+from tests.support.node.process import DEADLINE_S, PROFILE, NodeProcess, games
+from tests.support.node.state.cluster import join_command
 
 GPUS = (
     GpuReading("Tesla T4", number=0, id="GPU-a"),

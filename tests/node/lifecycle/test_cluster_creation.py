@@ -5,7 +5,6 @@ import itertools
 import os
 import shutil
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 import trio
@@ -19,8 +18,9 @@ from ringrift.node.net import credentials
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity, start_next_boot
 from ringrift.node.runtime.profile import load_settings
+from tests.support.paths import ROOT
 
-RELEASED = Path(__file__).parents[2] / "released" / "laptop"
+RELEASED = ROOT / "tests/released/laptop"
 
 
 @pytest.fixture(autouse=True)

@@ -4,10 +4,6 @@ import random
 from pathlib import Path
 
 import pytest
-from cluster_support import Ledger, apply_random_commands
-from power_loss import CRASHES, track_power_loss
-from recovery_site import LATER, NEW, OLD, StoppedCluster, simulate_start
-from storage_support import make_disk
 
 from ringrift.node.lifecycle import recovery
 from ringrift.node.lifecycle.recovery import (
@@ -29,6 +25,16 @@ from ringrift.node.raft.storage import Storage
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk
 from ringrift.wire.join import Place, RejoinToken
+from tests.support.node.lifecycle.recovery_site import (
+    LATER,
+    NEW,
+    OLD,
+    StoppedCluster,
+    simulate_start,
+)
+from tests.support.node.raft.storage import make_disk
+from tests.support.node.state.cluster import Ledger, apply_random_commands
+from tests.support.power_loss import CRASHES, track_power_loss
 
 
 def test_written_log_is_durable() -> None:

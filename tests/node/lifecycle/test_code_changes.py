@@ -13,7 +13,7 @@ from ringrift.node.lifecycle.environment.installation import Fingerprint, Instal
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state import formats
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.virtual_clock import VirtualClock
 
 
 def test_fingerprint_changes_with_source_and_library_versions(tmp_path: Path) -> None:

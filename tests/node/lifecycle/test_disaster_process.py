@@ -20,8 +20,8 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 from ringrift.wire.actions import CreateToken, SetConfigMode
 from ringrift.wire.views import StatusView
-from tests.node.process_cluster import SETTINGS
-from tests.node.process_support import DEADLINE_S, NodeProcess, games
+from tests.support.node.process import DEADLINE_S, NodeProcess, games
+from tests.support.node.process_cluster import SETTINGS
 
 CONFIG = "hex8_2p"
 

@@ -3,9 +3,7 @@
 import shutil
 from pathlib import Path
 
-import dashboard
 import trio
-from cluster_support import Ledger
 from msgspec.structs import replace
 from trio.testing import MockClock
 
@@ -13,9 +11,11 @@ from ringrift.node.lifecycle.duplicates import COPIED, DUPLICATE, DuplicateCheck
 from ringrift.node.runtime.directory import NodePaths, start_next_boot, write_identity
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.wire.views import Advice
-from tests.node.driver_support import run_inline
-from tests.node.health.monitor import Monitor
-from tests.node.virtual_clock import VirtualClock
+from tests.support import dashboard
+from tests.support.node.drivers import run_inline
+from tests.support.node.health.monitor import Monitor
+from tests.support.node.state.cluster import Ledger
+from tests.support.node.virtual_clock import VirtualClock
 
 
 async def diagnose(

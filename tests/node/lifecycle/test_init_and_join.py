@@ -12,7 +12,6 @@ import httpx
 import msgspec
 import pytest
 import trio
-from single_voter import open_single_voter
 from trio.testing import MockClock
 
 from ringrift.node.api.routes import build_app
@@ -35,7 +34,8 @@ from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done
 from ringrift.wire.join import JoinReply, Place, Token
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.raft.single_voter import open_single_voter
+from tests.support.node.virtual_clock import VirtualClock
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 SECRET = bytes(range(32))

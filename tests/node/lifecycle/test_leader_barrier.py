@@ -14,7 +14,7 @@ from ringrift.node.state.commands import OpenSession
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import NO_SESSION, Entry
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.virtual_clock import VirtualClock
 
 OPEN = OpenSession(owner="n", boot=1)
 

@@ -6,9 +6,7 @@ from typing import cast
 
 import pytest
 import trio
-from cluster_support import CONFIG, Ledger, join_command
 from msgspec.structs import replace
-from replacing import ConstantPatcher
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.role_change import StateDivergence
@@ -20,7 +18,9 @@ from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import MARK_EVERY, MAX_MARKS, ClusterState
 from ringrift.wire.peer import SoftState
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import CONFIG, Ledger, join_command
+from tests.support.node.virtual_clock import VirtualClock
+from tests.support.replacing import ConstantPatcher
 
 NODES = ("n", "v", "w")
 

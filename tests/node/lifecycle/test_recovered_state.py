@@ -4,11 +4,8 @@ import random
 from pathlib import Path
 
 import pytest
-from cluster_support import Ledger, apply_random_commands, join_command, sha
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from recovery_site import NEW, OLD, StoppedCluster
-from replacing import ConstantPatcher
 
 from ringrift.node.lifecycle.recovery import (
     INDEX_GAP,
@@ -21,6 +18,9 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry
+from tests.support.node.lifecycle.recovery_site import NEW, OLD, StoppedCluster
+from tests.support.node.state.cluster import Ledger, apply_random_commands, join_command, sha
+from tests.support.replacing import ConstantPatcher
 
 ME = InitialVoter("n", "n", None)
 

@@ -7,8 +7,6 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from power_loss import PowerLoss
-from recovery_site import LATER, NEW, NOW, OLD, StoppedCluster
 
 from ringrift.node.lifecycle.backup import load, save, summarize_snapshot
 from ringrift.node.lifecycle.recovery import (
@@ -34,6 +32,8 @@ from ringrift.wire.join import (
     write_rejoin,
 )
 from ringrift.wire.raft import TimeoutNow
+from tests.support.node.lifecycle.recovery_site import LATER, NEW, NOW, OLD, StoppedCluster
+from tests.support.power_loss import PowerLoss
 
 
 def read_tree(root: Path) -> dict[Path, bytes]:

@@ -7,7 +7,6 @@ from typing import cast
 
 import pytest
 import trio
-from cluster_support import CLUSTER_ID, Ledger, join_command
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.role_change import RoleChange, desired_identity, prepare_next_boot
@@ -19,7 +18,8 @@ from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import CLUSTER_ID, Ledger, join_command
+from tests.support.node.virtual_clock import VirtualClock
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import httpx
 
-from tests.node.process_support import DEADLINE_S, NodeProcess
+from tests.support.node.process import DEADLINE_S, NodeProcess
 
 
 def wait_for_reason(client: httpx.Client, reason: str) -> tuple[int, dict[str, float]]:

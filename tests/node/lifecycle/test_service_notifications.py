@@ -9,7 +9,7 @@ import psutil
 import pytest
 
 from ringrift.node.lifecycle import notify
-from tests.node.process_support import DEADLINE_S, NodeProcess
+from tests.support.node.process import DEADLINE_S, NodeProcess
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ from starlette.types import Message
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.shutdown import REQUEST_TIMEOUT_S, RequestTracker, step_down
-from tests.node.raft.voter_support import ADD, cluster, open_session
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.raft.voters import ADD, cluster, open_session
+from tests.support.node.virtual_clock import VirtualClock
 
 
 @pytest.mark.parametrize(("duration_s", "messages"), [(2, 2), (3600, 0)])

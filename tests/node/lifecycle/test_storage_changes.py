@@ -23,7 +23,7 @@ from ringrift.node.runtime.directory import (
 from ringrift.node.runtime.disk import write_atomically
 from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
 from ringrift.node.runtime.preflight import find_unusable, require_usable
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.virtual_clock import VirtualClock
 
 
 @dataclass

@@ -3,14 +3,6 @@
 import random
 from dataclasses import replace
 
-from gossip_support import (
-    SOFT,
-    TIMING,
-    GossipHarness,
-    make_message,
-    make_peer_table,
-    make_statement,
-)
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -27,6 +19,14 @@ from ringrift.wire.peer import (
     Status,
     SyncReply,
     SyncRequest,
+)
+from tests.support.node.membership.gossip import (
+    SOFT,
+    TIMING,
+    GossipHarness,
+    make_message,
+    make_peer_table,
+    make_statement,
 )
 
 STATUSES: list[Status] = ["alive", "suspect", "dead"]

@@ -6,8 +6,6 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 import trio
-from cluster_support import make_boot
-from gossip_support import SOFT, TIMING
 from msgspec.structs import replace
 from trio.testing import MockClock
 
@@ -15,7 +13,9 @@ from ringrift.node.membership.driver import GossipDriver
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state.members import Member, Reach
 from ringrift.wire.peer import GossipMessage
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.membership.gossip import SOFT, TIMING
+from tests.support.node.state.cluster import make_boot
+from tests.support.node.virtual_clock import VirtualClock
 
 VOTERS = ("v1", "v2", "v3")
 RELAYS = ("v1", "v2")

@@ -2,11 +2,10 @@
 
 from dataclasses import replace
 
-from fleet import Fleet
-from gossip_support import SOFT, TIMING, collect_statuses, start_fleet
-
 from ringrift.node.membership.member_state import Peer
 from ringrift.node.sim.network import NetworkConditions
+from tests.support.node.membership.fleet import Fleet
+from tests.support.node.membership.gossip import SOFT, TIMING, collect_statuses, start_fleet
 
 OPEN = {f"n{i}": Peer(is_voter=i < 3) for i in range(8)}
 NAT = OPEN | {f"far{i}": Peer(False, False, frozenset({"n0", "n1", f"n{3 + i}"})) for i in range(5)}

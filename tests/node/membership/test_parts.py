@@ -1,6 +1,5 @@
 """Gossip components: topology, timers, broadcasts, soft state and the sync schedule."""
 
-from cluster_support import make_boot
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -14,6 +13,7 @@ from ringrift.node.membership.member_state import (
 from ringrift.node.membership.timing import SyncSchedule, Timers, classify_partition
 from ringrift.node.state.members import Member, Reach
 from ringrift.wire.peer import SoftState, SoftStateUpdate
+from tests.support.node.state.cluster import make_boot
 
 TABLE = {
     "v1": Peer(is_voter=True),

@@ -1,13 +1,13 @@
 """Authorization of peer port requests by role and membership."""
 
 import pytest
-from cluster_support import Ledger, join_command
 from msgspec.structs import replace
 
 from ringrift.node.net.access import authorize_request
 from ringrift.node.net.certificates import Subject
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
+from tests.support.node.state.cluster import Ledger, join_command
 
 
 def key(name: str) -> str:

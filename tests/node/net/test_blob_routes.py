@@ -11,12 +11,12 @@ import pytest
 import trio
 from hypothesis import given
 from hypothesis import strategies as st
-from replacing import ConstantPatcher
 
 from ringrift.node.data.server import parse_range_start
 from ringrift.node.net.certificates import encode_certificates
-from tests.node.blob_cluster import BlobCluster, BlobNode, put_blob, random_content
-from tests.node.net.authority import Certificates
+from tests.support.node.data.blob_cluster import BlobCluster, BlobNode, put_blob, random_content
+from tests.support.node.net.authority import Certificates
+from tests.support.replacing import ConstantPatcher
 
 
 @asynccontextmanager

@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
-from cluster_support import CONFIG, Ledger
 from trio.testing import MockClock, memory_stream_pair
 
 from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
@@ -15,7 +14,8 @@ from ringrift.node.raft.replica import CommitResult, NotLeaderError, OutcomeUnkn
 from ringrift.node.state.commands import Command, CommandError, OpenSession, SetConfigMode
 from ringrift.node.state.results import Done
 from ringrift.wire import peer as p
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import CONFIG, Ledger
+from tests.support.node.virtual_clock import VirtualClock
 
 PAUSE = SetConfigMode(config=CONFIG, mode="paused", by="n")
 

@@ -10,7 +10,7 @@ from trio.testing import MockClock, memory_stream_pair
 from ringrift.node.net.link import IDLE_TIMEOUT_S, Link, LinkError, encode_frame
 from ringrift.wire import peer as p
 from ringrift.wire.raft import TimeoutNow
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.virtual_clock import VirtualClock
 
 CLUSTER = bytes(16)
 HELLO = {name: p.Hello(name, 1, "0", 1) for name in "ab"}

@@ -5,10 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 import trio
-from cluster_support import CLUSTER_ID
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from replacing import ObjectPatcher
 from trio.testing import MockClock, memory_stream_pair
 
 from ringrift.node.net.link import Link, encode_frame
@@ -17,8 +15,8 @@ from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import ReplicaStoppedError
 from ringrift.wire import peer as p
 from ringrift.wire.raft import Entry
-from tests.node.fake_replica import FakeReplica
-from tests.node.stream_network import (
+from tests.support.node.fake_replica import FakeReplica
+from tests.support.node.net.stream_network import (
     CLUSTER,
     END,
     TIMING,
@@ -27,7 +25,9 @@ from tests.node.stream_network import (
     open_stream_network,
     sample_entries,
 )
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import CLUSTER_ID
+from tests.support.node.virtual_clock import VirtualClock
+from tests.support.replacing import ObjectPatcher
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ from trio.testing import MockClock, memory_stream_pair
 from ringrift.node.net.link import Link
 from ringrift.wire import peer as p
 from ringrift.wire.raft import TimeoutNow
-from tests.node.net.mesh_network import MeshNetwork
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.net.mesh_network import MeshNetwork
+from tests.support.node.virtual_clock import VirtualClock
 
 
 @pytest.fixture

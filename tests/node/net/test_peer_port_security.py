@@ -14,7 +14,6 @@ import pytest
 import structlog
 import trio
 from hypercorn.config import Config
-from replacing import ConstantPatcher
 from structlog.testing import LogCapture
 
 from ringrift.client import Remote
@@ -25,8 +24,9 @@ from ringrift.wire import peer as p
 from ringrift.wire.actions import CreateToken, SetConfigMode, SetNodeMode
 from ringrift.wire.join import JoinRequest, RenewRequest
 from ringrift.wire.raft import Append, RequestVote, TimeoutNow
-from tests.node.net.authority import NOW, Certificates
-from tests.node.net.peer_server import MAX_BODY, ClientIdentity, PeerServer, run_peer_server
+from tests.support.node.net.authority import NOW, Certificates
+from tests.support.node.net.peer_server import MAX_BODY, ClientIdentity, PeerServer, run_peer_server
+from tests.support.replacing import ConstantPatcher
 
 PAUSE = msgspec.json.encode(SetConfigMode(config="hex8_2p", mode="paused"))
 READ_PATHS = ("/status", "/health", "/models", "/events", "/events/recent", "/metrics")

@@ -7,7 +7,6 @@ from typing import TypeVar
 
 import pytest
 import trio
-from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY
 from trio.testing import MockClock, memory_stream_pair
 
 from ringrift.node.net.access import RequestError
@@ -25,7 +24,8 @@ from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state import commands as c
 from ringrift.wire import peer as p
 from ringrift.wire.raft import Append, RequestVote, TimeoutNow
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
+from tests.support.node.virtual_clock import VirtualClock
 
 T = TypeVar("T")
 VOTERS = ("a", "b", "c")

@@ -3,10 +3,10 @@
 from functools import partial
 
 import pytest
-from cluster_support import SELFPLAY_DONE, Ledger, join_command
 
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.state import commands as c
+from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger, join_command
 
 
 def make_cluster() -> tuple[Ledger, int, int]:

@@ -24,8 +24,8 @@ from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.wire.proxy import ProxyError, parse_proxy
 from ringrift.wire.tunnel import AsyncTransport, Transport
-from tests.cli.in_process import ringrift
-from tests.node.blob_cluster import BlobCluster, put_blob, random_content
+from tests.support.cli import ringrift
+from tests.support.node.data.blob_cluster import BlobCluster, put_blob, random_content
 
 
 def exchange(url: str, host: str, response: bytes) -> tuple[bytes, bytes]:

@@ -13,7 +13,7 @@ from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.queries import NodeQueries
 from ringrift.node.net.query_channel import WINDOW_BYTES
 from ringrift.wire import peer as p
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.virtual_clock import VirtualClock
 
 RELAYS = {"nat-1": ("a", "b"), "nat-2": ("c", "d")}
 

@@ -6,7 +6,6 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from cluster_support import ledger_with_replica_tracking
 from trio.testing import MockClock
 
 from ringrift.node.membership.addresses import parse_tailscale_status
@@ -15,9 +14,10 @@ from ringrift.node.net.reachability import ReachabilityDetector, choose_probers
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import PeersSettings, SettingsError
 from ringrift.wire.actions import CreateToken
-from tests.node.net.mesh_network import MeshNetwork
-from tests.node.process_cluster import cluster, ringrift
-from tests.node.process_support import DEADLINE_S, games
+from tests.support.node.net.mesh_network import MeshNetwork
+from tests.support.node.process import DEADLINE_S, games
+from tests.support.node.process_cluster import cluster, ringrift
+from tests.support.node.state.cluster import ledger_with_replica_tracking
 
 
 @pytest.mark.parametrize(

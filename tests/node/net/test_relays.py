@@ -2,7 +2,6 @@
 
 from collections import Counter
 
-from cluster_support import Ledger, make_boot
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -11,6 +10,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.results import Done
 from ringrift.wire.join import Place
+from tests.support.node.state.cluster import Ledger, make_boot
 
 OPEN = Reach(addresses=(Place("10.0.0.1", 8775),))
 

@@ -8,7 +8,6 @@ from pathlib import Path
 import msgspec
 import pytest
 import trio
-from cluster_support import Ledger, make_boot
 from msgspec.structs import replace
 from trio.testing import MockClock
 
@@ -20,14 +19,15 @@ from ringrift.node.net.mesh import Address
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import RenewReply, RenewRequest
-from tests.node.net.authority import NOW
-from tests.node.net.peer_server import (
+from tests.support.node.net.authority import NOW
+from tests.support.node.net.peer_server import (
     ClientIdentity,
     FakeReporter,
     reserve_closed_port,
     run_peer_server,
 )
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import Ledger, make_boot
+from tests.support.node.virtual_clock import VirtualClock
 
 
 async def run_inline(call: Callable[[], object]) -> object:

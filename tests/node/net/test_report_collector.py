@@ -16,7 +16,7 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.wire import reports as r
 from ringrift.wire.views import CircuitView, ProgressView
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.virtual_clock import VirtualClock
 
 PROGRESS = ProgressView(3, 9, "rows", 1.5, 0.0, {"policy_loss": 2.5})
 

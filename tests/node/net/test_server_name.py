@@ -13,9 +13,9 @@ from trio.testing import MockClock
 from ringrift.node.lifecycle.recovery import renew_expired_certificate
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
-from tests.node.lifecycle.recovery_site import StoppedCluster
-from tests.node.net.authority import NOW, remove_server_name
 from tests.node.net.test_renewal import RenewalHarness
+from tests.support.node.lifecycle.recovery_site import StoppedCluster
+from tests.support.node.net.authority import NOW, remove_server_name
 
 
 def verify_by_name(server: own.Credentials) -> None:

@@ -21,7 +21,7 @@ from ringrift.node.net.tls import PeerPort, TlsDialer
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.wire import peer as p
 from ringrift.wire.raft import TimeoutNow
-from tests.node.net.authority import NOW, Certificates
+from tests.support.node.net.authority import NOW, Certificates
 
 
 async def _hello(_: Request) -> PlainTextResponse:

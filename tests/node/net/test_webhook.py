@@ -11,8 +11,8 @@ from ringrift.node.net import webhook
 from ringrift.node.net.webhook import Webhook, WebhookError
 from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.wire.proxy import parse_proxy
-from tests.node.net.authority import Certificates
-from tests.node.net.peer_server import reserve_closed_port
+from tests.support.node.net.authority import Certificates
+from tests.support.node.net.peer_server import reserve_closed_port
 
 BODY = b'{"text": "hello"}'
 

@@ -5,17 +5,23 @@ regenerate it by running this file with `UPDATE_GOLDEN=1`.
 """
 
 import os
-from pathlib import Path
-
-from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, join_command, sha
 
 from ringrift.node.pipeline.cluster import expiry
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import RESULT_CODES
 from ringrift.node.state.results import Claimed, Queued, format_result_message
+from tests.support.node.state.cluster import (
+    CONFIG,
+    SELFPLAY,
+    SELFPLAY_DONE,
+    Ledger,
+    join_command,
+    sha,
+)
+from tests.support.paths import ROOT
 
-GOLDEN = Path(__file__).with_name("golden") / "cluster.txt"
+GOLDEN = ROOT / "tests/node/pipeline/golden/cluster.txt"
 STEP_S = 10.0
 
 

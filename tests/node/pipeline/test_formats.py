@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, join_command, make_boot
 from msgspec import UNSET, UnsetType
 from msgspec.structs import asdict, replace
 
@@ -18,6 +17,7 @@ from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.state import TRANSITIONS, ClusterState
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.wire.raft import Entry
+from tests.support.node.state.cluster import CONFIG, SELFPLAY_DONE, Ledger, join_command, make_boot
 
 VOTERS = ("n", "v", "w")
 NODES = (*VOTERS, "follower", "dead")

@@ -8,8 +8,6 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from cluster_support import CONFIG, SELFPLAY_DONE, Ledger, match, sha, shard, training_outcome
-from evaluation_support import decide_promotions, schedule_evaluations
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster import expiry
@@ -21,6 +19,16 @@ from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Outcome, SelfplayWork, TrainingWork
+from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
+from tests.support.node.state.cluster import (
+    CONFIG,
+    SELFPLAY_DONE,
+    Ledger,
+    match,
+    sha,
+    shard,
+    training_outcome,
+)
 
 GOLDEN = Path(__file__).with_name("golden")
 PIPELINE = PipelineSettings(selfplay_games_per_item=64, fit_first_rows=960, evaluation_share=1.0)

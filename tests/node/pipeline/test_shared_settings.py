@@ -1,7 +1,6 @@
 """Cluster settings are independent of which node is the leader."""
 
 import pytest
-from cluster_support import Ledger, join_command
 from msgspec.structs import replace
 
 from ringrift.node.api.setting_changes import build_setting_commands
@@ -11,6 +10,7 @@ from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done
+from tests.support.node.state.cluster import Ledger, join_command
 
 FIRST = Settings(profile="first", pipeline=PipelineSettings(configs=("hex8_2p", "hex8_3p")))
 SECOND = Settings(profile="second", pipeline=PipelineSettings(batch_size=128))

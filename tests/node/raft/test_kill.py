@@ -1,6 +1,5 @@
 """Durability when a real process receives SIGKILL at a random time."""
 
-import os
 import random
 import subprocess
 import sys
@@ -8,12 +7,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from cluster_support import CLUSTER_ID
-from single_voter import open_single_voter
-
-import ringrift
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.disk import RealDisk
+from tests.support.node.raft.single_voter import open_single_voter
+from tests.support.node.state.cluster import CLUSTER_ID
+from tests.support.paths import ROOT
 
 T = TypeVar("T")
 KILLS = 4
@@ -28,14 +26,11 @@ async def test_acknowledged_commands_survive_sigkill(tmp_path: Path) -> None:
     directory = tmp_path / "log"
     added: set[int] = set()
     cancelled: set[int] = set()
-    script = Path(__file__).with_name("proposer_process.py")
-    # Make the subprocess import the code under test, even if another copy is installed.
-    paths = os.pathsep.join([str(Path(ringrift.__file__).parents[1]), *sys.path])
+    script = ROOT / "tests/support/node/raft/proposer_process.py"
     for boot in range(1, KILLS + 1):
         child = subprocess.Popen(
             [sys.executable, str(script), str(directory), str(boot)],
             stdout=subprocess.PIPE,
-            env=os.environ | {"PYTHONPATH": paths},
         )
         with child:
             assert child.stdout is not None

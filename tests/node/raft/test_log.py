@@ -5,7 +5,6 @@ import random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from log_support import CLUSTER, make_entry, recover, write_log
 
 from ringrift.node.raft.log import (
     HEADER_BYTES,
@@ -17,6 +16,7 @@ from ringrift.node.raft.log import (
 )
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.wire.raft import MAX_COMMAND_BYTES, Entry
+from tests.support.node.raft.log import CLUSTER, make_entry, recover, write_log
 
 
 def test_synced_entries_round_trip_across_segments() -> None:

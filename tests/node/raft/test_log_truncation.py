@@ -4,15 +4,15 @@ import random
 import zlib
 
 import pytest
-from crashing_disk import CrashingDisk, PowerCut
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from log_support import CLUSTER, make_entry, recover, write_log
 
 from ringrift.node.raft.log import HEADER_BYTES, Log, LogCorruptError, SegmentHeader, pack_header
 from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.wire.raft import MAX_COMMAND_BYTES, MAX_VOTERS, Entry
+from tests.support.crashing_disk import CrashingDisk, PowerCut
+from tests.support.node.raft.log import CLUSTER, make_entry, recover, write_log
 
 
 def test_append_continues_after_truncation() -> None:

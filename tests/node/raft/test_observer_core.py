@@ -7,7 +7,6 @@ from functools import cache
 
 import pytest
 import trio
-from cluster_support import CLUSTER_ID, Ledger, apply_random_commands
 from hypothesis import given
 from hypothesis import strategies as st
 from trio.testing import MockClock
@@ -28,7 +27,8 @@ from ringrift.node.state.snapshot import SnapshotError
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.peer import LogBatch, LogSnapshotChunk
 from ringrift.wire.raft import Entry
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.state.cluster import CLUSTER_ID, Ledger, apply_random_commands
+from tests.support.node.virtual_clock import VirtualClock
 
 LEADER_TIMEOUT_S = 0.6
 END = 160

@@ -3,19 +3,6 @@
 import contextlib
 
 import pytest
-from cluster_support import CLUSTER_ID
-from crashing_disk import CrashingDisk, PowerCut
-from storage_support import (
-    VOTERS,
-    expect_recovery_error,
-    make_disk,
-    make_empty_storage,
-    make_entries,
-    make_snapshot,
-    make_storage,
-    recover,
-    store_snapshot,
-)
 
 from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import (
@@ -32,6 +19,19 @@ from ringrift.node.raft.storage import (
 from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.state.commands import ChangeVoters, encode_command
 from ringrift.wire.raft import MAX_VOTERS, Entry, Voters
+from tests.support.crashing_disk import CrashingDisk, PowerCut
+from tests.support.node.raft.storage import (
+    VOTERS,
+    expect_recovery_error,
+    make_disk,
+    make_empty_storage,
+    make_entries,
+    make_snapshot,
+    make_storage,
+    recover,
+    store_snapshot,
+)
+from tests.support.node.state.cluster import CLUSTER_ID
 
 # Bootstrap
 

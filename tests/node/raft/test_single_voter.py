@@ -7,13 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 import trio
-from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY, make_boot
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 from msgspec.structs import replace
-from replacing import ConstantPatcher
-from single_voter import open_single_voter
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.exit_request import ExitRequest
@@ -29,7 +26,10 @@ from ringrift.node.sim.disk import DiskHandle, MemoryDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.charter import WINDOW
 from ringrift.node.state.results import Done, Queued, SessionOpened
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.raft.single_voter import open_single_voter
+from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY, make_boot
+from tests.support.node.virtual_clock import VirtualClock
+from tests.support.replacing import ConstantPatcher
 
 T = TypeVar("T")
 ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, timeout_s=60)

@@ -3,9 +3,15 @@
 from collections.abc import Callable
 
 import pytest
-from cluster_support import CLUSTER_ID
-from crashing_disk import CrashingDisk, PowerCut
-from storage_support import (
+
+from ringrift.node.raft.log import Log
+from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
+from ringrift.node.raft.storage import Storage, read_vote
+from ringrift.node.runtime.disk import DiskFullError
+from ringrift.node.sim.disk import MemoryDisk
+from ringrift.node.state.snapshot import SnapshotError
+from tests.support.crashing_disk import CrashingDisk, PowerCut
+from tests.support.node.raft.storage import (
     VOTERS,
     expect_recovery_error,
     make_empty_storage,
@@ -15,13 +21,7 @@ from storage_support import (
     recover,
     store_snapshot,
 )
-
-from ringrift.node.raft.log import Log
-from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
-from ringrift.node.raft.storage import Storage, read_vote
-from ringrift.node.runtime.disk import DiskFullError
-from ringrift.node.sim.disk import MemoryDisk
-from ringrift.node.state.snapshot import SnapshotError
+from tests.support.node.state.cluster import CLUSTER_ID
 
 # Writing
 

@@ -10,8 +10,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 
 import hypothesis.strategies as st
-from cluster_support import CLUSTER_ID
-from crashing_disk import CrashingDisk, PowerCut
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
@@ -21,6 +19,8 @@ from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.state.commands import ChangeVoters, NoOp, encode_command
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry, Voters
+from tests.support.crashing_disk import CrashingDisk, PowerCut
+from tests.support.node.state.cluster import CLUSTER_ID
 
 NODES = ("a", "b", "c")
 SEGMENT_BYTES = (350, 2_500)

@@ -9,7 +9,7 @@ from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Queued
 from ringrift.wire.raft import Append, Entry
-from tests.node.raft.voter_support import ADD, NAMES, cluster, open_session
+from tests.support.node.raft.voters import ADD, NAMES, cluster, open_session
 
 
 async def test_three_voters_elect_leader_and_converge(autojump_clock: MockClock) -> None:

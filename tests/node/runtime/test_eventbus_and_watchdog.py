@@ -5,7 +5,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from ringrift.node.runtime.loops import LagWatchdog, LoopRecord, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.virtual_clock import VirtualClock
 
 
 async def test_subscribers_receive_all_events_in_order() -> None:

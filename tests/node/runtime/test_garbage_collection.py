@@ -3,10 +3,9 @@
 import gc
 import weakref
 
-from cluster_support import Ledger
-
 from ringrift.node.runtime.garbage_collection import SLOW_COLLECTION_S, SurvivorFreezer
 from ringrift.node.state.formats import NEWEST
+from tests.support.node.state.cluster import Ledger
 
 
 class Process:

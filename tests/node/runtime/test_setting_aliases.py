@@ -13,8 +13,8 @@ from ringrift.node.runtime.settings_page import render_settings_page
 from ringrift.node.runtime.variables import list_variable_warnings, variable_name
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.setting_names import DISPLAY_NAMES
-from tests.cli.in_process import ringrift
-from tests.node.process_support import NodeProcess
+from tests.support.cli import ringrift
+from tests.support.node.process import NodeProcess
 
 OLD, NEW = "pipeline.card_batch_size", "pipeline.gpu_batch_size"
 VALUES = {

@@ -14,8 +14,7 @@ from ringrift.node.runtime.settings import SECTIONS, SettingsError
 from ringrift.node.runtime.settings_page import render_settings_page
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.work import Kind
-
-ROOT = Path(__file__).resolve().parents[3]
+from tests.support.paths import ROOT
 
 
 def write_profile(tmp_path: Path, text: str) -> Path:

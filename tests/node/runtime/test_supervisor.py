@@ -19,7 +19,7 @@ from ringrift.node.runtime.loops import (
     summarize_exception,
 )
 from ringrift.wire.views import LoopView
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.virtual_clock import VirtualClock
 
 POLICY = RestartPolicy(jitter=0.0)
 

@@ -1,20 +1,6 @@
 """The effects and refusals of each command."""
 
 import pytest
-from cluster_support import (
-    CLUSTER_ID,
-    CONFIG,
-    SELFPLAY,
-    SELFPLAY_DONE,
-    Ledger,
-    join_command,
-    make_boot,
-    match,
-    sha,
-    shard,
-    training,
-    training_outcome,
-)
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
@@ -34,6 +20,20 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, SelfplayWork
 from ringrift.wire.events import VotersChanged
 from ringrift.wire.raft import MAX_COMMAND_BYTES, Entry
+from tests.support.node.state.cluster import (
+    CLUSTER_ID,
+    CONFIG,
+    SELFPLAY,
+    SELFPLAY_DONE,
+    Ledger,
+    join_command,
+    make_boot,
+    match,
+    sha,
+    shard,
+    training,
+    training_outcome,
+)
 
 
 def verdict(decision: str = "promoted", against: str | None = None) -> Verdict:

@@ -1,15 +1,14 @@
 """The audit log records the actor and result of every operator command."""
 
-from admission_support import admit, create_token, make_closed_cluster
-from cluster_support import CLUSTER_ID, CONFIG, SELFPLAY, Ledger, join_command, sha
-from replacing import ConstantPatcher
-
 from ringrift.node.state import charter
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry
+from tests.support.node.state.admission import admit, create_token, make_closed_cluster
+from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY, Ledger, join_command, sha
+from tests.support.replacing import ConstantPatcher
 
 
 def audit_records(ledger: Ledger, after: int = 0) -> list[tuple[str, str, str, bool]]:

@@ -7,12 +7,13 @@ import sys
 from pathlib import Path
 
 import pytest
-from cluster_support import CLUSTER_ID, Ledger, apply_random_commands
 
 from ringrift.node.raft.log import Log
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Refused
+from tests.support.node.state.cluster import CLUSTER_ID, Ledger, apply_random_commands
+from tests.support.paths import ROOT
 
 STEPS = 1_500
 
@@ -30,7 +31,7 @@ def test_replay_digest_is_independent_of_hash_seed(ledger: Ledger, tmp_path: Pat
     log.append(ledger.entries)
     log.sync()
     disk.close()
-    script = Path(__file__).with_name("replay_digest.py")
+    script = ROOT / "tests/support/node/state/replay_digest.py"
     for hash_seed in ("1", "2"):
         done = subprocess.run(
             [sys.executable, str(script), str(tmp_path / "log"), CLUSTER_ID],

@@ -3,7 +3,18 @@
 import random
 
 import pytest
-from cluster_support import (
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from ringrift.node.state import commands as c
+from ringrift.node.state.models import Verdict
+from ringrift.node.state.results import Done, Refused, ShardKept
+from ringrift.node.state.shards import Totals
+from ringrift.node.state.snapshot import Loader
+from ringrift.node.state.state import ClusterState
+from ringrift.wire.events import ChampionLost, GamesRetired
+from tests.support.node.state.cluster import (
     CLUSTER_ID,
     CONFIG,
     Ledger,
@@ -13,18 +24,7 @@ from cluster_support import (
     shard,
     training,
 )
-from hypothesis import given, settings
-from hypothesis import strategies as st
-from msgspec.structs import replace
-from replacing import ConstantPatcher
-
-from ringrift.node.state import commands as c
-from ringrift.node.state.models import Verdict
-from ringrift.node.state.results import Done, Refused, ShardKept
-from ringrift.node.state.shards import Totals
-from ringrift.node.state.snapshot import Loader
-from ringrift.node.state.state import ClusterState
-from ringrift.wire.events import ChampionLost, GamesRetired
+from tests.support.replacing import ConstantPatcher
 
 FORMAT = 3
 NO_NODES = frozenset[str]()

@@ -1,8 +1,6 @@
 """Imported games and models: deduplication, evaluation and use in training."""
 
 import pytest
-from cluster_support import CLUSTER_ID, CONFIG, Ledger, match, sha, shard, win_promotion
-from evaluation_support import schedule_evaluations
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
@@ -16,6 +14,16 @@ from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, TrainingWork
 from ringrift.wire.events import GamesImported, ModelImported
+from tests.support.node.pipeline.evaluation import schedule_evaluations
+from tests.support.node.state.cluster import (
+    CLUSTER_ID,
+    CONFIG,
+    Ledger,
+    match,
+    sha,
+    shard,
+    win_promotion,
+)
 
 SETTINGS = PipelineSettings(configs=(CONFIG,), fit_first_rows=1)
 

@@ -5,7 +5,6 @@ from collections import Counter
 from itertools import product
 
 import pytest
-from cluster_support import CLUSTER_ID, CONFIG, Ledger, apply_random_commands, make_boot
 
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
@@ -17,6 +16,13 @@ from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState
 from ringrift.node.state.work import MAX_LIVE_ITEMS_V3, WORK_STATES, live_item_limit
 from ringrift.wire.work_kinds import WORK_KINDS
+from tests.support.node.state.cluster import (
+    CLUSTER_ID,
+    CONFIG,
+    Ledger,
+    apply_random_commands,
+    make_boot,
+)
 
 NODES = 50
 SLOTS = 256

@@ -2,7 +2,15 @@
 
 from functools import partial
 
-from cluster_support import (
+from ringrift.node.pipeline.selfplay import selfplay_jobs
+from ringrift.node.pipeline.selfplay.allocation import NO_SHARES
+from ringrift.node.pipeline.training.training_jobs import schedule_training
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state import charter, members, models, queue, shards, state, tokens
+from ringrift.node.state import commands as c
+from ringrift.node.state.results import Done, Refused, SessionOpened, ShardKept
+from ringrift.node.state.table import encode_row
+from tests.support.node.state.cluster import (
     CONFIG,
     SELFPLAY,
     SELFPLAY_DONE,
@@ -14,16 +22,7 @@ from cluster_support import (
     training,
     training_outcome,
 )
-from replacing import ConstantPatcher
-
-from ringrift.node.pipeline.selfplay import selfplay_jobs
-from ringrift.node.pipeline.selfplay.allocation import NO_SHARES
-from ringrift.node.pipeline.training.training_jobs import schedule_training
-from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state import charter, members, models, queue, shards, state, tokens
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Done, Refused, SessionOpened, ShardKept
-from ringrift.node.state.table import encode_row
+from tests.support.replacing import ConstantPatcher
 
 
 def assert_refused(result: object, expected: str) -> None:

@@ -1,9 +1,6 @@
 """Membership: tokens, keys, roles, boots, relays and revocation."""
 
 import pytest
-from admission_support import admit, create_token, make_closed_cluster
-from cluster_support import CLUSTER_ID, Ledger, join_command, make_boot, sha
-from replacing import ConstantPatcher
 
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import MAX_RELAYS, Reach
@@ -11,6 +8,9 @@ from ringrift.node.state.results import Done, Refused, Result, SessionLost, Sess
 from ringrift.wire.events import MemberAdmitted, MemberRevoked, NodeStarted
 from ringrift.wire.join import Place
 from ringrift.wire.raft import Entry
+from tests.support.node.state.admission import admit, create_token, make_closed_cluster
+from tests.support.node.state.cluster import CLUSTER_ID, Ledger, join_command, make_boot, sha
+from tests.support.replacing import ConstantPatcher
 
 OUTBOUND_ONLY = Reach(inbound=False)
 

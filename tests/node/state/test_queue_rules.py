@@ -1,17 +1,6 @@
 """Work queue dependencies, placement constraints, retries and limits."""
 
 import pytest
-from cluster_support import (
-    CONFIG,
-    SELFPLAY,
-    SELFPLAY_DONE,
-    Ledger,
-    join_command,
-    make_abilities,
-    make_boot,
-    sha,
-    training,
-)
 
 from ringrift.node.state import commands as c
 from ringrift.node.state import queue
@@ -26,6 +15,17 @@ from ringrift.node.state.work import (
     Needs,
 )
 from ringrift.wire.events import WorkFailed, WorkReleased
+from tests.support.node.state.cluster import (
+    CONFIG,
+    SELFPLAY,
+    SELFPLAY_DONE,
+    Ledger,
+    join_command,
+    make_abilities,
+    make_boot,
+    sha,
+    training,
+)
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 

@@ -1,8 +1,6 @@
 """Impossible values fail the attempt or are refused, and sums cannot overflow."""
 
 import pytest
-from cluster_support import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, match, sha, shard
-from invalid_reports import HUGE, INVALID_REPORTS, INVALID_REQUESTS, MODEL, start_attempt
 from msgspec.structs import replace
 
 from ringrift.node.state import apply_files, reports
@@ -13,7 +11,23 @@ from ringrift.node.state.results import SessionOpened, ShardKept
 from ringrift.node.state.table import MAX_STORED_INT
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.panels import TaskResult
-from tests.node.pipeline.panel_support import PanelCluster
+from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.node.state.cluster import (
+    CONFIG,
+    SELFPLAY,
+    SELFPLAY_DONE,
+    Ledger,
+    match,
+    sha,
+    shard,
+)
+from tests.support.node.state.invalid_reports import (
+    HUGE,
+    INVALID_REPORTS,
+    INVALID_REQUESTS,
+    MODEL,
+    start_attempt,
+)
 
 
 def start(state_format: int = CHECKED_REPORTS) -> Ledger:

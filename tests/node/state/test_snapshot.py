@@ -5,16 +5,6 @@ import zlib
 
 import msgspec
 import pytest
-from cluster_support import (
-    CLUSTER_ID,
-    CONFIG,
-    Ledger,
-    apply_random_commands,
-    join_command,
-    sha,
-    shard,
-    training,
-)
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -25,6 +15,16 @@ from ringrift.node.state.snapshot import MAX_CHUNK_BYTES, Head, Loader, Snapshot
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_TRAINING_SHARDS
 from ringrift.wire.raft import Entry
+from tests.support.node.state.cluster import (
+    CLUSTER_ID,
+    CONFIG,
+    Ledger,
+    apply_random_commands,
+    join_command,
+    sha,
+    shard,
+    training,
+)
 
 
 def random_ledger(seed: int, steps: int = 300) -> Ledger:

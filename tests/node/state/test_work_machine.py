@@ -1,7 +1,13 @@
 """Stateful property test of the work queue against the independent model in `work_model`."""
 
 import hypothesis.strategies as st
-from cluster_support import (
+from hypothesis import settings
+from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+
+from ringrift.node.state import commands as c
+from ringrift.node.state.results import Claimed, Done, Queued, Refused, ShardKept
+from ringrift.node.state.work import EvaluationWork, Kind, Needs, Outcome, Payload
+from tests.support.node.state.cluster import (
     SELFPLAY,
     SELFPLAY_DONE,
     Ledger,
@@ -11,13 +17,7 @@ from cluster_support import (
     sha,
     shard,
 )
-from hypothesis import settings
-from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
-from work_model import CONFIGS, GPU, NODES, Model
-
-from ringrift.node.state import commands as c
-from ringrift.node.state.results import Claimed, Done, Queued, Refused, ShardKept
-from ringrift.node.state.work import EvaluationWork, Kind, Needs, Outcome, Payload
+from tests.support.node.state.work_model import CONFIGS, GPU, NODES, Model
 
 ATTEMPTS = 3
 ANY = st.integers(0, 10**6)

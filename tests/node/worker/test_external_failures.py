@@ -6,14 +6,14 @@ from pathlib import Path
 import msgspec
 import psutil
 import pytest
-from cluster_support import shard, training
 from msgspec.structs import replace
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.state.commands import RegisterShard
 from ringrift.node.worker.workspace import PROCESS_FILE, ProcessRecord
-from tests.node.blob_cluster import put_blob, random_content
-from tests.node.worker.worker_harness import open_node
+from tests.support.node.data.blob_cluster import put_blob, random_content
+from tests.support.node.state.cluster import shard, training
+from tests.support.node.worker.harness import open_node
 
 
 @pytest.mark.parametrize(

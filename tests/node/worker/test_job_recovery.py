@@ -11,7 +11,6 @@ import msgspec
 import psutil
 import pytest
 import trio
-from power_loss import PowerLoss
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
@@ -39,8 +38,8 @@ from ringrift.train.data.shards import (
     write_shard,
 )
 from ringrift.wire.job import GameStats, ShardQuality
-
-FAKE_JOB = Path(__file__).parents[1] / "fake_child.py"
+from tests.support.paths import FAKE_JOB
+from tests.support.power_loss import PowerLoss
 
 
 class FakeWorkspace:

@@ -10,7 +10,6 @@ from typing import get_args
 import msgspec
 import pytest
 import trio
-from cluster_support import CONFIG, Ledger, join_command, sha
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
@@ -24,8 +23,9 @@ from ringrift.node.state.work import Kind
 from ringrift.node.worker.admission import Admission, Slots
 from ringrift.node.worker.offline import OfflineSelfplay, find_blocker, plan_offline_work
 from ringrift.node.worker.workspace import JobRecovery, Workspace
+from tests.support.node.state.cluster import CONFIG, Ledger, join_command, sha
+from tests.support.paths import FAKE_JOB
 
-FAKE_JOB = Path(__file__).parents[1] / "fake_child.py"
 SETTINGS = WorkerSettings(autonomy_after_s=0.2, stop_grace_s=10.0, heartbeat_timeout_s=20.0)
 ALL = Admission(get_args(Kind))
 

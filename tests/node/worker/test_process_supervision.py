@@ -12,8 +12,8 @@ import trio
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.worker.process import DRAIN_TIMEOUT_S, MAX_LINE_BYTES, JobProcess, ProcessLimits
 from ringrift.wire.job import Failed, Finished, Heartbeat, JobLine, SelfplayJob, ShardWritten
+from tests.support.paths import FAKE_JOB
 
-FAKE_JOB = Path(__file__).parents[1] / "fake_child.py"
 LONG_TIMEOUTS = ProcessLimits(silence_s=20, run_s=30, grace_s=10)
 
 

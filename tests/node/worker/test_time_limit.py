@@ -4,13 +4,13 @@ import hashlib
 from pathlib import Path
 
 import pytest
-from replacing import ConstantPatcher
 
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.state.commands import RaiseFormat
 from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.work import EvaluationWork
-from tests.node.worker.worker_harness import NODE, open_node
+from tests.support.node.worker.harness import NODE, open_node
+from tests.support.replacing import ConstantPatcher
 
 MODEL = hashlib.sha256(b"weights").hexdigest()
 

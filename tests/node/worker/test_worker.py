@@ -10,10 +10,8 @@ from pathlib import Path
 import msgspec
 import pytest
 import trio
-from cluster_support import join_command, shard, training
 from msgspec import UNSET
 from msgspec.structs import replace
-from replacing import ConstantPatcher
 
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.sim.disk import MemoryDisk
@@ -33,8 +31,10 @@ from ringrift.node.worker.workspace import (
     ProcessRecord,
     fetch_without_peers,
 )
-from tests.node.blob_cluster import put_blob, random_content
-from tests.node.worker.worker_harness import NODE, open_node
+from tests.support.node.data.blob_cluster import put_blob, random_content
+from tests.support.node.state.cluster import join_command, shard, training
+from tests.support.node.worker.harness import NODE, open_node
+from tests.support.replacing import ConstantPatcher
 
 
 async def test_claimed_work_is_completed_and_cleaned_up(tmp_path: Path) -> None:

@@ -3,14 +3,14 @@
 from pathlib import Path
 
 import trio
-from cluster_support import training
-from replacing import ConstantPatcher
 
 from ringrift.node.runtime.circuits import BackoffPolicy
 from ringrift.node.state.commands import CompleteWork, FailWork, ReturnWork
 from ringrift.node.state.work import SelfplayOutcome
 from ringrift.node.worker.worker import UNHEALTHY_THRESHOLD
-from tests.node.worker.worker_harness import open_node
+from tests.support.node.state.cluster import training
+from tests.support.node.worker.harness import open_node
+from tests.support.replacing import ConstantPatcher
 
 
 async def test_crashing_jobs_back_off(tmp_path: Path) -> None:

@@ -3,11 +3,11 @@
 from pathlib import Path
 
 import pytest
-from cluster_support import training
 
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
-from tests.node.worker import worker_harness
-from tests.node.worker.worker_harness import FAKE_JOB, open_node
+from tests.support.node.state.cluster import training
+from tests.support.node.worker import harness
+from tests.support.node.worker.harness import FAKE_JOB, open_node
 
 RECORD_GPUS = """
 import os, runpy
@@ -22,7 +22,7 @@ async def test_small_training_job_gets_one_gpu_and_untrained_selfplay_gets_none(
 ) -> None:
     output, script = tmp_path / "output", tmp_path / "script.py"
     script.write_text(RECORD_GPUS.format(output=str(output), fake=str(FAKE_JOB)))
-    monkeypatch.setattr(worker_harness, "FAKE_JOB", script)
+    monkeypatch.setattr(harness, "FAKE_JOB", script)
     async with open_node(tmp_path) as node:
         worker = node.worker("good", 0.0, slots=8, gpus=("0", "1", "2"))
         async with node.run_worker(worker):
@@ -52,7 +52,7 @@ async def test_gpu_is_not_assigned_after_cuda_failure(
     monkeypatch.setattr(SelfplayHandler, "count_useful_gpus", lambda *_: 1)
     output, script = tmp_path / "output", tmp_path / "script.py"
     script.write_text(FAIL_TRAINING + RECORD_GPUS.format(output=str(output), fake=str(FAKE_JOB)))
-    monkeypatch.setattr(worker_harness, "FAKE_JOB", script)
+    monkeypatch.setattr(harness, "FAKE_JOB", script)
     async with (
         open_node(tmp_path) as node,
         node.run_worker(node.worker("good", 0.0, slots=8, gpus=("0",))),

@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 import trio
-from replacing import ObjectPatcher
 from trio.testing import MockClock
 
 from ringrift.node.membership.addresses import AddressBook, InvalidSeedError, list_local_addresses
@@ -30,7 +29,9 @@ from ringrift.node.membership.mdns import (
 from ringrift.node.runtime.clock import Clock, SystemClock, ThreadRunner
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, check_loop_health
 from ringrift.node.runtime.settings import DiscoverySettings
-from tests.node.virtual_clock import VirtualClock
+from tests.support.node.virtual_clock import VirtualClock
+from tests.support.paths import ROOT
+from tests.support.replacing import ObjectPatcher
 
 ON_LOOPBACK = DiscoverySettings(interfaces=("127.0.0.1",))
 WAIT_TIMEOUT_S = 60
@@ -348,7 +349,10 @@ def connected_namespaces(network: str) -> Iterator[dict[str, str]]:
 
 @pytest.mark.parametrize(("network", "listen"), [("10.213.77.", "0.0.0.0"), ("fd77::", "::")])
 async def test_peers_discover_each_other_across_namespaces(network: str, listen: str) -> None:
-    script, cluster_id = Path(__file__).with_name("announcer_process.py"), secrets.token_hex(16)
+    script, cluster_id = (
+        ROOT / "tests/support/node/membership/announcer_process.py",
+        secrets.token_hex(16),
+    )
     with connected_namespaces(network) as namespaces:
         async with trio.open_nursery() as nursery:
             children: list[trio.Process] = []

@@ -8,7 +8,6 @@ import pytest
 import trio
 from hypothesis import given
 from hypothesis import strategies as st
-from replacing import ConstantPatcher
 
 from ringrift.node.membership import addresses as tailscale
 from ringrift.node.membership.addresses import (
@@ -19,6 +18,7 @@ from ringrift.node.membership.addresses import (
     query_tailscale,
 )
 from ringrift.node.runtime.clock import SystemClock
+from tests.support.replacing import ConstantPatcher
 
 SELF = {"HostName": "here", "TailscaleIPs": ["100.64.0.1"], "Online": True, "KeyExpiry": "2027"}
 

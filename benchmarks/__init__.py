@@ -1,0 +1,1 @@
+"""Performance measurements. Run each one as `python -m benchmarks.NAME`."""

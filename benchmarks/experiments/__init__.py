@@ -1,0 +1,1 @@
+"""Experiments on learning and statistics. Run each as `python -m benchmarks.experiments.NAME`."""

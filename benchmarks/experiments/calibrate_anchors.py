@@ -1,0 +1,103 @@
+"""Play the matches that place the rating anchors on each game configuration's Elo scale.
+
+    python -m benchmarks.experiments.calibrate_anchors --out FILE [--config hex8_2p]
+
+An interrupted run continues from FILE. A game depends only on its players and opening, so a
+complete run reproduces `ringrift/builtin/anchors/calibration.jsonl`, except where another CPU's
+rounding changes a move. Takes about 12 minutes on one core.
+"""
+
+import argparse
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+import torch
+
+from ringrift.builtin.ladder import CalibrationMatch, read_calibration
+from ringrift.engine.config import CONFIGS, Config
+from ringrift.engine.state import tables_for
+from ringrift.train.base.artifacts import write_file
+from ringrift.train.base.context import derive_seed
+from ringrift.train.games.match import play_match
+from ringrift.train.games.player import baseline
+
+PAIRS = (
+    ("anchor-2", "heuristic-2"),
+    ("anchor-8", "heuristic-2"),
+    ("anchor-8", "anchor-2"),
+    ("anchor-32", "anchor-8"),
+)
+GAMES = {
+    "hex8_2p": (360, 240, 240, 180),
+    "hex8": (240, 120, 180, 120),
+    "square8": (240, 120, 180, 120),
+    "square19": (0, 60, 0, 0),
+    "hexagonal": (0, 24, 0, 0),
+}
+"""Games for each of `PAIRS`, by configuration or else by board. Large boards cost far more."""
+GAMES_PER_CHUNK = 24
+
+Key = tuple[str, str, str]
+
+
+def play_chunk(config: Config, played: CalibrationMatch, games: int) -> CalibrationMatch:
+    """Return a match that is extended by its next openings."""
+    tables = tables_for(config)
+    match = play_match(
+        tables,
+        baseline(played.lone, tables),
+        baseline(played.others, tables),
+        seed=derive_seed("calibration", played.lone, played.others),
+        openings=games // config.players,
+        first_opening=sum(played.histogram),
+        stopping=lambda: False,
+        progress=lambda games, decisions: None,
+        concurrent_games=32,
+    )
+    assert match is not None
+    histogram = tuple(map(sum, zip(played.histogram, match.histogram, strict=True)))
+    return msgspec.structs.replace(played, histogram=histogram)
+
+
+def save(out: Path, matches: dict[Key, CalibrationMatch]) -> None:
+    lines = msgspec.json.Encoder().encode_lines([matches[key] for key in sorted(matches)])
+    write_file(out, lambda file: file.write(lines))
+
+
+def calibrate(out: Path, configs: Sequence[Config]) -> None:
+    """Play the missing games, and save the results after each chunk."""
+    known = read_calibration(out) if out.exists() else []
+    matches = {(match.config, match.lone, match.others): match for match in known}
+    for config in configs:
+        totals = GAMES.get(config.name) or GAMES[config.board]
+        for pair, total in zip(PAIRS, totals, strict=True):
+            key = (config.name, *pair)
+            match = matches.get(key, CalibrationMatch(*key, (0,) * (config.players + 1)))
+            started = time.process_time()
+            while (missing := total - config.players * sum(match.histogram)) > 0:
+                match = play_chunk(config, match, min(missing, GAMES_PER_CHUNK))
+                matches[key] = match
+                save(out, matches)
+            if total:
+                cpu_s = time.process_time() - started
+                print(*key, match.histogram, f"{cpu_s:.0f} CPU seconds", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser.add_argument("--out", type=Path, required=True, help="the file to write or continue")
+    parser.add_argument(
+        "--config",
+        action="append",
+        choices=[config.name for config in CONFIGS],
+        help="a game configuration, repeatable; default: all",
+    )
+    options = parser.parse_args()
+    torch.set_num_threads(1)
+    calibrate(options.out, [Config.parse(name) for name in options.config or ()] or CONFIGS)
+
+
+if __name__ == "__main__":
+    main()

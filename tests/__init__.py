@@ -1,0 +1,1 @@
+"""The test suite. Its directories mirror the packages of `ringrift`."""

@@ -1,0 +1,23 @@
+"""Measuring the throughput of a cluster that registers many shards."""
+
+import pytest
+from msgspec.structs import replace
+
+from ringrift.node.pipeline.cluster.scaling import measure_scale
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.commands import RegisterShard
+from ringrift.node.state.formats import GPU_MODELS
+from ringrift.wire.job import ShardQuality
+from tests.support.node.state.cluster import CONFIG, Ledger, shard
+
+
+@pytest.mark.parametrize("interval_ms", [50, 2_000])
+def test_scale_does_not_depend_on_the_shard_size(interval_ms):
+    ledger = Ledger.bootstrap(GPU_MODELS)
+    rows = 12 * interval_ms
+    for number in range(70_000 // interval_ms):
+        ledger.clock_offset_ms += interval_ms
+        quality = ShardQuality(12, 0.5, 0)
+        facts = replace(shard(number), full_rows=rows, decisions=rows, quality=quality)
+        ledger.do(RegisterShard(item=1, claim=1, shard=facts))
+    assert measure_scale(ledger.state, CONFIG, PipelineSettings(full_fraction=1.0)) == 8

@@ -1,0 +1,323 @@
+"""Concurrent training tracks, the self-play model per kind of node, and placement by cost."""
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.idle_gpus import explain_idle_gpu
+from ringrift.node.pipeline.cluster.scaling import measure_scale, scale_settings
+from ringrift.node.pipeline.models.parents import check_regression
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.pipeline.training.training_jobs import schedule_training
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import GPU_MODELS, LEARNING_CONTROLS
+from ringrift.node.state.models import Verdict
+from ringrift.node.state.work import EvaluationWork
+from ringrift.wire.job import ShardQuality
+from ringrift.wire.presets import LOOKAHEAD_TRUNKS, PARAMETERS, TRUNKS, find_preset
+from tests.support.node.pipeline.evaluation import schedule_evaluations
+from tests.support.node.state.cluster import (
+    CONFIG,
+    Ledger,
+    make_abilities,
+    make_boot,
+    match,
+    sha,
+    shard,
+    training_outcome,
+)
+
+GPU_GONE = frozenset({"gpu"})
+
+
+class Cluster:
+    """A CPU node "n" with a `scout` champion, whose controllers are run by hand."""
+
+    def __init__(self, state_format=GPU_MODELS, core_gflops=100, **settings):
+        self.ledger, self.files = Ledger.bootstrap(state_format), 10
+        self.state, self.do = self.ledger.state, self.ledger.do
+        self.settings = PipelineSettings(fit_first_rows=900, fit_most_rows=900, **settings)
+        if state_format >= GPU_MODELS:
+            self.join("n", core_gflops=core_gflops)
+        self.promote(self.train()[""])
+
+    @property
+    def row(self):
+        return self.state.configs.rows[CONFIG]
+
+    def join(self, node, gpu=None, **measured):
+        abilities = replace(make_abilities(gpu), **measured)
+        boot = make_boot(supports=GPU_MODELS, abilities=abilities)
+        self.do(c.JoinMember(node=node, name=node, life=boot))
+
+    def add_gpu(self, memory_bytes=24 << 30, gflops=50_000):
+        self.join("gpu", "H100", gpu_gflops=gflops, gpu_memory_bytes=memory_bytes)
+
+    def play(self, **facts):
+        self.files += 1
+        self.do(c.RegisterShard(item=1, claim=1, shard=replace(shard(self.files), **facts)))
+
+    def plan(self, unreachable=frozenset()):
+        """Add enough games for a job, and return the planned jobs by track."""
+        self.play(full_rows=1_000, decisions=4_000)
+        items = schedule_training(self.state, self.settings, unreachable)
+        return {item.payload.track or "": item for item in items}
+
+    def train(self, unreachable=frozenset()):
+        """Run every due job on a node that can claim it, and return the models by track."""
+        models = {}
+        for track, command in self.plan(unreachable).items():
+            work, item = command.payload, self.do(command).item
+            parent = self.state.models.rows.get(work.parent)
+            preset = work.preset or find_preset(parent.provenance.architecture)
+            self.files += 2
+            outcome = replace(
+                training_outcome(sha(self.files)),
+                bytes=4 * PARAMETERS[preset],
+                state=sha(self.files - 1),
+                architecture=(TRUNKS | LOOKAHEAD_TRUNKS)[preset],
+            )
+            claim = self.ledger.claim(node="gpu" if command.needs.gpu else "n")
+            self.do(c.CompleteWork(item=item, claim=claim.claim, outcome=outcome))
+            self.do(c.ReportFiles(node="n", has=(outcome.model, outcome.state)))
+            models[track] = outcome.model
+        return models
+
+    def promote(self, model):
+        verdict = Verdict("promoted", self.row.champion, (), "")
+        self.do(c.Promote(config=CONFIG, model=model, verdict=verdict))
+
+    def reject(self, model, *histogram):
+        item = self.ledger.add(EvaluationWork(model, self.row.champion, sum(histogram), 32))
+        self.do(
+            c.CompleteWork(item=item, claim=self.ledger.claim().claim, outcome=match(*histogram))
+        )
+        verdict = Verdict("rejected", self.row.champion, (), "")
+        self.do(c.Reject(config=CONFIG, model=model, verdict=verdict))
+
+    def claim_selfplay(self, node, unreachable=frozenset()):
+        """Return the model that a node gets for self-play."""
+        for command in choose_selfplay_models(self.state, unreachable):
+            self.do(command)
+        assert choose_selfplay_models(self.state, unreachable) == []
+        item = self.ledger.add(priority=1000)
+        assert self.ledger.claim(node=node).items == (item,)
+        self.state.check()
+        return self.state.work.rows[item].payload.weights
+
+    def explain_idle_gpu(self):
+        return explain_idle_gpu(self.state, self.settings, self.state.members.rows["gpu"])
+
+
+def test_gpu_node_starts_a_larger_model_next_to_the_small_one():
+    cluster = Cluster()
+    assert list(cluster.train()) == [""]
+    cluster.add_gpu()
+    jobs = cluster.plan()
+    small, large = jobs[""], jobs["gpu"]
+    assert (small.needs.gpu, small.payload.new_rows) == (False, 1_000)
+    assert (large.needs.gpu, large.payload.preset, large.payload.new_rows) == (True, "v3", 3_000)
+    assert large.payload.shards == small.payload.shards
+    assert large.payload.learning_rate < small.payload.learning_rate
+
+
+@pytest.mark.parametrize(("samples", "batch_size"), [(1_000, 64), (62_000, 512), (10**6, 1024)])
+def test_gpu_batch_grows_with_the_job_and_raises_the_learning_rate(samples, batch_size):
+    cluster = Cluster(window_start_rows=10**7, batch_size=64, max_reuse=8)
+    cluster.add_gpu()
+    cluster.play(full_rows=samples, decisions=samples, games=samples // 16, first_game=10**6)
+    job = cluster.plan()["gpu"].payload
+    assert job.batch_size == batch_size
+    assert job.learning_rate == pytest.approx(5e-4 * (batch_size / 64) ** 0.5)
+
+
+def test_tracks_continue_from_their_own_model_and_count_their_own_samples():
+    cluster = Cluster()
+    cluster.add_gpu()
+    first = cluster.train()
+    for _ in range(3):
+        small = cluster.train(GPU_GONE)
+        assert list(small) == [""]
+    jobs = cluster.plan()
+    assert (jobs[""].payload.parent, jobs[""].payload.new_rows) == (small[""], 1_000)
+    assert (jobs["gpu"].payload.parent, jobs["gpu"].payload.new_rows) == (first["gpu"], 4_000)
+    assert jobs["gpu"].payload.parent_state is not None
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [({"network": "scout"}, None), ({"network": "v5"}, "v5"), ({"gpu_network": "v2"}, "v2")],
+)
+def test_settings_choose_the_larger_model(settings, expected):
+    cluster = Cluster(**settings)
+    cluster.add_gpu()
+    jobs = cluster.plan()
+    assert jobs[""].payload.parent == cluster.row.champion
+    assert (jobs["gpu"].payload.preset if "gpu" in jobs else None) == expected
+    assert ("pins scout" in cluster.explain_idle_gpu()) == (expected is None)
+
+
+def test_larger_model_plays_only_on_gpus_and_only_after_matching_the_champion():
+    cluster = Cluster()
+    cluster.add_gpu()
+    models = cluster.train()
+    assert cluster.claim_selfplay("gpu") == models[""]
+    cluster.reject(models["gpu"], 5, 12, 3)
+    assert cluster.claim_selfplay("gpu") == models[""]
+    assert "until v3 matches the champion" in cluster.explain_idle_gpu()
+
+    cluster.reject(cluster.train()["gpu"], 4, 12, 4)
+    models = cluster.train()
+    assert cluster.claim_selfplay("gpu") == models["gpu"]
+    assert cluster.claim_selfplay("n") == models[""]
+
+
+def test_learning_continues_with_the_small_model_when_all_gpus_leave():
+    cluster = Cluster()
+    cluster.add_gpu()
+    cluster.promote(cluster.train()["gpu"])
+    for _ in range(4):
+        small = cluster.train(GPU_GONE)[""]
+        cluster.reject(small, 20, 0, 0)
+        assert cluster.claim_selfplay("n", GPU_GONE) == cluster.row.generator == small
+    assert cluster.row.cpu_generator is UNSET
+    assert check_regression(cluster.state, cluster.row.champion, 0) == ([], None)
+    assert cluster.claim_selfplay("gpu") == cluster.row.champion
+
+
+def test_rollback_of_the_cpu_model_stops_its_selfplay():
+    cluster = Cluster()
+    cluster.add_gpu()
+    cluster.promote(cluster.train()[""])
+    cluster.reject(cluster.train()["gpu"], 0, 10, 10)
+    rejected = cluster.claim_selfplay("n")
+    cluster.do(c.RollBack(config=CONFIG, champion=cluster.row.champion, reason="bad", by="n"))
+    assert cluster.row.get_selfplay_model(has_gpu=False) == cluster.row.champion != rejected
+
+
+def test_large_model_from_an_older_version_moves_to_the_gpu_track():
+    cluster = Cluster(LEARNING_CONTROLS, network="v3")
+    cluster.join("gpu", "H100")
+    large = cluster.train()[""]
+    cluster.join("n")
+    cluster.do(c.RaiseFormat(format=GPU_MODELS, by="n"))
+    jobs = cluster.plan()
+    assert jobs["gpu"].payload.parent == large
+    assert jobs[""].payload.parent == cluster.row.champion
+
+
+def test_each_track_evaluates_its_own_candidate():
+    cluster = Cluster(evaluation_share=1.0)
+    cluster.add_gpu()
+    models = cluster.train()
+    matches = {
+        m.payload.candidate: m for m in schedule_evaluations(cluster.state, cluster.settings)
+    }
+    assert {track: matches[model].needs.gpu for track, model in models.items()} == {
+        "": False, "gpu": True,
+    }  # fmt: skip
+
+
+def test_matches_on_cpu_nodes_do_not_use_the_budget_of_gpu_nodes():
+    cluster = Cluster(evaluation_share=0.01)
+    cluster.reject(cluster.train()[""], 20, 0, 0)
+    cluster.add_gpu()
+    large = cluster.train()["gpu"]
+    [command] = schedule_evaluations(cluster.state, cluster.settings)
+    assert command.payload.candidate == large
+
+    item, claim = cluster.do(command).item, cluster.ledger.claim(node="gpu").claim
+    cluster.do(c.CompleteWork(item=item, claim=claim, outcome=match(5, 10, 5)))
+    assert schedule_evaluations(cluster.state, cluster.settings) == []
+
+
+@pytest.mark.parametrize(("core_gflops", "can_finish"), [(1, False), (500, True)])
+def test_cpu_claims_a_large_match_only_if_it_can_finish(core_gflops, can_finish):
+    cluster = Cluster(core_gflops=core_gflops, evaluation_share=1.0)
+    cluster.add_gpu()
+    large = cluster.train()["gpu"]
+
+    def plan_match(unreachable=frozenset()):
+        matches = schedule_evaluations(cluster.state, cluster.settings, unreachable)
+        return [each for each in matches if each.payload.candidate == large]
+
+    assert bool(plan_match(GPU_GONE)) == can_finish
+    item = cluster.do(*plan_match()).item
+    assert cluster.ledger.claim().rejections == {"gpu": 1}
+    leases = LeaseTable(LeaseTimeouts(30, 1e9, 60, unclaimed_s=300))
+    for now in (0, 300):
+        for command in leases.relax_constraints(1, cluster.state, now, GPU_GONE):
+            cluster.do(command)
+    assert cluster.ledger.claim().rejections == ({} if can_finish else {"slow": 1})
+    for now in (301, 601):
+        for command in leases.relax_constraints(1, cluster.state, now, GPU_GONE):
+            cluster.do(command)
+    assert cluster.state.work.rows[item].state == ("claimed" if can_finish else "cancelled")
+
+
+def test_training_does_not_starve_a_pending_match():
+    cluster = Cluster(evaluation_share=1.0)
+    cluster.add_gpu()
+    large = cluster.train()["gpu"]
+    matches = schedule_evaluations(cluster.state, cluster.settings)
+    cluster.do(next(each for each in matches if each.payload.candidate == large))
+    assert "gpu" not in cluster.plan()
+    cluster.ledger.claim(node="gpu")
+    assert "gpu" in cluster.plan()
+
+
+def test_gpu_with_too_little_memory_does_not_claim_training():
+    cluster = Cluster(gpu_network="v5-heavy-large")
+    cluster.add_gpu(memory_bytes=1 << 30)
+    cluster.do(cluster.plan()["gpu"])
+    assert cluster.ledger.claim(node="gpu").rejections == {"gpu_memory": 1}
+
+
+def test_training_job_shrinks_to_what_the_fastest_node_can_finish():
+    cluster = Cluster()
+    cluster.add_gpu(gflops=1)
+    job = cluster.plan()["gpu"]
+    assert 0 < job.payload.max_reuse < cluster.settings.max_reuse / 2
+    assert cluster.ledger.claim(node="gpu").items == ()
+    assert (cluster.do(job).item,) == cluster.ledger.claim(node="gpu").items
+
+
+def test_weaker_architecture_gets_less_training_after_a_grace_period():
+    cluster = Cluster(extra_networks=("tiny",), feedback_quality=False)
+    reuse = []
+    for _ in range(10):
+        model = cluster.state.models.rows[cluster.train()["tiny"]]
+        cluster.reject(model.sha256, 8, 10, 2)
+        jobs = cluster.plan()
+        reuse.append(jobs["tiny"].payload.max_reuse / jobs[""].payload.max_reuse)
+    assert reuse[:7] == [1] * 7
+    assert reuse[-1] == pytest.approx(0.48, abs=0.03)  # 35% is about -105 Elo
+
+
+@pytest.mark.parametrize(
+    ("samples_per_s", "simulations", "full_fraction", "scale"),
+    [
+        (700, 12, 1.0, 1),
+        (700, 12, 0.25, 2),
+        (2_800, 12, 1.0, 2),
+        (1_400, 24, 1.0, 2),
+        (12_000, 12, 1.0, 8),
+        (10**6, 12, 1.0, 64),
+    ],
+)
+def test_settings_scale_with_search_throughput(samples_per_s, simulations, full_fraction, scale):
+    cluster, settings = Cluster(), PipelineSettings(full_fraction=full_fraction)
+    cluster.ledger.clock_offset_ms += 3_600_000
+    for _ in range(25):
+        cluster.ledger.clock_offset_ms += 30_000
+        rows = 30 * samples_per_s
+        cluster.play(full_rows=rows, decisions=rows, quality=ShardQuality(simulations, 0.5, 0))
+    assert measure_scale(cluster.state, CONFIG, settings) == scale
+    scaled, search = scale_settings(cluster.state, CONFIG, settings), {8: 2, 64: 4}.get(scale, 1)
+    assert scaled.full_simulations == 12 * search
+    assert scaled.fit_most_rows == 40_000 * scale // search
+    assert scaled.window_start_rows == min(250_000, 20_000 * scale // search)
+    fixed = replace(settings, scale_with_throughput=False)
+    assert scale_settings(cluster.state, CONFIG, fixed) == fixed

@@ -1,0 +1,607 @@
+"""Evaluation scheduling, promotion and selection of the self-play model."""
+
+import msgspec
+import pytest
+from msgspec import UNSET
+
+from ringrift.node.pipeline.evaluation import matches
+from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
+from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import LEARNING_CONTROLS, NEWEST
+from ringrift.node.state.models import Verdict
+from ringrift.node.state.results import Done
+from ringrift.node.state.work import EvaluationWork, TransferOutcome, TransferWork
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate, promotion_test
+from ringrift.tui.notable import NOTABLE_EVENTS
+from ringrift.wire.events import CandidateSkipped, PromotionRejected
+from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
+from tests.support.node.state.cluster import (
+    CONFIG,
+    Ledger,
+    join_command,
+    ledger_with_replica_tracking,
+    make_abilities,
+    make_boot,
+    match,
+    sha,
+    win_promotion,
+)
+
+PIPELINE = PipelineSettings(fit_first_rows=320, evaluation_share=1.0)
+PROMOTION = PromotionSettings()
+STRONG = (0, 0, 20)
+EVEN = (5, 10, 5)
+WEAK = (18, 2, 0)
+
+
+def opponents(commands: list[c.Command]) -> list[tuple[str, str]]:
+    return [
+        (command.payload.candidate, command.payload.opponent)
+        for command in commands
+        if isinstance(command, c.AddWork) and isinstance(command.payload, EvaluationWork)
+    ]
+
+
+def apply_all(ledger: Ledger, commands: list[c.Command]) -> None:
+    for command in commands:
+        ledger.do(command)
+
+
+def test_candidate_plays_the_champion_before_the_baselines() -> None:
+    ledger = Ledger.bootstrap()
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
+    first = ledger.publish(5)
+    planned = schedule_evaluations(ledger.state, PIPELINE)
+    assert opponents(planned) == [(first, RANDOM), (first, HEURISTIC)]
+    apply_all(ledger, planned)
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
+    win_promotion(ledger, first)
+    second = ledger.publish(6)
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [(second, first)]
+    ledger.record(second, first, *STRONG)
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [
+        (second, RANDOM),
+        (second, HEURISTIC),
+    ]
+    ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
+
+
+def test_format_1_runs_the_champion_test_as_one_match() -> None:
+    ledger = Ledger.bootstrap()
+    champion = ledger.publish(5)
+    (fixed, _) = schedule_evaluations(ledger.state, PIPELINE)
+    win_promotion(ledger, champion)
+    errors: list[float] = []
+    for number in (6, 7):
+        ledger.publish(number)
+        (planned,) = schedule_evaluations(ledger.state, PIPELINE)
+        assert isinstance(planned, c.AddWork) and isinstance(planned.payload, EvaluationWork)
+        assert (planned.payload.openings, planned.payload.first_opening) == (500, UNSET)
+        # A sequential test can need more openings than a fixed match, so it gets more time.
+        assert isinstance(fixed, c.AddWork) and planned.timeout_s == 4 * fixed.timeout_s
+        assert planned.payload.error is not None
+        errors.append(planned.payload.error)
+        ledger.record(sha(number), champion, *WEAK)
+        apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+        assert verdicts(ledger)[-1] == "rejected"
+    assert errors[1] < errors[0]
+
+
+def queue_chunks(ledger: Ledger, settings: PipelineSettings = PIPELINE) -> list[tuple[int, int]]:
+    """Queue the next chunks and return them as (first opening, opening count)."""
+    planned = schedule_evaluations(ledger.state, settings)
+    apply_all(ledger, planned)
+    payloads = [w.payload for w in planned if isinstance(w, c.AddWork)]
+    works = [payload for payload in payloads if isinstance(payload, EvaluationWork)]
+    return [(w.first_opening, w.openings) for w in works if w.first_opening is not UNSET]
+
+
+def play(ledger: Ledger, *histogram: int, node: str = "n") -> None:
+    """Claim and complete one chunk on a node."""
+    claimed = ledger.claim(node=node)
+    outcome = match(*histogram)
+    done = c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome)
+    assert isinstance(ledger.do(done), Done)
+
+
+def verdicts(ledger: Ledger) -> list[str]:
+    decided = [model.verdict for model in ledger.state.models.for_config(CONFIG)]
+    return [verdict.decision for verdict in decided if verdict is not None]
+
+
+def ledger_with_challenger() -> Ledger:
+    """Create a ledger with a champion and a candidate, in a format that supports chunks."""
+    ledger = Ledger.bootstrap(state_format=2)
+    win_promotion(ledger, ledger.publish(5))
+    ledger.publish(6)
+    return ledger
+
+
+def test_champion_test_runs_in_chunks_until_it_ends() -> None:
+    ledger = ledger_with_challenger()
+    for first in (0, 20, 40):
+        assert queue_chunks(ledger) == [(first, 20)]
+        assert (queue_chunks(ledger), decide_promotions(ledger.state, PROMOTION)) == (
+            [],
+            [],
+        )
+        play(ledger, 4, 10, 6)
+    assert ledger.state.models.rows[sha(6)].matches[sha(5)].histogram == (12, 30, 18)
+    assert queue_chunks(ledger) == [(60, 20)]
+    play(ledger, *WEAK)
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    assert verdicts(ledger) == ["promoted", "rejected"]
+    assert queue_chunks(ledger) == []
+
+
+@pytest.mark.parametrize(
+    ("config", "limit"), [("hex8_2p", 500), ("hex8_3p", 332), ("hex8_4p", 248)]
+)
+@pytest.mark.parametrize("openings", [20, 25, 130, 1000])
+def test_match_chunks_end_at_sequential_test_analysis_points(
+    config: str, limit: int, openings: int
+) -> None:
+    test, seats, end = promotion_test(1), int(config[-2]), 0
+    while end < limit:
+        begin, end = end, test.chunk_end(end, openings, seats)
+        assert end - begin >= min(openings, limit) and (end == limit or end % 4 == 0)
+    assert end == max(limit, openings)
+
+
+def test_concurrent_chunks_are_analyzed_after_all_finish() -> None:
+    ledger = ledger_with_challenger()
+    for node in ("m", "o"):
+        ledger.do(msgspec.structs.replace(join_command(node), life=make_boot(supports=2)))
+    for _ in range(2):
+        assert len(queue_chunks(ledger)) == 1
+        play(ledger, 4, 10, 6)
+    # Concurrency is capped at the number of chunks already played.
+    assert queue_chunks(ledger) == [(40, 20), (60, 20)]
+    play(ledger, *STRONG, node="m")
+    assert (queue_chunks(ledger), decide_promotions(ledger.state, PROMOTION)) == ([], [])
+    play(ledger, 4, 10, 6, node="o")
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [
+        (sha(6), RANDOM),
+        (sha(6), HEURISTIC),
+    ]
+
+
+def test_promising_candidate_is_not_superseded() -> None:
+    ledger = ledger_with_challenger()
+    queue_chunks(ledger)
+    play(ledger, 2, 10, 8)
+    ledger.publish(7)
+    assert queue_chunks(ledger) == [(20, 20)]
+    play(ledger, *WEAK)
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    assert verdicts(ledger) == ["promoted", "rejected"]
+
+
+def test_unpromising_candidate_is_superseded_between_chunks() -> None:
+    ledger = ledger_with_challenger()
+    queue_chunks(ledger)
+    play(ledger, *EVEN)
+    ledger.publish(7)
+    assert (queue_chunks(ledger), verdicts(ledger)) == ([(0, 20)], ["promoted", "undecided"])
+    verdict = ledger.state.models.rows[sha(6)].verdict
+    assert verdict is not None and "superseded by generation 3 after 40 games" in verdict.reason
+
+
+def test_started_test_is_superseded_only_after_substantially_more_training() -> None:
+    ledger = Ledger.bootstrap(NEWEST)
+    win_promotion(ledger, ledger.publish(5))
+    ledger.publish(6, games=1_000)
+    for number, samples in ((7, 1_100), (8, 1_240), (9, 1_250)):
+        queue_chunks(ledger)
+        assert ledger.state.models.rows[sha(6)].verdict is None
+        play(ledger, *EVEN)
+        ledger.publish(number, games=samples)
+    assert queue_chunks(ledger) == [(0, 20)]
+    assert verdicts(ledger) == ["promoted", *["undecided"] * 3]
+
+
+@pytest.mark.parametrize(
+    ("state_format", "event"), [(14, PromotionRejected), (NEWEST, CandidateSkipped)]
+)
+def test_superseded_candidate_is_not_a_notable_event(state_format: int, event: type) -> None:
+    ledger = Ledger.bootstrap(state_format)
+    ledger.publish(5)
+    ledger.publish(6)
+    rejection, *_ = schedule_evaluations(ledger.state, PIPELINE)
+    assert [type(it) for it in ledger.apply(rejection).events] == [event]
+    assert CandidateSkipped.__struct_config__.tag not in NOTABLE_EVENTS
+
+
+def finish_test(ledger: Ledger, model: str, win_rate: float) -> list[EvaluationWork]:
+    """Play a candidate's matches at exactly `win_rate` against the champion, and return them."""
+    played: list[EvaluationWork] = []
+    surplus = 0.0
+    while ledger.state.models.rows[model].verdict is None:
+        queue_chunks(ledger)
+        work = next(ledger.state.work.pending()).payload
+        assert isinstance(work, EvaluationWork)
+        played.append(work)
+        surplus += work.openings * (win_rate - 0.5)
+        shift = int(surplus)
+        surplus -= shift
+        quarter = work.openings // 4
+        chunk = (quarter - shift, work.openings - 2 * quarter, quarter + shift)
+        play(ledger, *(STRONG if work.opponent == HEURISTIC else chunk))
+        apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    return played
+
+
+@pytest.mark.parametrize(
+    ("state_format", "earlier_tests", "elo", "decision"),
+    [
+        (NEWEST, 0, 20, "promoted"),
+        (NEWEST, 299, 20, "promoted"),
+        (NEWEST, 0, 0, "rejected"),
+        (14, 0, 20, "rejected"),
+    ],
+)
+def test_small_gain_is_promoted_even_after_hundreds_of_tests(
+    state_format: int, earlier_tests: int, elo: int, decision: str
+) -> None:
+    ledger = Ledger.bootstrap(state_format)
+    champion = ledger.publish(5)
+    win_promotion(ledger, champion)
+    for number in range(earlier_tests):
+        model = ledger.publish(1_000 + number)
+        ledger.record(model, champion, *EVEN)
+        ledger.do(c.Reject(config=CONFIG, model=model, verdict=Verdict("rejected", None, (), "")))
+    finish_test(ledger, ledger.publish(6), expected_win_rate(elo, 2))
+    assert verdicts(ledger)[-1] == decision
+
+
+def test_long_test_uses_growing_chunks_and_fewer_simulations_than_the_baseline_match() -> None:
+    ledger = Ledger.bootstrap(NEWEST)
+    win_promotion(ledger, ledger.publish(5))
+    *chunks, baseline = finish_test(ledger, ledger.publish(6), expected_win_rate(20, 2))
+    assert {work.simulations for work in chunks} == {8}
+    assert (baseline.opponent, baseline.simulations, baseline.openings) == (HEURISTIC, 32, 20)
+    assert chunks[0].openings == 20 < chunks[-1].openings
+
+
+def test_candidate_that_has_beaten_the_champion_does_not_wait_for_budget() -> None:
+    ledger = Ledger.bootstrap(NEWEST)
+    champion = ledger.publish(5)
+    win_promotion(ledger, champion)
+    model = ledger.publish(6)
+    ledger.record(model, champion, *STRONG)
+    no_budget = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
+    assert opponents(schedule_evaluations(ledger.state, no_budget)) == [(model, HEURISTIC)]
+
+
+def test_first_champion_gets_a_larger_share_of_the_time() -> None:
+    ledger = Ledger.bootstrap(NEWEST)
+    first = ledger.publish(5)
+    ledger.record(first, HEURISTIC, *WEAK)
+    ledger.record(first, RANDOM, *EVEN)
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    ledger.publish(6)
+    # Half of the time so far went to matches.
+    settings = msgspec.structs.replace(PIPELINE, evaluation_share=0.2)
+    assert schedule_evaluations(ledger.state, settings) != []
+    ledger.do(c.SetChampion(config=CONFIG, model=first, reason="first", by="n"))
+    assert schedule_evaluations(ledger.state, settings) == []
+
+
+def test_candidate_waits_while_evaluation_is_over_budget() -> None:
+    ledger = Ledger.bootstrap()
+    ledger.publish(5)
+    win_promotion(ledger, sha(5))
+    ledger.publish(6)
+    assert schedule_evaluations(ledger.state, PIPELINE) != []
+    no_budget = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
+    assert schedule_evaluations(ledger.state, no_budget) == []
+
+
+def test_approaching_deadline_overrides_the_budget() -> None:
+    ledger = Ledger.bootstrap()
+    win_promotion(ledger, ledger.publish(5))
+    ledger.publish(6)
+    no_budget = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
+    for waited_s, queued in ((1_700, 0), (1_800, 1)):  # The deadline is one hour.
+        ledger.clock_offset_ms = 1000 * waited_s
+        ledger.register(waited_s)
+        assert len(schedule_evaluations(ledger.state, no_budget)) == queued
+    # A match that never ran does not reset the deadline.
+    apply_all(ledger, schedule_evaluations(ledger.state, no_budget))
+    ledger.publish(7)
+    apply_all(ledger, schedule_evaluations(ledger.state, no_budget))
+    assert len(ledger.state.work.live(CONFIG, "evaluation")) == 1
+
+
+@pytest.mark.parametrize(("slots", "share"), [(4, 2 / 4), (32, 4 / 36)])
+def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float) -> None:
+    ledger = Ledger()
+    ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
+    machine = msgspec.structs.replace(make_abilities(), slots=slots, cores=2 * slots)
+    ledger.do(msgspec.structs.replace(join_command("n"), life=make_boot(abilities=machine)))
+    ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
+    # Two training jobs (on 1 of 4 or 8 of 32 slots) and two matches, all equally long.
+    win_promotion(ledger, ledger.publish(5))
+    ledger.publish(6)
+    for allowed, queued in ((share - 0.01, 0), (share + 0.01, 1)):
+        settings = msgspec.structs.replace(PIPELINE, evaluation_share=allowed)
+        assert len(schedule_evaluations(ledger.state, settings)) == queued
+
+
+def test_candidate_superseded_before_evaluation_is_undecided() -> None:
+    ledger = Ledger.bootstrap()
+    first = ledger.publish(5)
+    apply_all(ledger, schedule_evaluations(ledger.state, PIPELINE))
+    second = ledger.publish(6)
+    planned = schedule_evaluations(ledger.state, PIPELINE)
+    assert [type(command) for command in planned] == [
+        c.CancelWork, c.CancelWork, c.Reject, c.AddWork, c.AddWork,
+    ]  # fmt: skip
+    apply_all(ledger, planned)
+    verdict = ledger.state.models.rows[first].verdict
+    assert verdict is not None and verdict.decision == "undecided"
+    assert verdict.reason == "superseded by generation 2 before evaluation"
+    assert ledger.state.model_status(ledger.state.models.rows[first]) == "retired"
+    assert {pair[0] for pair in opponents(planned)} == {second}
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
+
+
+def test_started_baseline_evaluation_is_not_superseded() -> None:
+    ledger = Ledger.bootstrap()
+    first = ledger.publish(5)
+    apply_all(ledger, schedule_evaluations(ledger.state, PIPELINE))
+    ledger.claim()
+    ledger.publish(6)
+    ledger.publish(7)
+    planned = schedule_evaluations(ledger.state, PIPELINE)
+    assert [command.model for command in planned if isinstance(command, c.Reject)] == [sha(6)]
+    assert opponents(planned) == []
+    apply_all(ledger, planned)
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
+    assert ledger.state.models.rows[first].verdict is None
+
+
+@pytest.mark.parametrize("how", ["fail", "cancel"])
+def test_failed_or_cancelled_match_leaves_the_candidate_undecided(how: str) -> None:
+    ledger = Ledger.bootstrap()
+    model = ledger.publish(5)
+    once = msgspec.structs.replace(PIPELINE, max_attempts=1)
+    apply_all(ledger, schedule_evaluations(ledger.state, once))
+    claimed = ledger.claim()
+    if how == "fail":
+        ledger.do(c.FailWork(item=claimed.items[0], claim=claimed.claim, reason="no weights"))
+    else:
+        ledger.do(c.CancelWork(item=claimed.items[0], by="n"))
+    assert schedule_evaluations(ledger.state, once) == []
+    planned = decide_promotions(ledger.state, PROMOTION)
+    assert [type(command) for command in planned] == [c.CancelWork, c.Reject]
+    apply_all(ledger, planned)
+    verdict = ledger.state.models.rows[model].verdict
+    assert verdict is not None and "random-1" in verdict.reason
+    assert ("no weights" in verdict.reason) == (how == "fail")
+    assert schedule_evaluations(ledger.state, once) == []
+
+
+def transfer_seed(ledger: Ledger, config: str) -> str:
+    """Transfer a new hex8_2p model to another configuration and return the candidate's hash."""
+    source = ledger.publish(5)
+    ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
+    ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
+    item = ledger.add(TransferWork(source, CONFIG, "n"), config=config)
+    outcome = TransferOutcome(sha(6), 1000, None)
+    ledger.do(c.CompleteWork(item=item, claim=ledger.claim().claim, outcome=outcome))
+    return sha(6)
+
+
+@pytest.mark.parametrize(
+    ("results", "played", "decision"),
+    [
+        ([STRONG], [HEURISTIC], "promoted"),
+        ([EVEN, STRONG], [HEURISTIC, RANDOM], "promoted"),
+        ([WEAK, EVEN], [HEURISTIC, RANDOM], "rejected"),
+    ],
+)
+def test_transferred_model_plays_only_the_needed_baselines_without_waiting_for_budget(
+    results: list[tuple[int, ...]], played: list[str], decision: str
+) -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    seed = transfer_seed(ledger, "hexagonal_2p")
+    settings = PipelineSettings(configs=("hexagonal_2p",), evaluation_share=0.0)
+    for opponent, result in zip(played, results, strict=True):
+        planned = schedule_evaluations(ledger.state, settings)
+        assert opponents(planned) == [(seed, opponent)]
+        apply_all(ledger, planned)
+        play(ledger, *result)
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    verdict = ledger.state.models.rows[seed].verdict
+    assert verdict is not None and verdict.decision == decision
+
+
+def test_repetitive_win_against_the_heuristic_does_not_skip_the_random_baseline() -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    model = ledger.publish(5)
+    apply_all(ledger, schedule_evaluations(ledger.state, PIPELINE))
+    claimed, outcome = ledger.claim(), msgspec.structs.replace(match(*STRONG), distinct_games=3)
+    ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [(model, RANDOM)]
+
+
+@pytest.mark.parametrize(
+    ("state_format", "config", "setting", "expected"),
+    [
+        (12, "hexagonal_4p", 32, 8),
+        (12, "square19_2p", 200, 50),
+        (12, "square19_2p", 16, 8),
+        (12, "square19_2p", 2, 2),
+        (12, "hex8_2p", 32, 32),
+        (11, "hexagonal_4p", 32, 32),
+    ],
+)
+def test_large_board_matches_use_fewer_simulations(
+    state_format: int, config: str, setting: int, expected: int
+) -> None:
+    state, settings = Ledger.bootstrap(state_format).state, PipelineSettings()
+    settings = msgspec.structs.replace(settings, evaluation_simulations=setting)
+    assert matches.choose_match_simulations(state, config, settings) == expected
+
+
+def list_live_ranges(ledger: Ledger) -> list[tuple[int, int]]:
+    """Return the unfinished matches as (first opening, opening count)."""
+    works = [item.payload for item in ledger.state.work.live(CONFIG, "evaluation")]
+    return [(w.first_opening or 0, w.openings) for w in works if isinstance(w, EvaluationWork)]
+
+
+def test_stopped_baseline_match_resumes_before_the_verdict() -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    model = ledger.publish(5)
+    queue_chunks(ledger)
+    for openings, remainder in ((12, [(12, 8)]), (7, [(19, 1)]), (1, [])):
+        assert decide_promotions(ledger.state, PROMOTION) == []
+        play(ledger, 0, 0, openings)
+        assert (queue_chunks(ledger), list_live_ranges(ledger)) == ([], remainder)
+    played = ledger.state.models.rows[model].matches[HEURISTIC]
+    assert (played.histogram, played.distinct_games, played.early) == (STRONG, 40, False)
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    assert verdicts(ledger) == ["promoted"]
+
+
+def test_cancelled_remainder_leaves_the_candidate_undecided() -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger.publish(5)
+    queue_chunks(ledger)
+    play(ledger, 0, 0, 15)
+    ledger.do(c.CancelWork(item=next(ledger.state.work.pending()).id, by="n"))
+    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    assert verdicts(ledger) == ["undecided"]
+
+
+def test_stopped_chunk_resumes_while_a_later_chunk_runs() -> None:
+    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger.do(join_command("m", supports=LEARNING_CONTROLS))
+    win_promotion(ledger, ledger.publish(5))
+    ledger.publish(6)
+    for _ in range(2):
+        queue_chunks(ledger)
+        play(ledger, 4, 10, 6)
+    assert queue_chunks(ledger) == [(40, 20), (60, 20)]
+    play(ledger, 1, 2, 1)
+    assert (queue_chunks(ledger), list_live_ranges(ledger)) == ([], [(44, 16), (60, 20)])
+    play(ledger, 4, 8, 4)
+    play(ledger, 4, 10, 6)
+    assert queue_chunks(ledger)[0] == (80, 20)
+    assert ledger.state.models.rows[sha(6)].matches[sha(5)].early
+
+
+# Promotion and the self-play model
+
+
+def test_verdict_waits_for_all_matches_and_records_its_reasons() -> None:
+    ledger = Ledger.bootstrap()
+    model = ledger.publish(5)
+    ledger.record(model, RANDOM, *STRONG)
+    assert decide_promotions(ledger.state, PROMOTION) == []
+    ledger.record(model, HEURISTIC, *WEAK)
+    (command,) = decide_promotions(ledger.state, PROMOTION)
+    assert isinstance(command, c.Promote)
+    assert command.verdict.against is None
+    assert [check.name for check in command.verdict.checks][:1] == ["better than random"]
+    assert "better than random: 100.0%" in command.verdict.reason
+    ledger.do(command)
+    assert decide_promotions(ledger.state, PROMOTION) == []
+
+
+@pytest.mark.parametrize(
+    ("against_champion", "decision"),
+    [(STRONG, "promoted"), ((125, 250, 125), "rejected"), (WEAK, "rejected")],
+)
+def test_candidate_must_be_significantly_better_than_the_champion(
+    against_champion: tuple[int, ...], decision: str
+) -> None:
+    ledger = Ledger.bootstrap()
+    champion = ledger.publish(5)
+    win_promotion(ledger, champion)
+    challenger = ledger.publish(6)
+    ledger.record(challenger, RANDOM, *STRONG)
+    ledger.record(challenger, HEURISTIC, *STRONG)
+    assert decide_promotions(ledger.state, PROMOTION) == []
+    ledger.record(challenger, champion, *against_champion)
+    (command,) = decide_promotions(ledger.state, PROMOTION)
+    assert isinstance(command, c.Promote | c.Reject)
+    assert (command.verdict.decision, command.verdict.against) == (decision, champion)
+    ledger.do(command)
+    expected = challenger if decision == "promoted" else champion
+    assert ledger.state.configs.rows[CONFIG].champion == expected
+
+
+def test_regression_against_the_heuristic_blocks_promotion() -> None:
+    ledger = Ledger.bootstrap()
+    champion = ledger.publish(5)
+    win_promotion(ledger, champion)
+    challenger = ledger.publish(6)
+    for opponent, result in ((RANDOM, STRONG), (HEURISTIC, WEAK), (champion, STRONG)):
+        ledger.record(challenger, opponent, *result)
+    (command,) = decide_promotions(ledger.state, PROMOTION)
+    assert isinstance(command, c.Reject)
+    assert "not worse than heuristic" in command.verdict.reason
+
+
+def test_too_few_games_leave_the_candidate_undecided() -> None:
+    ledger = Ledger.bootstrap()
+    model = ledger.publish(5)
+    ledger.record(model, RANDOM, 0, 0, 5)
+    ledger.record(model, HEURISTIC, 0, 0, 5)
+    (command,) = decide_promotions(ledger.state, PROMOTION)
+    assert isinstance(command, c.Reject) and command.verdict.decision == "undecided"
+    assert "games against random: 10 (required: >= 40)" in command.verdict.reason
+
+
+def select_selfplay_model(ledger: Ledger) -> str | None:
+    for command in choose_selfplay_models(ledger.state):
+        ledger.do(command)
+    assert choose_selfplay_models(ledger.state) == []
+    return ledger.state.configs.rows[CONFIG].generator
+
+
+def test_unavailable_model_is_not_used_for_selfplay() -> None:
+    ledger, unreachable = ledger_with_replica_tracking("m"), frozenset({"n"})
+    older, newest = ledger.publish(5), ledger.publish(6)
+    ledger.do(c.ReportFiles(node="m", has=(older,)))
+    assert select_selfplay_model(ledger) == newest
+    (back,) = choose_selfplay_models(ledger.state, unreachable)
+    assert isinstance(back, c.SetGenerator) and back.model == older
+    assert choose_selfplay_models(ledger.state, unreachable | {"m"}) == []
+
+
+def test_selfplay_uses_the_newest_model_that_is_not_significantly_worse() -> None:
+    ledger = Ledger.bootstrap()
+    assert select_selfplay_model(ledger) is None
+    first = ledger.publish(5)
+    assert select_selfplay_model(ledger) == first
+    win_promotion(ledger, first)
+    second = ledger.publish(6)
+    assert select_selfplay_model(ledger) == second
+    ledger.record(second, first, *EVEN)
+    assert select_selfplay_model(ledger) == second
+    third = ledger.publish(7)
+    assert select_selfplay_model(ledger) == third
+    ledger.record(third, first, *WEAK)
+    assert select_selfplay_model(ledger) == second
+
+
+def test_selfplay_falls_back_to_the_champion() -> None:
+    ledger = Ledger.bootstrap()
+    champion = ledger.publish(5)
+    win_promotion(ledger, champion)
+    for number in (6, 7):
+        ledger.record(ledger.publish(number), champion, *WEAK)
+    assert select_selfplay_model(ledger) == champion
+
+
+def test_candidate_worse_than_random_is_not_used_for_selfplay() -> None:
+    ledger = Ledger.bootstrap()
+    ledger.record(ledger.publish(5), RANDOM, *WEAK)
+    assert select_selfplay_model(ledger) is None
+    second = ledger.publish(6)
+    assert select_selfplay_model(ledger) == second

@@ -1,0 +1,264 @@
+"""Rating matches, and the accuracy of ratings in the simulated pipeline."""
+
+import statistics
+
+import pytest
+from msgspec.structs import replace
+
+from benchmarks.experiments.ratings import (
+    SPARE_S,
+    Run,
+    Scenario,
+    measure_accuracy,
+    rate_after,
+    rate_before,
+)
+from ringrift.node.api.manual_work import build_manual_work
+from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.evaluation import tournament
+from ringrift.node.pipeline.evaluation.budget import may_start_match, measure_core_time
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state import commands as c
+from ringrift.node.state.files import FORMER_CHAMPIONS, RATING_OPPONENTS
+from ringrift.node.state.formats import LEARNING_CONTROLS, RATING_ANCHORS, RESULT_CODES
+from ringrift.node.state.models import Verdict
+from ringrift.node.state.reports import ANCHORS
+from ringrift.node.state.results import Queued, Refused
+from ringrift.node.state.work import EvaluationWork
+from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
+from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.wire.actions import AddEvaluation
+from ringrift.wire.views import ModelView
+from tests.support.node.pipeline.evaluation import schedule_evaluations
+from tests.support.node.state.cluster import (
+    CONFIG,
+    SELFPLAY_DONE,
+    Ledger,
+    join_command,
+    match,
+    sha,
+    win_promotion,
+)
+
+SETTINGS = PipelineSettings()
+
+
+def ledger_with_champions(
+    count: int = 2, selfplay_s: float = 10_000, state_format: int = LEARNING_CONTROLS
+) -> Ledger:
+    """Create a ledger whose champions are numbered from 10."""
+    ledger = Ledger.bootstrap(state_format)
+    item, claim = ledger.add(), ledger.claim().claim
+    ledger.clock_offset_ms += int(1000 * selfplay_s)
+    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
+    for number in range(10, 10 + count):
+        win_promotion(ledger, ledger.publish(number))
+    return ledger
+
+
+def schedule(ledger: Ledger, settings: PipelineSettings = SETTINGS) -> list[c.Command]:
+    """Run the controller, apply its commands and return them."""
+    view = build_models_view(snapshot_registry(ledger.state, {}), 0)
+    now_ms = 1000 + ledger.clock_offset_ms + len(ledger.entries)
+    commands = tournament.schedule_rating_matches(ledger.state, settings, view, now_ms)
+    for command in commands:
+        assert not isinstance(ledger.do(command), Refused)
+    return commands
+
+
+def play(ledger: Ledger, seconds: float = 9.0) -> None:
+    """Complete the next match with an even score."""
+    claimed = ledger.claim()
+    openings = ledger.state.work.rows[claimed.items[0]].payload.openings
+    ledger.clock_offset_ms += int(1000 * seconds)
+    outcome = replace(match(0, openings, 0), seconds=seconds)
+    ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
+
+
+def get_view(ledger: Ledger, number: int) -> ModelView:
+    models = build_models_view(snapshot_registry(ledger.state, {}), 0).models
+    return next(model for model in models if model.sha256 == sha(number))
+
+
+def test_rating_matches_stop_when_ratings_are_precise() -> None:
+    ledger = ledger_with_champions(selfplay_s=1_000_000)
+    before, played = get_view(ledger, 11), 0
+    while schedule(ledger):
+        play(ledger)
+        played += 1
+        assert played < 20
+    after = get_view(ledger, 11)
+    assert after.rating.standard_error <= SETTINGS.rating_precision < before.rating.standard_error
+    assert (after.matches, after.verdict) == (before.matches, before.verdict)
+    assert after.rating_matches and not any(each.early for each in after.rating_matches)
+
+
+def test_requested_matches_do_not_use_up_the_budget():
+    ledger = ledger_with_champions(selfplay_s=2_000)
+    candidate = ledger.state.models.rows[ledger.publish(20)]
+    champion = ledger.state.models.rows[sha(11)]
+    ledger.do(
+        tournament.build_rating_match(ledger.state, champion, HEURISTIC, 20, SETTINGS, "manual")
+    )
+    play(ledger, seconds=1_000)
+    assert may_start_match(ledger.state, candidate, SETTINGS)
+
+
+@pytest.mark.parametrize(
+    ("histogram", "waited_s", "continues"),
+    [((2, 8, 10), 4_000, True), ((2, 8, 10), 60, False), ((5, 10, 5), 4_000, False)],
+)
+def test_only_an_overdue_leader_exceeds_the_budget(histogram, waited_s, continues):
+    ledger = ledger_with_champions(selfplay_s=10)
+    candidate = ledger.publish(20)
+    ledger.add(EvaluationWork(candidate, sha(11), sum(histogram), 8))
+    claimed = ledger.claim()
+    ledger.clock_offset_ms += 1000 * waited_s
+    outcome = match(*histogram)
+    ledger.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=outcome))
+    ledger.register(900)
+    model = ledger.state.models.rows[candidate]
+    assert may_start_match(ledger.state, model, SETTINGS) == continues
+
+
+def test_rating_matches_get_their_part_of_the_budget_while_a_candidate_waits() -> None:
+    ledger = ledger_with_champions(selfplay_s=2_000)
+    ledger.publish(20)
+    while schedule(ledger):
+        play(ledger)
+    spent = measure_core_time(ledger.state, CONFIG)
+    assert 0 < spent.rating_s <= SETTINGS.evaluation_share / 4 * spent.total_s
+    assert schedule_evaluations(ledger.state, SETTINGS) != []
+    tight = replace(SETTINGS, evaluation_share=0.99 * spent.match_s / spent.total_s)
+    assert schedule_evaluations(ledger.state, tight) == []
+
+
+def test_slow_games_shorten_the_match() -> None:
+    ledger = ledger_with_champions(selfplay_s=30_000)
+    schedule(ledger)
+    play(ledger, seconds=200)
+    (planned,) = schedule(ledger)
+    assert planned.payload.openings == 6
+
+
+@pytest.mark.parametrize("reason", ["disabled", "no budget", "old format", "candidate", "paused"])
+def test_no_rating_match_is_queued(reason: str) -> None:
+    ledger = ledger_with_champions(state_format=11 if reason == "old format" else 12)
+    changes = {"disabled": {"rating_precision": 0.0}, "no budget": {"evaluation_share": 0.001}}
+    if reason == "candidate":
+        ledger.publish(20)
+        ledger.do(*schedule_evaluations(ledger.state, SETTINGS))
+        ledger.claim()
+    elif reason == "paused":
+        ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
+    assert schedule(ledger, replace(SETTINGS, **changes.get(reason, {}))) == []
+
+
+def test_candidate_waits_for_the_rating_match_of_the_only_evaluator() -> None:
+    ledger = ledger_with_champions()
+    schedule(ledger)
+    (running,) = ledger.claim().items
+    ledger.publish(20)
+    assert schedule_evaluations(ledger.state, SETTINGS) == []
+    ledger.do(c.CancelWork(item=running, by="n"))
+    assert schedule_evaluations(ledger.state, SETTINGS) != []
+
+
+def test_running_rating_match_yields_to_a_waiting_candidate_and_backs_off() -> None:
+    ledger = ledger_with_champions()
+    ledger.do(join_command("m", supports=12))
+    schedule(ledger)
+    (running,) = ledger.claim().items
+    candidate = ledger.publish(20)
+    (test,) = schedule_evaluations(ledger.state, SETTINGS)
+    queued = ledger.do(test)
+    assert isinstance(queued, Queued) and schedule(ledger) == []
+    ledger.clock_offset_ms += tournament.MAX_WAIT_MS
+    assert schedule(ledger) == [c.CancelWork(item=running, by=tournament.NAME)]
+    play(ledger)
+    ledger.do(c.Reject(config=CONFIG, model=candidate, verdict=Verdict("rejected", None, (), "")))
+    assert schedule(ledger) == []
+    ledger.clock_offset_ms += tournament.BACKOFF_MS["cancelled"]
+    assert schedule(ledger) != []
+
+
+def test_superseded_model_stays_unrated() -> None:
+    ledger = ledger_with_champions(1)
+    verdict = Verdict("undecided", sha(10), (), "superseded")
+    ledger.do(c.Reject(config=CONFIG, model=ledger.publish(20), verdict=verdict))
+    while schedule(ledger):
+        play(ledger)
+    assert get_view(ledger, 20).rating.elo is None
+
+
+def test_new_champion_first_plays_the_nearest_anchor_and_moves_towards_it() -> None:
+    ledger = ledger_with_champions(3, state_format=RATING_ANCHORS)
+    before = get_view(ledger, 12).rating
+    anchor = find_nearest_anchor(CONFIG, before.elo)
+    (planned,) = schedule(ledger, replace(SETTINGS, rating_precision=1000.0))
+    assert (planned.payload.candidate, planned.payload.opponent) == (sha(12), anchor)
+    assert anchor != HEURISTIC
+    play(ledger)
+    view = build_models_view(snapshot_registry(ledger.state, {}), 0)
+    calibrated = load_ladder(CONFIG)[anchor]
+    assert view.baselines[CONFIG][anchor].elo == calibrated.elo
+    after = get_view(ledger, 12).rating
+    assert abs(after.elo - calibrated.elo) < abs(before.elo - calibrated.elo)
+    assert calibrated.standard_error < after.standard_error < before.standard_error
+
+
+def test_anchors_wait_until_every_node_can_play_them() -> None:
+    ledger = ledger_with_champions(3, state_format=RATING_ANCHORS - 1)
+    while schedule(ledger):
+        play(ledger)
+    opponents = {match.opponent for match in get_view(ledger, 12).rating_matches}
+    assert HEURISTIC in opponents and not opponents & {*ANCHORS}
+    request = AddEvaluation(config=CONFIG, opponent="anchor-8")
+    with pytest.raises(RequestError) as refusal:
+        build_manual_work(ledger.state, request, SETTINGS, frozenset(), "n")
+    assert refusal.value.status == 403
+
+
+@pytest.mark.parametrize(("state_format", "kept"), [(12, RATING_OPPONENTS), (11, FORMER_CHAMPIONS)])
+def test_files_of_recent_champions_are_kept(state_format: int, kept: int) -> None:
+    ledger = ledger_with_champions(12, state_format=state_format)
+    assert ledger.state.available_models(frozenset()) == {sha(21 - n) for n in range(kept + 1)}
+
+
+def test_operator_can_repeat_a_match_on_new_openings() -> None:
+    ledger = ledger_with_champions()
+    for opponent in (sha(10), HEURISTIC):
+        request = AddEvaluation(config=CONFIG, opponent=opponent)
+        for first_opening in (0, 20):
+            command = build_manual_work(ledger.state, request, SETTINGS, frozenset(), "n")
+            work = command.payload
+            assert (work.rating, work.first_opening) == ("manual", first_opening)
+            assert isinstance(ledger.do(command), Queued)
+            assert isinstance(ledger.do(command), Refused)
+            play(ledger)
+    champion = get_view(ledger, 11)
+    assert [each.openings for each in champion.matches] == [20, 20]
+    assert [each.openings for each in champion.rating_matches] == [40, 40]
+
+
+@pytest.mark.parametrize("players", [2, 4])
+@pytest.mark.slow
+def test_intervals_cover_the_true_ratings_after_30_promotions(players: int) -> None:
+    """A slice of `benchmarks/experiments/ratings.py`."""
+    runs = [Run(Scenario(players, "large"), seed).run() for seed in range(4)]
+    results = [measure_accuracy(run, rate_after(run)) for run in runs]
+    assert all(abs(result.error) <= result.margin < 500 for result in results)
+    assert statistics.fmean(result.covered for result in results) >= 0.9
+
+
+def test_uncorrected_intervals_miss_the_true_ratings() -> None:
+    run = Run(Scenario(2, "large"), 0, RESULT_CODES).run()
+    assert measure_accuracy(run, rate_before(run)).covered < 0.5
+
+
+def test_spare_time_narrows_the_champions_interval() -> None:
+    busy = Run(Scenario(2, "large", selfplay_s=200), 0).run(10)
+    spare = Run(Scenario(2, "large", SPARE_S), 0).run(10)
+    margins = [measure_accuracy(run, rate_after(run)).margin for run in (busy, spare)]
+    assert margins[1] < 0.8 * margins[0] and spare.measure_rating_share() <= 0.05

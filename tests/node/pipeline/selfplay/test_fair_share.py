@@ -1,0 +1,59 @@
+"""Fair-share scheduling by slot time, in items of bounded duration."""
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from ringrift.node.pipeline.selfplay.allocation import (
+    TARGET_ITEM_S,
+    FairShareScheduler,
+    ShareAllocator,
+    Shares,
+)
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state import commands as c
+from ringrift.node.state.state import ClusterState
+from tests.support.node.state.cluster import Ledger
+
+SETTINGS = PipelineSettings(configs=("hex8_2p", "hexagonal_4p"))
+
+
+def shares(wanted: float, seconds: dict[str, float]) -> tuple[ClusterState, Shares]:
+    ledger = Ledger.bootstrap()
+    ledger.do(c.SetConfigMode(config="hexagonal_4p", mode="active", by="n"))
+    views = ShareAllocator().compute(ledger.state, SETTINGS, None, 1_000).views
+    parts = {"hex8_2p": 1 - wanted, "hexagonal_4p": wanted}
+    return ledger.state, Shares(
+        {n: replace(v, wanted=parts[n]) for n, v in views.items()}, {}, seconds
+    )
+
+
+@pytest.mark.parametrize("wanted", [0.1, 0.5, 0.8])
+def test_time_shares_are_independent_of_game_duration(wanted: float) -> None:
+    seconds = {"hex8_2p": 0.7, "hexagonal_4p": 60.0}
+    scheduler, spent = FairShareScheduler(*shares(wanted, seconds), 128), Counter[str]()
+    for _ in range(2_000):
+        config, games = scheduler.next()
+        assert games * seconds[config] <= TARGET_ITEM_S
+        spent[config] += games * seconds[config]
+    assert spent["hexagonal_4p"] / spent.total() == pytest.approx(wanted, abs=0.01)
+
+
+def test_unmeasured_large_board_starts_with_small_items() -> None:
+    scheduler = FairShareScheduler(*shares(0.5, {}), 128)
+    games = dict(scheduler.next() for _ in range(200))
+    assert games["hex8_2p"] == 128
+    assert 1 <= games["hexagonal_4p"] <= 20
+
+
+def test_item_size_has_a_lower_bound() -> None:
+    scheduler = FairShareScheduler(*shares(0.5, {"hex8_2p": 1_200.0, "hexagonal_4p": 1_200.0}), 128)
+    assert scheduler.next()[1] == 8
+
+
+def test_single_configuration_gets_full_size_items() -> None:
+    ledger = Ledger.bootstrap()
+    alone = ShareAllocator().compute(ledger.state, PipelineSettings(), None, 1_000)
+    slow = Shares(alone.views, {}, {"hex8_2p": 100.0})
+    assert FairShareScheduler(ledger.state, slow, 128).next() == ("hex8_2p", 128)

@@ -1,0 +1,134 @@
+"""Permanent removal of shards and models, and the grace period before it."""
+
+import pytest
+from msgspec.structs import replace
+
+from ringrift.node.pipeline.training.retirement import retire
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.node.state.models import Verdict
+from tests.support.node.state.cluster import (
+    CONFIG,
+    Ledger,
+    ledger_with_replica_tracking,
+    sha,
+    training,
+    win_promotion,
+)
+from tests.support.replacing import ConstantPatcher
+
+SETTINGS = PipelineSettings()
+# Keeps the newest 25 of 100 shards, including the reserve.
+SMALL_WINDOW = replace(SETTINGS, window_start_rows=1_600)
+
+
+def with_shards(state_format=SAFE_OPERATIONS):
+    ledger = Ledger.bootstrap(state_format)
+    for number in range(1, 101):
+        ledger.register(number)
+    return ledger
+
+
+@pytest.fixture
+def ledger():
+    return with_shards()
+
+
+def shards_after(ledger, settings, *, hour):
+    """Run the controller at `hour` until it is idle, and count the remaining shards."""
+    ledger.clock_offset_ms = hour * 3_600_000
+    for _ in range(5):
+        for command in retire(ledger.state, settings, 0, ledger.clock_offset_ms):
+            ledger.do(command)
+    assert retire(ledger.state, settings, 0, ledger.clock_offset_ms) == []
+    ledger.state.check()
+    return len(ledger.state.shards.rows)
+
+
+def test_shards_are_retired_after_the_grace_period_and_still_count(ledger):
+    assert shards_after(ledger, SMALL_WINDOW, hour=100) == 100
+    assert shards_after(ledger, SMALL_WINDOW, hour=123) == 100
+    assert shards_after(ledger, SMALL_WINDOW, hour=125) == 25
+    assert ledger.state.shards.totals_for(CONFIG).full_rows == 16_000
+
+
+def test_undo_restarts_the_grace_period(ledger):
+    shards_after(ledger, SMALL_WINDOW, hour=0)
+    assert shards_after(ledger, SETTINGS, hour=1) == 100
+    assert shards_after(ledger, SMALL_WINDOW, hour=50) == 100
+
+
+def test_grace_period_is_not_inherited_from_an_earlier_change(ledger):
+    shards_after(ledger, SMALL_WINDOW, hour=0)
+    assert shards_after(ledger, replace(SETTINGS, window_start_rows=1), hour=25) == 25
+
+
+def test_shard_of_an_open_training_job_is_kept(ledger):
+    item = ledger.add(training((sha(1),)))
+    shards_after(ledger, SMALL_WINDOW, hour=0)
+    assert shards_after(ledger, SMALL_WINDOW, hour=25) == 26
+    ledger.do(c.CancelWork(item=item, by="n"))
+    assert shards_after(ledger, SMALL_WINDOW, hour=25) == 25
+
+
+@pytest.mark.parametrize("state_format", [SAFE_OPERATIONS - 1, SAFE_OPERATIONS])
+def test_only_shards_over_the_index_limit_are_retired_early(state_format, bounds):
+    ledger = with_shards(state_format)
+    assert shards_after(ledger, SMALL_WINDOW, hour=0) == 100
+    bounds(MAX_INDEXED_SHARDS=60)
+    assert shards_after(ledger, SMALL_WINDOW, hour=0) == 60
+    assert ledger.state.shards.by_age(CONFIG)[0] == sha(41)
+
+
+def test_dropped_shards_are_purged_unless_undropped_in_time(ledger):
+    ledger.do(c.DropGames(config=CONFIG, selection="", shards=(sha(1), sha(2)), by="n"))
+    assert shards_after(ledger, SETTINGS, hour=23) == 100
+    (purge,) = retire(ledger.state, SETTINGS, 0, 25 * 3_600_000)
+    ledger.do(c.UndropGames(config=CONFIG, selection="", shards=(sha(2),), by="n"))
+    ledger.do(purge)
+    assert shards_after(ledger, SETTINGS, hour=25) == 99
+    assert sha(2) in ledger.state.shards.rows
+
+
+def test_surplus_models_are_retired_before_former_champions(bounds: ConstantPatcher) -> None:
+    ledger = ledger_with_replica_tracking()
+    models = [ledger.publish(number) for number in range(10, 22)]
+    champion = None
+    for place, model in enumerate(models):
+        promoted = place % 4 == 0
+        verdict = Verdict("promoted" if promoted else "rejected", champion, (), "")
+        decide = c.Promote if promoted else c.Reject
+        ledger.do(decide(config=CONFIG, model=model, verdict=verdict))
+        champion = model if promoted else champion
+    assert retire(ledger.state, SETTINGS, 0, 0) == []
+    bounds(MAX_KEPT_MODELS=8)
+    (command,) = retire(ledger.state, SETTINGS, 0, 0)
+    # Six of the oldest eight models were rejected.
+    assert command == c.RetireModels(models=(models[2], models[5], models[7]))
+    ledger.do(command)
+    left = [model.sha256 for model in ledger.state.models.for_config(CONFIG)]
+    assert left == [model for model in models if model not in command.models]
+    ledger.state.check()
+    while retired := retire(ledger.state, SETTINGS, 0, 0):
+        for each in retired:
+            ledger.do(each)
+    left = [model.sha256 for model in ledger.state.models.for_config(CONFIG)]
+    assert len(left) <= 8 and {models[8], *models[-4:]} <= set(left)
+
+
+def test_former_champions_do_not_accumulate_without_limit(bounds: ConstantPatcher) -> None:
+    bounds(MAX_KEPT_MODELS=8)
+    ledger = ledger_with_replica_tracking()
+    for number in range(10, 90):
+        model = ledger.publish(number)
+        if number % 3:
+            verdict = Verdict("rejected", None, (), "")
+            ledger.do(c.Reject(config=CONFIG, model=model, verdict=verdict))
+        else:
+            win_promotion(ledger, model)
+        if number % 6:
+            continue
+        for command in retire(ledger.state, SETTINGS, 0, 0):
+            ledger.do(command)
+        assert len(ledger.state.models.for_config(CONFIG)) <= 12

@@ -1,0 +1,105 @@
+"""Full simulations in both tiers: invariants, coverage and determinism."""
+
+import os
+import subprocess
+import sys
+from unittest import mock
+
+import pytest
+
+from ringrift.node.raft.voter_core import VoterCore
+from ringrift.node.sim.network import EventQueue
+from ringrift.node.sim.runner import Summary, run_seed, run_seeds
+from ringrift.node.sim.simulation import Tier
+from ringrift.node.sim.trace import Detail
+from tests.support.replacing import ConstantPatcher
+
+JOBS = 2
+SHORT_S = 20.0
+"""A shortened run with ten seconds of faults, which is enough to compare two runs."""
+CHECKSUMS = f"""
+from ringrift.node.sim import runner, simulation
+runner.RUN_DURATION_S = simulation.RUN_DURATION_S = {SHORT_S}
+runner.FAULT_FREE_S = simulation.FAULT_FREE_S = {SHORT_S / 2}
+run_seed = runner.run_seed
+core, driver = [(1, 5), (4, 7)], [(2, 3)]
+print(*(run_seed("core", seed, size).checksum for seed, size in core))
+print(*(run_seed("driver", seed, size).checksum for seed, size in driver))
+"""
+
+
+@pytest.mark.parametrize(
+    ("tier", "seeds", "size"),
+    [("core", 8, 5), pytest.param("core", 2, 7, marks=pytest.mark.slow), ("driver", 2, 5)],
+)
+def test_seeds_pass_with_sufficient_coverage(tier: Tier, seeds: int, size: int) -> None:
+    summary = Summary()
+    for result in run_seeds(tier, range(seeds), size, JOBS):
+        summary.add(result)
+    failures = [
+        f"ringrift sim --replay {o.seed} --nodes {size} --tier {tier}: {o.violation}"
+        for o in summary.failures
+    ]
+    assert failures == []
+    assert summary.coverage_gaps() == []
+    print(f"{tier}: {seeds} seeds, {size} nodes, {summary.speedup:.0f} times real time per core")
+    print("\n".join(summary.format_counts()))
+
+
+def _compute_checksums(hash_seed: int) -> str:
+    return subprocess.run(
+        [sys.executable, "-c", CHECKSUMS],
+        env=os.environ | {"PYTHONHASHSEED": str(hash_seed)},
+        capture_output=True,
+        text=True,
+        check=True,
+    ).stdout
+
+
+def test_seed_is_deterministic_across_processes() -> None:
+    one = _compute_checksums(1)
+    assert len(set(one.split())) == 3
+    assert one == _compute_checksums(2)
+
+
+@pytest.mark.parametrize("tier", ["core", "driver"])
+def test_trace_level_does_not_affect_the_run(tier: Tier, bounds: ConstantPatcher) -> None:
+    bounds(RUN_DURATION_S=SHORT_S, FAULT_FREE_S=SHORT_S / 2)
+    details: tuple[Detail, ...] = ("none", "plain", "verbose")
+    silent, plain, verbose = (run_seed(tier, 5, 3, detail) for detail in details)
+    assert silent.checksum == plain.checksum == verbose.checksum
+    assert (len(silent.trace) == 0) and (100 < len(plain.trace) < len(verbose.trace))
+
+
+@pytest.mark.parametrize("tier", ["core", "driver"])
+def test_production_exception_becomes_a_violation(tier: Tier) -> None:
+    receive, calls = VoterCore.receive, 0
+
+    def failing_receive(core: VoterCore, *arguments: object) -> None:
+        nonlocal calls
+        calls += 1
+        if calls == 100:
+            raise AssertionError("injected failure")
+        receive(core, *arguments)  # type: ignore[arg-type]
+
+    with mock.patch.object(VoterCore, "receive", failing_receive):
+        outcome = run_seed(tier, 1, 3, "plain")
+    violation = outcome.violation
+    assert violation is not None
+    assert violation.rule == "no unexpected exceptions"
+    assert violation.node in ("a", "b", "c")
+    assert violation.text == "AssertionError: injected failure"
+    assert str(violation) in outcome.trace[-1]
+    assert any("in failing_receive" in line for line in outcome.trace)
+
+
+def test_livelock_is_detected(bounds: ConstantPatcher) -> None:
+    events = EventQueue()
+
+    def reschedule() -> None:
+        events.call_later(0.0, reschedule)
+
+    reschedule()
+    bounds(MAX_ACTIONS=1_000)
+    with pytest.raises(AssertionError, match="more than 1000 actions"):
+        events.run(1.0)

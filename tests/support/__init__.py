@@ -1,0 +1,1 @@
+"""Fakes, harnesses and helper programs that tests and benchmarks share."""

@@ -1,0 +1,50 @@
+"""Build ringrift wheels, and cache the wheels of its dependencies for hosts without a network."""
+
+import hashlib
+import subprocess
+import sys
+import tomllib
+import zipfile
+from collections.abc import Mapping
+from pathlib import Path
+
+from tests.support.integration.root_tree import cached_directory
+from tests.support.paths import ROOT
+
+PIP = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
+
+
+def dependency_wheels() -> Path:
+    """Return a directory with uv and all runtime dependencies, but not ringrift itself."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    requirements, constraints = [*project["dependencies"], "uv"], ROOT / "constraints.txt"
+    key = hashlib.sha256(repr(requirements).encode() + constraints.read_bytes()).hexdigest()[:8]
+
+    def download(directory: Path) -> None:
+        options = ["--constraint", constraints, "--dest", directory]
+        subprocess.run([*PIP, "download", *options, *requirements], check=True)
+
+    return cached_directory(f"wheels-{key}", download)
+
+
+def build_wheel(source: Path, directory: Path) -> Path:
+    """Build the wheel of a source tree in an empty directory, without compiled kernels."""
+    options = ["--no-deps", "--no-build-isolation", "--wheel-dir", directory]
+    subprocess.run([*PIP, "wheel", *options, source], check=True)
+    (wheel,) = directory.glob("*.whl")
+    return wheel
+
+
+def modify_wheel(wheel: Path, commit: str, edits: Mapping[str, tuple[str, str]]) -> Path:
+    """Copy a wheel under another commit ID, replacing one text in each of some modules."""
+    copy = wheel.parent / commit / wheel.name
+    copy.parent.mkdir()
+    with zipfile.ZipFile(wheel) as source, zipfile.ZipFile(copy, "w") as target:
+        contents = {name: source.read(name) for name in source.namelist()}
+        contents["ringrift/COMMIT"] = commit.encode()
+        for name, (old, new) in edits.items():
+            assert old.encode() in contents[name], name
+            contents[name] = contents[name].replace(old.encode(), new.encode(), 1)
+        for name, content in contents.items():
+            target.writestr(name, content)
+    return copy

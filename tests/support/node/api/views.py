@@ -1,0 +1,62 @@
+"""Builders and fakes for tests of status views."""
+
+from ringrift.node.api.views import ProcessInfo, build_status_view
+from ringrift.node.health.observed import Observation
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.wire.peer import SoftState
+from ringrift.wire.views import LoopView, ModelsView, ProgressView, StatusView
+from tests.support.node.state.cluster import Ledger
+
+PROCESS = ProcessInfo("c" * 32, "n", "tester", "1", "laptop", 42)
+
+
+class FakeHistory:
+    def games_per_s(self, config: str) -> float | None:
+        return None
+
+    def last_at_ms(self, event: str, config: str | None = None) -> int | None:
+        return 4_000 if event == "NEW_GAMES_AVAILABLE" else None
+
+
+def make_observation(
+    progress: dict[tuple[int, int], ProgressView] | None = None,
+    loops: tuple[LoopView, ...] = (),
+) -> Observation:
+    return Observation(
+        me="n",
+        now_ms=10_000,
+        uptime_s=5.0,
+        leader_id="n",
+        term=1,
+        commit_index=9,
+        applied_index=9,
+        applied_age_s=None,
+        loops=loops,
+        local=SoftState(slots=2, slots_busy=1),
+        progress=progress or {},
+        history=FakeHistory(),
+    )
+
+
+def make_status(ledger: Ledger, observation: Observation | None = None) -> StatusView:
+    models = build_models_view(snapshot_registry(ledger.state, {}), 10_000)
+    return build_status_view(ledger.state, models, PROCESS, observation or make_observation(), ())
+
+
+class FakeViewCache:
+    """A view cache with fixed contents."""
+
+    status: StatusView | None = None
+    models_tag = '"1"'
+    models: ModelsView | None = ModelsView(
+        at=1.0, anchor="heuristic-2", anchor_elo=1200.0, models=(), baselines={"hex8_2p": {}}
+    )
+
+    async def refresh(self) -> None:
+        pass
+
+    async def watch(self) -> None:
+        pass
+
+    async def watch_ratings(self) -> None:
+        pass

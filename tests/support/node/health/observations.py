@@ -1,0 +1,60 @@
+"""Cluster states and observations for health tests."""
+
+from collections.abc import Mapping
+
+from ringrift.node.health.observed import Observation
+from ringrift.node.membership.member_state import SoftStateRecord
+from ringrift.node.membership.swim import MemberStatus
+from ringrift.node.state import commands as c
+from ringrift.wire.peer import SoftState
+from ringrift.wire.views import LoopView
+from tests.support.node.state.cluster import Ledger, make_boot
+
+
+class EmptyHistory:
+    def games_per_s(self, config: str) -> float | None:
+        return None
+
+    def last_at_ms(self, event: str, config: str | None = None) -> int | None:
+        return None
+
+
+def observed(
+    down: tuple[str, ...] = (),
+    soft: Mapping[str, SoftState] | None = None,
+    *,
+    leader: str | None = "n",
+    now_ms: int = 0,
+    loops: tuple[LoopView, ...] = (),
+    alive: tuple[str, ...] = (),
+    me: str = "n",
+) -> Observation:
+    states = dict(soft or {})
+    return Observation(
+        me=me,
+        now_ms=now_ms,
+        uptime_s=5.0,
+        leader_id=leader,
+        term=1,
+        commit_index=9,
+        applied_index=9,
+        applied_age_s=None,
+        loops=loops,
+        local=states.pop(me, SoftState()),
+        progress={},
+        history=EmptyHistory(),
+        standings={node: MemberStatus("dead", 60.0) for node in down},
+        linked=frozenset(alive),
+        soft={node: SoftStateRecord(1, 1, 0.0, state) for node, state in states.items()},
+    )
+
+
+def cluster(*voters: str) -> Ledger:
+    """Return a cluster in which "n" and `voters` vote and "x" does not."""
+    ledger = Ledger.bootstrap(state_format=3)
+    for node in (*voters, "x"):
+        ledger.do(c.JoinMember(node=node, name=node, life=make_boot(supports=3)))
+        role = "voter" if node in voters else "node"
+        ledger.do(c.ChangeRole(member=node, role=role, by="n"))
+    ledger.state.voters = tuple(sorted({"n", *voters}))
+    return ledger

@@ -1,0 +1,144 @@
+"""Run a node as a real process with fake jobs."""
+
+import secrets
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
+
+import httpx
+import psutil
+
+from ringrift.client import Client, ClientError, RefusedError
+from ringrift.wire.actions import ActionReply, ActionRequest
+from ringrift.wire.views import StatusView
+from tests.support.paths import FAKE_JOB
+
+DEADLINE_S = 240.0
+
+PROFILE = f"""
+[node]
+name = "tester"
+disk_floor_bytes = 0
+memory_tiers = [96.0, 97.0, 98.0, 99.0]
+[worker]
+slots = 2
+command = ['{sys.executable}', '{FAKE_JOB}', 'good', '0.5']
+claim_interval_s = 0.05
+[pipeline]
+selfplay_games_per_item = 16
+games_per_shard = 4
+fit_first_rows = 320
+"""
+
+
+def free_offset() -> int:
+    """Return a port offset at which all of a node's ports are free.
+
+    The ports are below the ephemeral range, so outgoing connections cannot take them first.
+    """
+    while True:
+        offset = 2_000 + secrets.randbelow(20_000)
+        with socket.socket() as first, socket.socket() as second, socket.socket() as third:
+            try:
+                first.bind(("127.0.0.1", 8770 + offset))
+                second.bind(("127.0.0.1", 8790 + offset))
+                third.bind(("127.0.0.1", 8775 + offset))
+            except OSError:
+                continue
+            return offset
+
+
+class NodeProcess:
+    """A node's data directory, profile and API client."""
+
+    def __init__(self, directory: Path) -> None:
+        self.profile = directory / "test.toml"
+        self.profile.write_text(PROFILE)
+        self.data = directory / "d"
+        self.offset = free_offset()
+        self.client = Client(self.data / "node.sock")
+
+    def command(self, module: str) -> list[str]:
+        return [
+            *(sys.executable, "-m", module, "--profile", str(self.profile)),
+            *("--data", str(self.data), "--port-offset", str(self.offset)),
+        ]
+
+    def running(self, module: str) -> AbstractContextManager[subprocess.Popen[bytes]]:
+        return self.running_command(self.command(module))
+
+    @contextmanager
+    def running_command(self, command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
+        """Start `command`, and kill it and its descendants when the context exits."""
+        with (self.profile.parent / "stderr").open("wb") as stderr:
+            process = subprocess.Popen(command, stderr=stderr)
+        processes = [psutil.Process(process.pid)]
+        try:
+            yield process
+        finally:
+            processes += descendants(process.pid)
+            for member in processes:
+                with suppress(psutil.NoSuchProcess):  # A job exits when its node is killed.
+                    member.kill()
+            process.wait(DEADLINE_S)
+
+    def act(self, action: ActionRequest) -> ActionReply:
+        """Submit an action, retrying while the cluster responds with 503."""
+        deadline = time.monotonic() + DEADLINE_S
+        while True:
+            try:
+                return self.client.act(action)
+            except RefusedError as error:
+                if error.status != 503 or time.monotonic() > deadline:
+                    raise
+
+    def startup_error(self, module: str) -> str:
+        result = subprocess.run(
+            self.command(module), capture_output=True, timeout=DEADLINE_S, check=False
+        )
+        assert result.returncode == 2
+        lines = result.stderr.decode().splitlines()
+        (message,) = [line for line in lines if not line.startswith("{")]
+        assert message.startswith("ringrift: ")
+        return message
+
+    def status(self) -> StatusView | None:
+        try:
+            # Probe first: httpcore leaks its socket on a failed connect, which fails the test.
+            with socket.socket(socket.AF_UNIX) as probe:
+                probe.connect(str(self.data / "node.sock"))
+            return self.client.status()
+        except (ClientError, OSError):
+            return None
+
+    def until(self, predicate: Callable[[StatusView], bool]) -> StatusView:
+        """Poll until the node's status satisfies `predicate`, and return that status."""
+        deadline = time.monotonic() + DEADLINE_S
+        while time.monotonic() < deadline:
+            status = self.status()
+            if status is not None and predicate(status):
+                return status
+            time.sleep(0.05)
+        raise AssertionError(f"timed out; last status: {self.status()}")
+
+    def sentinel(self) -> dict[str, object]:
+        return httpx.get(f"http://127.0.0.1:{8790 + self.offset}/status").json()
+
+
+def descendants(pid: int) -> list[psutil.Process]:
+    try:
+        return psutil.Process(pid).children(recursive=True)
+    except psutil.NoSuchProcess:
+        return []
+
+
+def games(status: StatusView) -> int:
+    return sum(config.games for config in status.configs)
+
+
+def is_gone(pid: int) -> bool:
+    return not psutil.pid_exists(pid) or psutil.Process(pid).status() == psutil.STATUS_ZOMBIE

@@ -1,0 +1,174 @@
+"""Evaluation jobs: fixed-length, split, reversed and sequential matches."""
+
+import itertools
+
+import pytest
+
+from ringrift.engine.baselines import RANDOM_NAME
+from ringrift.engine.config import Config
+from ringrift.engine.heuristic import HEURISTIC_NAME
+from ringrift.engine.state import tables_for
+from ringrift.train.base.context import JobContext
+from ringrift.train.games.evaluation import run_evaluation
+from ringrift.train.games.match import play_match
+from ringrift.train.games.openings import even_utility
+from ringrift.train.games.player import BaselinePlayer, SearchPlayer
+from ringrift.train.inference.evaluator import load_evaluator
+from ringrift.wire.job import EvaluationDone, EvaluationJob, Finished, Progress, Weights
+from tests.support.replacing import ObjectPatcher
+from tests.support.train.search import ConstantEvaluator
+
+MODEL = Weights(sha256="a" * 64, path="a network")
+
+
+@pytest.fixture(autouse=True)
+def constant_models(instead: ObjectPatcher) -> None:
+    """Replace every model with a fast, constant evaluator."""
+
+    def load(config: Config, path, *, seed, sha256, device) -> ConstantEvaluator:
+        assert (str(path), sha256) == (MODEL.path, MODEL.sha256)
+        even = even_utility(config.players)
+        return ConstantEvaluator(tables_for(config), [even] * config.players)
+
+    instead(load_evaluator, load)
+
+
+def run(stop_after: int = 10**9, **changes) -> tuple[Finished, list[Progress]]:
+    lines, seconds, polls = [], itertools.count(), itertools.count()
+    job = EvaluationJob(
+        **{
+            "config": "hex8_2p",
+            "run_id": "1" * 32,
+            "candidate": MODEL,
+            "opponent": RANDOM_NAME,
+            "simulations": 2,
+            **changes,
+        }
+    )
+    context = JobContext(
+        lambda: float(next(seconds)), lines.append, lambda: next(polls) >= stop_after
+    )
+    return run_evaluation(job, context), lines
+
+
+def run_to_completion(**changes) -> EvaluationDone:
+    finished, _ = run(**changes)
+    assert isinstance(finished.result, EvaluationDone)
+    assert not finished.partial
+    return finished.result
+
+
+def test_fixed_length_match_plays_all_openings():
+    result = run_to_completion()
+    assert (result.opponent, result.rotations, result.reverse) == (RANDOM_NAME, 2, False)
+    assert len(result.blocks) == len(result.openings) == len(result.finals) == 20
+    assert (result.early, result.verdict) == (False, None)
+    assert result.distinct_openings == len(set(result.openings)) == 20
+    assert result.distinct_games == len({final for block in result.finals for final in block})
+
+
+@pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
+def test_listed_games_replay_the_same_games_as_a_match(config):
+    job = {"config": config, "seed": "2" * 32, "opponent": MODEL}
+    seats, match = int(config[-2]), run_to_completion(openings=4, **job)
+    listed = run(games=tuple(range(4 * seats)), **job)[0].result
+    wins = [sum(listed.wins[at : at + seats]) for at in range(0, 4 * seats, seats)]
+    assert tuple(wins) == match.blocks
+    assert (listed.distinct_openings, listed.distinct_games) == (4, match.distinct_games)
+    sample = (1, 4, 7)
+    replayed = run(games=sample, run_id="3" * 32, **job)[0].result
+    assert replayed.wins == tuple(listed.wins[game] for game in sample)
+
+
+def test_stopped_list_of_games_has_no_result():
+    finished, _ = run(stop_after=3, games=(0, 1))
+    assert finished.partial and finished.result is None
+
+
+def evaluations_per_decision(simulations: int) -> float:
+    figures = run(simulations=simulations)[1][-1].figures
+    return figures["evaluations_per_s"] / figures["decisions_per_s"]
+
+
+def test_zero_simulations_uses_raw_policy():
+    # The model makes half of the decisions, with one evaluation each.
+    assert evaluations_per_decision(0) == pytest.approx(0.5, abs=0.1)
+    assert evaluations_per_decision(2) > 0.75
+
+
+def test_split_match_depends_on_seed_not_run_id():
+    whole = run_to_completion(openings=40, seed="match")
+    first = run_to_completion(openings=20, seed="match", run_id="2" * 32)
+    second = run_to_completion(openings=20, seed="match", run_id="3" * 32, first_opening=20)
+    assert first.blocks + second.blocks == whole.blocks
+    assert first.openings + second.openings == whole.openings
+    assert first.finals + second.finals == whole.finals
+    assert run_to_completion(openings=20, seed="another").openings != first.openings
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_reverse_makes_opponent_the_lone_player(reverse: bool, instead: ObjectPatcher):
+    seated = []
+
+    def spy(tables, lone, others, **options):
+        seated.append((type(lone), type(others)))
+        return play_match(tables, lone, others, **options)
+
+    instead(play_match, spy)
+    result = run_to_completion(
+        config="hex8_3p", opponent=HEURISTIC_NAME, reverse=reverse, judge=MODEL
+    )
+    assert result.reverse is reverse
+    pair = (SearchPlayer, BaselinePlayer)
+    assert seated == [pair[::-1] if reverse else pair]
+
+
+def test_sequential_test_stops_match_early():
+    """A model ties every block against itself, so it is rejected at the first analysis."""
+    result = run_to_completion(opponent=MODEL, openings=100, error=0.035)
+    assert (result.verdict, result.early) == ("rejected", True)
+    assert result.blocks == (1,) * 20
+    assert len(result.openings) == len(result.finals) == 20
+
+
+def test_inconclusive_test_reports_continue():
+    result = run_to_completion(openings=20, error=1e-9)
+    assert (len(result.blocks), result.early) == (20, True)
+    assert result.verdict == "continue"
+
+
+@pytest.mark.parametrize("error", [None, 0.035])
+def test_job_stopped_before_its_first_complete_block_has_no_result(error: float | None):
+    finished, _ = run(stop_after=5, error=error)
+    assert finished == Finished(result=None, partial=True)
+
+
+def test_stopped_match_and_its_remainder_equal_the_uninterrupted_match():
+    whole = run_to_completion(openings=50, simulations=0)
+    finished, _ = run(stop_after=120, openings=50, simulations=0)
+    first = finished.result
+    assert finished.partial and isinstance(first, EvaluationDone) and 0 < len(first.blocks) < 50
+    played = len(first.blocks)
+    rest = run_to_completion(openings=50 - played, first_opening=played, simulations=0)
+    assert (first.blocks + rest.blocks, first.finals + rest.finals) == (whole.blocks, whole.finals)
+
+
+def test_large_board_match_reports_decisions_before_any_game_ends():
+    _, lines = run(stop_after=3, config="square19_2p", simulations=0)
+    assert [(line.done, line.figures["decisions"]) for line in lines] == [(0, 8), (0, 16), (0, 24)]
+
+
+def test_progress_is_monotonic_across_chunks():
+    _, lines = run(opponent=MODEL, openings=70, error=0.001)
+    counts = [line.done for line in lines]
+    assert counts == sorted(counts)
+    assert all(line.total == 140 for line in lines)
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_progress_reports_the_candidates_share_of_wins(reverse: bool):
+    finished, lines = run(config="hex8_3p", simulations=0, reverse=reverse)
+    assert isinstance(finished.result, EvaluationDone)
+    lone_share = sum(finished.result.blocks) / 60
+    assert "score" not in lines[0].figures
+    assert lines[-1].figures["score"] == pytest.approx(1 - lone_share if reverse else lone_share)
