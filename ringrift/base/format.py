@@ -1,9 +1,12 @@
-"""Parse and format durations, sizes and counts, so that they read the same everywhere."""
+"""Parse and format durations, sizes, counts and lists, so that they read the same everywhere."""
 
 import re
 import unicodedata
+from collections.abc import Iterable
 from typing import Final
 
+MAX_LISTED_NAMES: Final = 8
+"""Enough for the largest set of voters, and few enough for a message of one or two lines."""
 _UNIT_SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
@@ -27,10 +30,18 @@ def _convert_to_seconds(text: str) -> int:
     return int(match[1]) * _UNIT_SECONDS[match[2]] if match else -1
 
 
-def format_duration(seconds: float) -> str:
-    """Round a duration to at most two units, such as `4 min`, `2 h 05 min` or `3 d`."""
+def format_duration(seconds: float, *, coarse: bool = False) -> str:
+    """Round a duration to at most two units, such as `4 min`, `2 h 05 min` or `3 d`.
+
+    `coarse` gives one unit and two digits, for narrow columns that should not change every second.
+    """
     if seconds < 60:
-        return f"{max(0, int(seconds))} s"
+        return "<1 min" if coarse else f"{max(0, int(seconds))} s"
+    if coarse:
+        for unit_s, unit in ((60, "min"), (3_600, "h")):
+            if round(seconds / unit_s) < 100:
+                return f"{seconds / unit_s:.0f} {unit}"
+        return f"{seconds / 86_400:.0f} d"
     hours, minutes = divmod(round(seconds / 60), 60)
     if not hours:
         return f"{minutes} min"
@@ -71,3 +82,16 @@ def plural(number: int, noun: str) -> str:
 def inflect(number: int, noun: str) -> str:
     """Return the form of a regular noun that goes with `number`."""
     return noun if number == 1 else f"{noun}s"
+
+
+def is_or_are(number: int) -> str:
+    """Return the form of "to be" that goes with `number`."""
+    return "is" if number == 1 else "are"
+
+
+def join_names(names: Iterable[str], limit: int = MAX_LISTED_NAMES) -> str:
+    """Format names as `a, b and c` or, if there are more than `limit`, as `a, b and 7 more`."""
+    listed = list(names)
+    if len(listed) > limit:
+        listed[limit:] = [f"{len(listed) - limit:,} more"]
+    return " and ".join(filter(None, (", ".join(listed[:-1]), *listed[-1:])))

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from ringrift.base.format import format_duration, plural
 from ringrift.learn.events import (
     CpuTimeUsed,
     Event,
@@ -20,18 +21,23 @@ from ringrift.learn.events import (
     TrainingFinished,
     TrainingStarted,
 )
-from ringrift.learn.progress import Candidate, Pairing, Progress, is_model
+from ringrift.learn.progress import Candidate, Progress, is_model
+from ringrift.present.models import format_losses, format_match_result
+from ringrift.present.table import clip, format_table
+from ringrift.present.text import elo
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.rating import Match, Rating
 from ringrift.train.stats.scores import NORMAL_95, check_diversity, confidence_interval
 from ringrift.train.stats.selection import estimate_ratings
 from ringrift.train.stats.velocity import Snapshot, pace, velocity
 from ringrift.wire.job import Progress as Advance
+from ringrift.wire.views import RatingView
 
 _COLUMNS = 100
 _SHOWN_CANDIDATES = 12
 _SHOWN_CHAMPIONS = 6
 _BAR_WIDTH = 24
+_TIME_WIDTH = len("2 h 05 min")
 ANCHOR_ELO = 1200.0
 
 
@@ -67,25 +73,24 @@ def render_page(
     lines += [f"  #{item}  {_format_activity(work)}" for item, work in sorted(activities.items())]
     lines += ["", *_format_totals(progress), "", *_format_model_roles(progress, rated), ""]
     lines += _format_candidate_table(progress, rated)
-    return [line if len(line) <= _COLUMNS else f"{line[: _COLUMNS - 1]}…" for line in lines]
+    return [clip(line, _COLUMNS) for line in lines]
 
 
 def format_event(progress: Progress, event: Event) -> list[str]:
     """Format an event for non-interactive output. Routine events produce no lines."""
-    at = format_elapsed(event.at_s) if not isinstance(event, RunCreated) else format_elapsed(0)
     match event:
         case TrainingFinished():
             number = progress.candidate(event.sha256).number
-            text = (
-                f"model {number} trained on {event.rows_drawn:,} samples (reuse "
-                f"{event.reuse:.1f}): policy loss {event.policy_loss:.3f}, value loss "
-                f"{event.value_loss:.3f}, {event.seconds:.0f} s"
-            )
+            seconds = format_duration(event.seconds)
+            samples = _format_samples(event)
+            text = f"model {number} trained on {samples} in {seconds}: {format_losses(event)}"
         case MatchPlayed():
             candidate = progress.candidate(event.candidate)
             pairing = candidate.pairings[event.opponent]
             against = progress.display_name(event.opponent)
-            text = f"model {candidate.number} against {against}: {format_score(pairing)}"
+            games = len(pairing.blocks) * pairing.rotations
+            result = format_match_result(games, *confidence_interval(pairing.histogram))
+            text = f"model {candidate.number} against {against}: {result}"
             text += _format_warm_start_label(progress)
         case PromotionDecided():
             number = progress.candidate(event.candidate).number
@@ -99,27 +104,14 @@ def format_event(progress: Progress, event: Event) -> list[str]:
         case ShardLost():
             text = (
                 f"shard {event.sha256} is missing or damaged "
-                f"({progress.lost_games} games lost so far)"
+                f"({plural(progress.lost_games, 'game')} lost so far)"
             )
         case RolledBack():
             number = progress.candidate(event.champion).number
             text = f"training rolled back to model {number}: {event.reason}"
         case RunCreated() | JobStarted() | ShardAdded() | TrainingStarted() | CpuTimeUsed():
             return []
-    return [f"{at}  {text}"]
-
-
-def format_elapsed(seconds: float) -> str:
-    """Format a duration as h:mm:ss."""
-    whole = int(seconds)
-    return f"{whole // 3600}:{whole // 60 % 60:02}:{whole % 60:02}"
-
-
-def format_score(pairing: Pairing) -> str:
-    """Format a win rate with its 95% confidence interval."""
-    share, low, high = confidence_interval(pairing.histogram)
-    games = len(pairing.blocks) * pairing.rotations
-    return f"{share:.1%} [{low:.1%}, {high:.1%}] of {games} games"
+    return [f"{format_duration(event.at_s):>{_TIME_WIDTH}}  {text}"]
 
 
 def format_status_line(
@@ -136,18 +128,18 @@ def format_status_line(
     )
     speed = f" ({rate:,.0f} decisions/s)" if rate else ""
     return (
-        f"{format_elapsed(at_s)}  {progress.games:,} games{speed}, {progress.full_rows:,} "
-        "full-search samples, "
-        f"{len(progress.candidates)} models, {progress.new_rows:,} of "
+        f"{format_duration(at_s):>{_TIME_WIDTH}}  {plural(progress.games, 'game')}{speed}, "
+        f"{progress.full_rows:,} full-search samples, "
+        f"{plural(len(progress.candidates), 'model')}, {progress.new_rows:,} of "
         f"{progress.required_samples:,} new samples for the next training job"
     )
 
 
 def _format_title(progress: Progress, at_s: float, limit_s: float | None) -> str:
-    limit = "" if limit_s is None else f" of {format_elapsed(limit_s)}"
+    limit = "" if limit_s is None else f" of {format_duration(limit_s)}"
     settings = progress.settings
     run = f"{settings.config}, seed {settings.seed}{_format_warm_start_label(progress)}"
-    return f"ringrift learn {run}: {format_elapsed(at_s)}{limit} elapsed"
+    return f"ringrift learn {run}: {format_duration(at_s)}{limit} elapsed"
 
 
 def _format_warm_start_label(progress: Progress) -> str:
@@ -178,30 +170,22 @@ def _format_totals(progress: Progress) -> list[str]:
     shares = ", ".join(
         f"{stage} {seconds / total:.0%}" for stage, seconds in sorted(progress.core_s.items())
     )
-    newest = progress.newest
+    games = (
+        f"{progress.games:,}, {progress.decisions:,} decisions, "
+        f"{progress.full_rows:,} full-search samples"
+    )
+    if progress.duplicate_shards:
+        games += f"; {plural(progress.duplicate_shards, 'duplicate shard')}"
+    if progress.lost_games:
+        games += f"; {plural(progress.lost_games, 'game')} lost"
     lines = [
-        (
-            f"  games      {progress.games:,}, {progress.decisions:,} decisions, "
-            f"{progress.full_rows:,} full-search samples"
-            + (
-                f"; {progress.duplicate_shards} duplicate shards"
-                if progress.duplicate_shards
-                else ""
-            )
-            + (f"; {progress.lost_games} games lost" if progress.lost_games else "")
-        ),
+        f"  games      {games}",
         f"  next model {progress.new_rows:,} of {progress.required_samples:,} new samples",
         f"  CPU time   {shares or 'unknown'}",
     ]
-    if newest is not None:
-        training = newest.trained
-        validation = "unknown"
-        if training.holdout_policy_loss is not None and training.holdout_value_loss is not None:
-            validation = f"{training.holdout_policy_loss:.3f} and {training.holdout_value_loss:.3f}"
-        lines.append(
-            f"  last model {training.rows_drawn:,} samples (reuse {training.reuse:.1f}), policy "
-            f"{training.policy_loss:.3f}, value {training.value_loss:.3f}, validation {validation}"
-        )
+    if (newest := progress.newest) is not None:
+        lines.append(f"  last model {_format_samples(newest.trained)}")
+        lines.append(f"             {format_losses(newest.trained)}")
     return lines
 
 
@@ -213,7 +197,7 @@ def _format_model_roles(progress: Progress, rated: Mapping[str, Rating]) -> list
         champion = "none yet"
     else:
         number = progress.candidate(progress.champion).number
-        champion = f"model {number}, Elo {format_elo(rated.get(progress.champion))}"
+        champion = f"model {number}, Elo {_format_elo(rated.get(progress.champion))}"
     champions = [candidate for candidate in progress.candidates if _is_promoted(candidate)]
     before = [str(candidate.number) for candidate in champions[:-1]]
     shown = " → ".join(["…"] * (len(before) > _SHOWN_CHAMPIONS) + before[-_SHOWN_CHAMPIONS:])
@@ -245,23 +229,27 @@ def _is_promoted(candidate: Candidate) -> bool:
 
 
 def _format_candidate_table(progress: Progress, rated: Mapping[str, Rating]) -> list[str]:
-    head = f"  {'model':<9}{'at':>8}  {'Elo ± 95%':<14}{'decision':<11}scores"
-    lines = [head] if progress.candidates else []
-    for candidate in progress.candidates[-_SHOWN_CANDIDATES:][::-1]:
-        decision = "waiting" if candidate.verdict is None else candidate.verdict.decision
+    def format_row(candidate: Candidate) -> tuple[str, ...]:
         scores = ", ".join(
             f"{confidence_interval(pairing.histogram)[0]:.0%} vs {progress.display_name(opponent)}"
             for opponent, pairing in candidate.pairings.items()
         )
-        lines.append(
-            f"  {candidate.number:<9}{format_elapsed(candidate.trained.at_s):>8}  "
-            f"{format_elo(rated.get(candidate.sha256)):<14}{decision:<11}{scores or 'not played'}"
+        return (
+            str(candidate.number),
+            format_duration(candidate.trained.at_s),
+            _format_elo(rated.get(candidate.sha256)),
+            "waiting" if candidate.verdict is None else candidate.verdict.decision,
+            scores or "not played",
         )
-    return lines
+
+    rows = map(format_row, progress.candidates[-_SHOWN_CANDIDATES:][::-1])
+    table = format_table(("MODEL", "AT", "ELO ±95%", "DECISION", "SCORES"), rows, right=("AT",))
+    return [f"  {line}" for line in table] if progress.candidates else []
 
 
-def format_elo(rating: Rating | None) -> str:
-    """Format a rating with the margin of its 95% interval, or return "unknown"."""
-    if rating is None or rating.elo is None or rating.standard_error is None:
-        return "unknown"
-    return f"{rating.elo:.0f} ± {NORMAL_95 * rating.standard_error:.0f}"
+def _format_elo(rating: Rating | None) -> str:
+    return elo(rating and RatingView(rating.elo, rating.standard_error, rating.games))
+
+
+def _format_samples(job: TrainingFinished) -> str:
+    return f"{job.rows_drawn:,} samples (reuse {job.reuse:.1f})"

@@ -5,12 +5,12 @@ The board is scaled to the available space and scrolls on small screens. A style
 """
 
 from dataclasses import dataclass
-from itertools import groupby
 from textwrap import wrap
 
 from ringrift.engine.config import BOARDS, Board
 from ringrift.engine.notation import cell_names
 from ringrift.engine.state import Tables
+from ringrift.present.board import MARKER_SYMBOLS, SEAT_SYMBOLS, Canvas, format_stack
 
 Run = tuple[str, str]  # text, SGR codes separated by ";"
 Line = list[Run]
@@ -131,9 +131,6 @@ def cap_height(rings: str) -> int:
     return len(rings) - len(rings.rstrip(rings[-1]))
 
 
-STACKS = "●○▲△"
-MARKERS = "•◦▴▵"
-_SUPERSCRIPTS = str.maketrans("0123456789", "⁰¹²³⁴⁵⁶⁷⁸⁹")
 _MARGIN = 4  # columns reserved for row labels
 # Columns per cell, widest first. Hex rows shift by half a cell, so their widths are even.
 _SQUARE_WIDTHS = (7, 6, 5, 4)
@@ -150,42 +147,15 @@ class Highlights:
     open: frozenset[str] = frozenset()  # selectable cells
 
 
-class _Canvas:
-    """A sparse grid of styled characters. Unset positions are blank."""
-
-    def __init__(self) -> None:
-        self._painted: dict[tuple[int, int], Run] = {}
-
-    def put(self, row: int, column: int, text: str, style: str) -> None:
-        for at, character in enumerate(text, column):
-            self._painted[row, at] = (character, style)
-
-    def line(self, row: int, columns: range) -> Line:
-        runs = (self._painted.get((row, column), (" ", PLAIN)) for column in columns)
-        return [
-            ("".join(text for text, _ in same), style)
-            for style, same in groupby(runs, key=lambda run: run[1])
-        ]
-
-
-def _format_stack(rings: str, available: int) -> str:
-    height = len(rings)
-    top = cap_height(rings)
-    label = f"{STACKS[int(rings[-1]) - 1]}{height}"
-    if top == height:
-        return label
-    forms = (f"{label}/{top}", label + str(top).translate(_SUPERSCRIPTS), label)
-    return next((form for form in forms if len(form) <= available), label)
-
-
 def _render_cell(p: Position, cell: str, selectable: bool, available: int) -> Run:
     under = UNDERLINE if selectable else PLAIN
     if rings := p.stacks.get(cell):
-        return _format_stack(rings, available), join_styles(BOLD, under, seat_style(int(rings[-1])))
+        seat = int(rings[-1])
+        label = format_stack(seat - 1, len(rings), cap_height(rings), available, slash=True)
+        return label, join_styles(BOLD, under, seat_style(seat))
     if owner := p.markers.get(cell):
-        return MARKERS[int(owner) - 1] + "+" * selectable, join_styles(
-            under, seat_style(int(owner))
-        )
+        label = MARKER_SYMBOLS[int(owner) - 1] + "+" * selectable
+        return label, join_styles(under, seat_style(int(owner)))
     if owner := p.collapsed.get(cell):
         return f"{owner:▒^{available}}", territory_style(int(owner))
     return ("+", BOLD) if selectable else ("·", DIM)
@@ -222,7 +192,7 @@ class _Grid:
         return (y + r) * self.pitch, (x + r) * self.width + (y * self.width // 2 if r else 0)
 
 
-def _paint_cells(canvas: _Canvas, grid: _Grid, p: Position, marks: Highlights) -> None:
+def _paint_cells(canvas: Canvas, grid: _Grid, p: Position, marks: Highlights) -> None:
     for cell, (x, y) in p.coordinates.items():
         row, column = grid.locate(x, y)
         text, style = _render_cell(p, cell, cell in marks.open, grid.width - 1)
@@ -234,7 +204,7 @@ def _paint_cells(canvas: _Canvas, grid: _Grid, p: Position, marks: Highlights) -
             canvas.put(row, at, bracket, join_styles(BOLD, highlight))
 
 
-def _paint_column_labels(canvas: _Canvas, grid: _Grid) -> None:
+def _paint_column_labels(canvas: Canvas, grid: _Grid) -> None:
     """Draw x labels above a square board or along the upper left edge of a hex board."""
     r = grid.board.radius
     for x in range(-r, grid.board.side - r):
@@ -262,7 +232,7 @@ def draw_board(
     If `whole` is set, render the entire board even if it exceeds that size.
     """
     grid = _Grid.best_fit(p.board, columns, rows)
-    canvas = _Canvas()
+    canvas = Canvas()
     _paint_cells(canvas, grid, p, marks)
     _paint_column_labels(canvas, grid)
     side = p.board.side
@@ -284,7 +254,7 @@ def draw_board(
             canvas.put(at, first, number, DIM)
             number = ""
         lines.append(
-            [(f"{number:<{_MARGIN}}", DIM), *canvas.line(at, range(left, left + available))]
+            [(f"{number:<{_MARGIN}}", DIM), *canvas.read_row(at, range(left, left + available))]
         )
     return lines
 
@@ -308,7 +278,7 @@ def render_scoreboard(p: Position, t: Tables, names: tuple[str, ...], columns: i
             lines.append([(f"     {'seat':<{available}}{row_text}", DIM)])
             continue
         acting = q == p.seat
-        seat_label = f"{STACKS[q - 1]} {q} {name[:available]:<{available}}"
+        seat_label = f"{SEAT_SYMBOLS[q - 1]} {q} {name[:available]:<{available}}"
         lines.append(
             [("▶" if acting else " ", BOLD), (seat_label, seat_style(q)), (row_text, BOLD * acting)]
         )

@@ -21,7 +21,6 @@ from ringrift.play.board import (
     DIM,
     PLAIN,
     REVERSE,
-    STACKS,
     Highlights,
     Line,
     Position,
@@ -48,6 +47,7 @@ from ringrift.play.session import (
     selectable_cells,
     selection_steps,
 )
+from ringrift.present.board import SEAT_SYMBOLS
 
 MIN_PANEL_WIDTH = 34  # columns
 MIN_SCREEN_SIZE = (60, 16)
@@ -378,7 +378,7 @@ class View:
         lines: list[Line] = [[(f"strength (< >) {session.simulations} simulations", DIM)]]
         if session.estimate is not None:
             shares = (
-                (f" {STACKS[seat]}{share:>4.0%}", seat_style(seat + 1))
+                (f" {SEAT_SYMBOLS[seat]}{share:>4.0%}", seat_style(seat + 1))
                 for seat, share in enumerate(session.estimate)
             )
             lines.insert(0, [("win (w)", DIM), *shares])

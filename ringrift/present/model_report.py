@@ -4,16 +4,12 @@ from collections.abc import Sequence
 
 from ringrift.present import certification, text
 from ringrift.present.model_index import label_matches
+from ringrift.present.models import format_status
 from ringrift.present.table import format_fields, format_table
 from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile, TrainingStage
-from ringrift.wire.views import ModelsView, ModelView, PanelView, RatingView, SeedView
+from ringrift.wire.views import ModelsView, ModelView, PanelView, SeedView
 
 MAX_SHOWN_ANCESTORS = 8
-
-
-def format_status(status: str) -> str:
-    """Return the display name of a model's status."""
-    return "self-play" if status == "generator" else status
 
 
 def format_model_table(models: Sequence[ModelView]) -> list[str]:
@@ -23,7 +19,7 @@ def format_model_table(models: Sequence[ModelView]) -> list[str]:
         "GEN",
         "HASH",
         "STATUS",
-        "ELO ± 95%",
+        "ELO ±95%",
         "RATED GAMES",
         "TRAINING GAMES",
         "AGE",
@@ -34,7 +30,7 @@ def format_model_table(models: Sequence[ModelView]) -> list[str]:
             str(model.generation),
             model.sha256[:12],
             format_status(model.status),
-            _format_elo(model.rating),
+            text.elo(model.rating),
             f"{model.rating.games:,}",
             _format_training_games(model),
             text.age(model.age_s),
@@ -170,7 +166,7 @@ def _list_export_fields(metadata: ExportMetadata) -> list[tuple[str, str]]:
     rating = "unrated"
     if metadata.rating is not None:
         rating = (
-            f"{_format_elo(metadata.rating)} Elo from {metadata.rating.games:,} games "
+            f"{text.elo(metadata.rating)} Elo from {metadata.rating.games:,} games "
             f"(95% interval; {metadata.anchor} = {metadata.anchor_elo:.0f})"
         )
     return [
@@ -191,10 +187,3 @@ def _format_lineage(lineage: Sequence[Ancestor]) -> str:
 def _format_ancestor(ancestor: Ancestor) -> str:
     name = ancestor.sha256[:12] if ancestor.generation is None else f"gen{ancestor.generation}"
     return name if ancestor.config is None else f"{ancestor.config} {name}"
-
-
-def _format_elo(rating: RatingView) -> str:
-    if rating.elo is None:
-        return text.UNKNOWN
-    margin = "" if rating.margin is None else f" ± {rating.margin:.0f}"
-    return f"{rating.elo:.0f}{margin}"

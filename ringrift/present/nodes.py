@@ -1,8 +1,20 @@
 """Name nodes and describe their state."""
 
 from collections import Counter
+from typing import NamedTuple
 
-from ringrift.wire.views import StatusView
+from ringrift.base.format import plural
+from ringrift.present import text
+from ringrift.wire.views import MemberView, NodeView, StatusView
+
+_CALM_MEMORY_TIERS = (None, "NORMAL", "CAUTION")
+
+
+class Condition(NamedTuple):
+    """Something unusual about a node. `kind` is its name without any count or duration."""
+
+    kind: str
+    text: str
 
 
 def build_display_names(status: StatusView) -> dict[str, str]:
@@ -16,3 +28,57 @@ def build_display_names(status: StatusView) -> dict[str, str]:
     }
     uses = Counter(names.values())
     return {member: name if uses[name] == 1 else member for member, name in names.items()}
+
+
+def is_up(node: NodeView) -> bool:
+    """Return whether a node is known to be running and responding."""
+    return bool(node.alive) and not (node.silent or node.restarting)
+
+
+def is_unreachable(node: NodeView) -> bool:
+    """Return whether a node is down, other than for a planned restart."""
+    return (node.alive is False or node.silent) and not node.restarting
+
+
+def count_up(status: StatusView, *, voters: bool = False) -> int:
+    """Count the nodes, or only the voters, that are up."""
+    return sum(is_up(node) for node in status.nodes if not voters or node.id in status.voters)
+
+
+def list_conditions(node: NodeView) -> list[Condition]:
+    """Return what is unusual about a node, most important first. A healthy, active one has none."""
+    if node.restarting:
+        return [Condition("restarting", "restarting")]
+    if is_unreachable(node):
+        since = "" if node.unreachable_s is None else f" {text.age(node.unreachable_s)}"
+        return [Condition("unreachable", f"unreachable{since}")]
+    jobs_left = f", {node.items} left" if node.mode == "draining" and node.items else ""
+    loops = len(node.sick_loops)
+    circuits = len(node.circuits or ())
+    possible = (
+        (node.alive is None, Condition("unknown", "unknown")),
+        (node.quarantined, Condition("quarantined", "quarantined")),
+        (node.mode != "active", Condition(node.mode, node.mode + jobs_left)),
+        (node.memory_pressure_tier not in _CALM_MEMORY_TIERS, Condition("memory", "low on memory")),
+        (loops, Condition("loops", plural(loops, "failing loop"))),
+        (circuits, Condition("circuits", plural(circuits, "open circuit breaker"))),
+    )
+    return [condition for applies, condition in possible if applies]
+
+
+def format_conditions(node: NodeView) -> str:
+    """Describe all of a node's conditions, or return an empty string if it has none."""
+    return ", ".join(condition.text for condition in list_conditions(node))
+
+
+def format_raft_role(status: StatusView, member: NodeView | MemberView) -> str:
+    """Return `leader` or `voter`, or an empty string for a non-voter."""
+    return "leader" if member.id == status.leader_id else "voter" if member.votes else ""
+
+
+def get_games_per_s(status: StatusView) -> float | None:
+    """Return the cluster's self-play speed, or None if it is unknown."""
+    if status.games_per_s is not None:
+        return status.games_per_s
+    rates = [config.games_per_s for config in status.configs if config.games_per_s is not None]
+    return sum(rates) if rates else None

@@ -11,18 +11,17 @@ from rich.cells import cell_len
 from ringrift.base.format import plural
 from ringrift.present import text
 from ringrift.present.game_stats import format_game_stats
-from ringrift.present.nodes import build_display_names
+from ringrift.present.nodes import build_display_names, format_conditions, format_raft_role
 from ringrift.present.problems import format_problem as format_full_problem
 from ringrift.present.problems import format_tier
 from ringrift.present.status_summary import (
     Topic,
     format_verdict,
-    list_node_conditions,
     list_topics,
     sort_nodes,
 )
 from ringrift.present.table import clip, format_table
-from ringrift.present.work import UNIT_LABELS, estimate_remaining_s
+from ringrift.present.work import estimate_remaining_s, format_short_progress
 from ringrift.wire.fixes import format_fix
 from ringrift.wire.views import ConfigView, ProblemView, StatusView, WorkView
 
@@ -230,7 +229,7 @@ def _format_running(items: list[WorkView], names: Mapping[str, str], width: int 
                 item.kind,
                 item.config,
                 names.get(item.node or "", item.node or text.UNKNOWN),
-                _format_short_progress(item),
+                format_short_progress(item),
                 text.age(estimate_remaining_s(item.progress)),
             )
             for item in items
@@ -240,26 +239,20 @@ def _format_running(items: list[WorkView], names: Mapping[str, str], width: int 
     )
 
 
-def _format_short_progress(item: WorkView) -> str:
-    if (progress := item.progress) is None:
-        return "not reported yet"
-    return f"{progress.done:,}/{progress.total:,} {UNIT_LABELS.get(progress.unit, progress.unit)}"
-
-
 def _format_nodes(status: StatusView, names: Mapping[str, str]) -> Block:
     return format_table(
         ("NODE", "RAFT", "SLOTS", "SPEED", "CPU", "MEMORY", "DISK FREE", "VERSION", "STATUS"),
         (
             (
                 names[node.id],
-                "leader" if node.id == status.leader_id else "voter" if node.votes else "",
+                format_raft_role(status, node),
                 f"{text.count(node.slots_busy)}/{text.count(node.slots)}",
                 text.rate(node.games_per_s),
                 text.percent(node.cpu_percent),
                 text.percent(node.memory_percent),
                 text.size(node.disk_free_bytes),
                 node.version or text.UNKNOWN,
-                ", ".join(list_node_conditions(node)) or "healthy",
+                format_conditions(node) or "healthy",
             )
             for node in sort_nodes(status)
         ),

@@ -4,7 +4,7 @@ import time
 from typing import Final
 
 from ringrift.base.format import format_duration, format_size
-from ringrift.wire.views import MatchView, MetricValue, RatingView
+from ringrift.wire.views import HealthView, MatchView, MetricValue, RatingView
 
 UNKNOWN: Final = "–"
 _HEX = frozenset("0123456789abcdef")
@@ -17,14 +17,7 @@ def age(seconds: float | None) -> str:
 
 def about(seconds: float | None) -> str:
     """Format a duration in one unit. The text changes at most once a minute."""
-    if seconds is None:
-        return UNKNOWN
-    if seconds < 60:
-        return "<1 min"
-    for unit_s, unit in ((60, "min"), (3_600, "h")):
-        if seconds < 99.5 * unit_s:
-            return f"{seconds / unit_s:.0f} {unit}"
-    return f"{seconds / 86_400:.0f} d"
+    return UNKNOWN if seconds is None else format_duration(seconds, coarse=True)
 
 
 def count(number: int | None) -> str:
@@ -94,6 +87,11 @@ def score(match: MatchView | None) -> str:
     if match is None:
         return UNKNOWN
     return f"{100 * match.score:.0f} % ({100 * match.low:.0f}–{100 * match.high:.0f})"
+
+
+def health(view: HealthView | None) -> str:
+    """Format a health or resilience score as points out of 100."""
+    return UNKNOWN if view is None or view.score is None else f"{100 * view.score:.0f}"
 
 
 def figure(value: MetricValue) -> str:

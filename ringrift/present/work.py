@@ -5,19 +5,20 @@ from typing import Final
 from ringrift.base.format import plural
 from ringrift.present import text
 from ringrift.wire import job
-from ringrift.wire.views import ProgressView
+from ringrift.wire.views import ProgressView, StatusView, WaitCountView, WorkView
 
-UNIT_LABELS: Final = {
+_UNIT_LABELS: Final = {
     job.SAMPLES_UNIT: "samples",
     job.EXPORT_UNIT: "samples loaded",
     job.SHARDS_UNIT: "shards loaded",
 }
 """Display names for progress units, whose own values cannot change."""
+_NO_PROGRESS: Final = "no progress reported"
 
 
 def format_progress(progress: ProgressView) -> str:
     """Format a job's progress, such as `212 of 256 games · 6.60/s`."""
-    unit = UNIT_LABELS.get(progress.unit, progress.unit)
+    unit = _UNIT_LABELS.get(progress.unit, progress.unit)
     parts = [f"{progress.done:,} of {progress.total:,} {unit}"]
     if progress.rate:
         parts.append(text.rate(progress.rate))
@@ -38,3 +39,31 @@ def estimate_remaining_s(progress: ProgressView | None) -> float | None:
     if progress is None or not progress.rate:
         return None
     return max(0, progress.total - progress.done) / progress.rate
+
+
+def format_short_progress(item: WorkView) -> str:
+    """Format a running item's progress without its rate and metrics, such as `212/256 games`."""
+    if (progress := item.progress) is None:
+        return _NO_PROGRESS
+    return f"{progress.done:,}/{progress.total:,} {_UNIT_LABELS.get(progress.unit, progress.unit)}"
+
+
+def is_blocked(item: WorkView) -> bool:
+    """Return whether a pending item cannot run until something is fixed."""
+    return item.waiting is not None and item.waiting.blocked
+
+
+def describe_status(item: WorkView) -> str:
+    """Describe an item's progress, its reason for waiting or, once it has ended, any error."""
+    if item.state == "claimed":
+        return _NO_PROGRESS if item.progress is None else format_progress(item.progress)
+    if item.state != "pending":
+        return item.error or ""
+    if (reason := item.waiting) is None:
+        return "reason unknown"
+    return f"{reason.text}: {reason.detail}" if reason.detail else reason.text
+
+
+def sort_wait_reasons(status: StatusView) -> list[WaitCountView]:
+    """Return the groups of pending items, with the blocked ones first."""
+    return sorted(status.wait_reasons or (), key=lambda group: not group.reason.blocked)

@@ -4,11 +4,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
+from ringrift.base.format import join_names
 from ringrift.present import text
 from ringrift.present.table import format_fields, format_table
-from ringrift.present.work import estimate_remaining_s, format_progress
+from ringrift.present.work import describe_status, estimate_remaining_s, is_blocked
 from ringrift.wire.details import PlacementView, WorkDetailView
-from ringrift.wire.views import StatusView, WaitReasonView, WorkView
+from ringrift.wire.views import StatusView, WorkView
 
 if TYPE_CHECKING:
     from ringrift.client import Client
@@ -41,7 +42,7 @@ def format_work_list(items: Sequence[WorkView], names: Mapping[str, str]) -> lis
                 item.config,
                 _format_location(item, names),
                 text.age(item.age_s),
-                _format_item_status(item),
+                ("blocked: " if is_blocked(item) else "") + describe_status(item),
                 item.summary,
             )
             for item in items
@@ -94,9 +95,9 @@ def _list_fields(
     if item.state == "claimed":
         remaining_s = estimate_remaining_s(item.progress)
         remaining = "" if remaining_s is None else f" · {text.age(remaining_s)} left"
-        yield "Progress", _format_item_status(item) + remaining
+        yield "Progress", describe_status(item) + remaining
     if item.waiting is not None:
-        yield "Blocked" if item.waiting.blocked else "Waiting", _format_reason(item.waiting)
+        yield "Blocked" if is_blocked(item) else "Waiting", describe_status(item)
     if item.error:
         yield "Last error", item.error
     yield "Priority", str(item.priority)
@@ -112,11 +113,7 @@ def _format_placement(placement: Sequence[PlacementView], names: Mapping[str, st
     groups: dict[tuple[str, str], list[str]] = {}
     for each in placement:
         groups.setdefault((each.prospect, each.reason), []).append(names.get(each.node, each.node))
-    rows: list[tuple[str, ...]] = []
-    for (prospect, reason), nodes in groups.items():
-        omitted = len(nodes) - MAX_NAMES_PER_PLACEMENT
-        listed = ", ".join(nodes[:MAX_NAMES_PER_PLACEMENT])
-        rows.append((f"{listed} and {omitted} more" if omitted > 0 else listed, prospect, reason))
+    rows = [(join_names(nodes, MAX_NAMES_PER_PLACEMENT), *key) for key, nodes in groups.items()]
     return format_table(("NODE", "CAN RUN IT", "REASON"), rows)
 
 
@@ -125,15 +122,3 @@ def _format_location(item: WorkView, names: Mapping[str, str]) -> str:
         return "" if item.target is None else f"for {names.get(item.target, item.target)}"
     node = item.node or item.last_node or ""
     return names.get(node, node)
-
-
-def _format_item_status(item: WorkView) -> str:
-    if item.state == "claimed":
-        return "not reported yet" if item.progress is None else format_progress(item.progress)
-    if item.waiting is not None:
-        return ("blocked: " if item.waiting.blocked else "") + item.waiting.text
-    return item.error or ""
-
-
-def _format_reason(reason: WaitReasonView) -> str:
-    return f"{reason.text} ({reason.detail})" if reason.detail else reason.text

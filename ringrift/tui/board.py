@@ -4,23 +4,17 @@ The game comes from another machine, so cells and seats that are out of range ar
 """
 
 from dataclasses import dataclass
-from itertools import groupby
-from operator import itemgetter
 
-from rich.text import Text
-
+from ringrift.present.board import MARKER_SYMBOLS, SEAT_SYMBOLS, Canvas, format_stack
+from ringrift.tui.draw import theme
+from ringrift.tui.draw.lines import Line, Span, measure
 from ringrift.wire.games import CellChange, GameView
 
 SEAT_COLORS = ("#6cb8ff", "#ffb454", "#d9a0ff", "#7fe0a0")
-SEAT_SYMBOLS = ("●", "○", "▲", "△")
-"""The symbol of each seat's stacks, which distinguishes the seats without colour."""
-
-_MARKER_SYMBOLS = ("•", "◦", "▴", "▵")
 _TERRITORY_STYLES = tuple(
     f"#0e131b on {color}" for color in ("#4d86bd", "#c78a3c", "#a277c2", "#58a876")
 )
 _GRID_STYLE, _DOT_STYLE, _LABEL_STYLE = "#35435a", "#44546c", "#707d91"
-_SUPERSCRIPTS = str.maketrans("0123456789", "⁰¹²³⁴⁵⁶⁷⁸⁹")
 _MIN_WALLED_CELL_WIDTH = 4
 _ROW_LABEL_WIDTH = 2
 
@@ -93,29 +87,7 @@ class _Layout:
     positions: list[tuple[int, int]]
 
 
-class _Canvas:
-    """A grid of styled characters."""
-
-    def __init__(self, width: int, height: int) -> None:
-        self._lines = [[(" ", "")] * width for _ in range(height)]
-
-    def put(self, line: int, column: int, text: str, style: str) -> None:
-        self._lines[line][column : column + len(text)] = [(char, style) for char in text]
-
-    def to_text(self) -> list[Text]:
-        return [
-            Text.assemble(
-                *(
-                    ("".join([char for char, _ in run]), style)
-                    for style, run in groupby(line, key=itemgetter(1))
-                ),
-                no_wrap=True,
-            )
-            for line in self._lines
-        ]
-
-
-def render_board(game: GameView, step: int, width: int, height: int) -> list[Text]:
+def render_board(game: GameView, step: int, width: int, height: int) -> list[Line]:
     """Render a position and mark the move that led to it.
 
     Args:
@@ -130,7 +102,7 @@ def render_board(game: GameView, step: int, width: int, height: int) -> list[Tex
     layout = _choose_layout(game, width, height)
     if layout is None:
         return [_render_notice(game, width)]
-    canvas = _Canvas(layout.width, layout.height)
+    canvas = Canvas()
     if not game.hexagonal:
         _draw_labels(canvas, layout, game)
     if layout.density.outlined:
@@ -152,49 +124,48 @@ def render_board(game: GameView, step: int, width: int, height: int) -> list[Tex
             line, column = layout.positions[cell]
             canvas.put(line, column - 1, highlight.wall, _WALL_STYLE)
             canvas.put(line, column + density.content_width, highlight.wall, _WALL_STYLE)
-    return canvas.to_text()
+    rows = (canvas.read_row(line, range(layout.width)) for line in range(layout.height))
+    return [[Span(text, style or theme.PLAIN) for text, style in row] for row in rows]
 
 
 def board_size(game: GameView, width: int, height: int) -> tuple[int, int]:
     """Return the columns and lines that `render_board` uses in the given space."""
     layout = _choose_layout(game, width, height)
     if layout is None:
-        return _render_notice(game, width).cell_len, 1
+        return measure(_render_notice(game, width)), 1
     return layout.width, layout.height
 
 
-def render_legend(game: GameView) -> list[Text]:
+def render_legend(game: GameView) -> list[Line]:
     """Explain the board's symbols in lines of at most 40 columns."""
     seats = range(min(game.players, len(SEAT_COLORS)))
-    markers = [(f"{_MARKER_SYMBOLS[seat]} ", SEAT_COLORS[seat]) for seat in seats]
-    territory = [(f"▒{seat + 1}▒", _TERRITORY_STYLES[seat]) for seat in seats]
     return [
-        Text.assemble(
-            (f"{SEAT_SYMBOLS[0]}5³", f"bold {SEAT_COLORS[0]}"),
-            (" height 5, cap 3  ", _LABEL_STYLE),
-            *markers,
-            ("markers", _LABEL_STYLE),
-        ),
-        Text.assemble(
-            *territory,
-            (" territory ", _LABEL_STYLE),
+        [
+            Span(f"{SEAT_SYMBOLS[0]}5³", f"bold {SEAT_COLORS[0]}"),
+            Span(" height 5, cap 3  ", _LABEL_STYLE),
+            *(Span(f"{MARKER_SYMBOLS[seat]} ", SEAT_COLORS[seat]) for seat in seats),
+            Span("markers", _LABEL_STYLE),
+        ],
+        [
+            *(Span(f"▒{seat + 1}▒", _TERRITORY_STYLES[seat]) for seat in seats),
+            Span(" territory ", _LABEL_STYLE),
             *_render_highlight_sample(_ORIGIN, " from "),
             *_render_highlight_sample(_TARGET, " to"),
-        ),
+        ],
     ]
 
 
-def _render_highlight_sample(highlight: _Highlight, label: str) -> list[tuple[str, str]]:
-    wall = (highlight.wall, _WALL_STYLE)
-    return [wall, (" ", highlight.background), wall, (label, _LABEL_STYLE)]
+def _render_highlight_sample(highlight: _Highlight, label: str) -> Line:
+    wall = Span(highlight.wall, _WALL_STYLE)
+    return [wall, Span(" ", highlight.background), wall, Span(label, _LABEL_STYLE)]
 
 
-def _render_notice(game: GameView, width: int) -> Text:
+def _render_notice(game: GameView, width: int) -> Line:
     message = "This game has no board"
     if game.cells:
         smallest = _build_layout(game, _list_densities(game)[-1])
         message = f"Board needs {smallest.width}×{smallest.height}"
-    return Text(message[: max(width, 0)], _LABEL_STYLE, no_wrap=True)
+    return [Span(message[: max(width, 0)], _LABEL_STYLE)]
 
 
 def _list_densities(game: GameView) -> tuple[_Density, ...]:
@@ -231,7 +202,7 @@ def _build_layout(game: GameView, density: _Density) -> _Layout:
     )
 
 
-def _draw_labels(canvas: _Canvas, layout: _Layout, game: GameView) -> None:
+def _draw_labels(canvas: Canvas, layout: _Layout, game: GameView) -> None:
     """Number the columns and rows of a square board, with the last digits that fit."""
     density = layout.density
     placed = list(zip(game.cells, layout.positions, strict=True))
@@ -242,7 +213,7 @@ def _draw_labels(canvas: _Canvas, layout: _Layout, game: GameView) -> None:
         canvas.put(line, 0, str(y)[-_ROW_LABEL_WIDTH:].rjust(_ROW_LABEL_WIDTH), _LABEL_STYLE)
 
 
-def _draw_hexagons(canvas: _Canvas, layout: _Layout) -> None:
+def _draw_hexagons(canvas: Canvas, layout: _Layout) -> None:
     width, slope_lines = layout.density.cell_width, layout.density.cell_height - 1
     for line, column in layout.positions:
         left, right = column - 1, column - 1 + width
@@ -255,7 +226,7 @@ def _draw_hexagons(canvas: _Canvas, layout: _Layout) -> None:
             canvas.put(line + distance, right - distance, "╱", _GRID_STYLE)
 
 
-def _draw_squares(canvas: _Canvas, layout: _Layout) -> None:
+def _draw_squares(canvas: Canvas, layout: _Layout) -> None:
     density, left, top = layout.density, _ROW_LABEL_WIDTH, 1
     cells_per_row = (layout.width - left) // density.cell_width
     for line in range(top, layout.height):
@@ -278,17 +249,8 @@ def _format_cell(change: CellChange | None, density: _Density) -> tuple[str, str
         return _center("" if density.outlined else "·", density), _DOT_STYLE
     seat = change.seat
     if change.content == "marker":
-        return _center(_MARKER_SYMBOLS[seat], density), SEAT_COLORS[seat]
+        return _center(MARKER_SYMBOLS[seat], density), SEAT_COLORS[seat]
     if change.content == "territory":
         return f"{seat + 1:▒^{density.content_width}}", _TERRITORY_STYLES[seat]
-    return _center(
-        _format_stack(change, density.content_width), density
-    ), f"bold {SEAT_COLORS[seat]}"
-
-
-def _format_stack(stack: CellChange, width: int) -> str:
-    """Format a stack's seat, height and cap, dropping the cap and then the height if necessary."""
-    symbol = SEAT_SYMBOLS[stack.seat]
-    cap = "" if stack.cap == stack.height else str(stack.cap).translate(_SUPERSCRIPTS)
-    forms = (f"{symbol}{stack.height}{cap}", f"{symbol}{stack.height}")
-    return next((form for form in forms if len(form) <= width), f"{symbol}+")
+    label = format_stack(seat, change.height, change.cap, density.content_width)
+    return _center(label, density), f"bold {SEAT_COLORS[seat]}"

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.present import text
+from ringrift.present.nodes import count_up, get_games_per_s, is_unreachable
 from ringrift.present.problems import summarize_health
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
@@ -24,8 +25,7 @@ from ringrift.tui.draw.lines import (
     warn,
     with_background,
 )
-from ringrift.tui.panels.nodes import describe_quorum, format_voter_symbol, is_unreachable
-from ringrift.tui.panels.series import get_games_per_s
+from ringrift.tui.panels.nodes import describe_quorum, format_voter_symbol
 from ringrift.tui.screens import SCREENS
 from ringrift.tui.state import ClusterData
 
@@ -67,11 +67,11 @@ def _draw_summary(data: ClusterData, width: int) -> Line:
     first, *others = summarize_health(status)
     verdict = join(" ", Span(f" {first.text} ", theme.BADGES[first.level]))
     verdict += [warn(f" {other.text}") for other in others]
-    score = None if status.health is None else status.health.score
-    health = text.UNKNOWN if score is None else f"{100 * score:.0f}"
-    alive, total = sum(node.alive is True for node in status.nodes), len(status.nodes)
+    health = text.health(status.health)
     is_degraded = any(map(is_unreachable, status.nodes))
-    nodes = join((bad if is_degraded else strong)(f"{alive}"), f"/{total} nodes")
+    nodes = join(
+        (bad if is_degraded else strong)(f"{count_up(status)}"), f"/{len(status.nodes)} nodes"
+    )
     voters = [format_voter_symbol(data, voter) for voter in status.voters]
     speed = get_games_per_s(status)
     short_speed = text.UNKNOWN if speed is None else text.abbreviate(3600 * speed)

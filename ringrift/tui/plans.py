@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from ringrift.base.format import plural
+from ringrift.base.format import MAX_LISTED_NAMES, join_names, plural
 from ringrift.tui import queries
 from ringrift.tui.setting_values import format_value
 from ringrift.tui.state import ClusterData
@@ -13,8 +13,6 @@ from ringrift.wire import actions as api
 from ringrift.wire.impact import action_warnings
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import FEEDBACK_SETTING, ModelView, SettingView, StatusView
-
-MAX_NAMES = 8
 
 
 class NotApplicableError(Exception):
@@ -63,14 +61,8 @@ def _predict_status(status: StatusView, request: api.ActionRequest) -> StatusVie
     return replace(status, nodes=tuple(nodes))
 
 
-def _join_names(names: Sequence[str]) -> str:
-    if len(names) > MAX_NAMES:
-        return f"{', '.join(names[:MAX_NAMES])} and {len(names) - MAX_NAMES:,} more"
-    return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}"
-
-
 def _name_members(data: ClusterData, members: Sequence[str]) -> str:
-    return _join_names([data.get_name(member) for member in members])
+    return join_names([data.get_name(member) for member in members])
 
 
 def _describe_running_jobs(data: ClusterData, nodes: Sequence[str]) -> str:
@@ -186,7 +178,7 @@ def plan_circuit_reset(data: ClusterData, circuits: Sequence[str]) -> Plan:
     ]
     return Plan(
         [api.ResetCircuits(node=node, circuit=name or None) for node, _, name in targets],
-        f"Reset {_join_names(names)}?",
+        f"Reset {join_names(names)}?",
         "Suspended operations are retried immediately. Running jobs are not affected.",
     )
 
@@ -205,7 +197,7 @@ def plan_pause(data: ClusterData, configs: Sequence[str]) -> Plan:
     idle = "" if active - set(configs) else " No active configuration will remain."
     return Plan(
         [api.SetConfigMode(config=config, mode="paused") for config in configs],
-        f"Pause {_join_names(configs)}?",
+        f"Pause {join_names(configs)}?",
         f"Running jobs finish, and no new work starts.{idle}",
     )
 
@@ -213,7 +205,7 @@ def plan_pause(data: ClusterData, configs: Sequence[str]) -> Plan:
 def plan_resume(_: ClusterData, configs: Sequence[str]) -> Plan:
     return Plan(
         [api.SetConfigMode(config=config, mode="active") for config in configs],
-        f"Resume {_join_names(configs)}?",
+        f"Resume {join_names(configs)}?",
         "Self-play, training and evaluation are scheduled again.",
     )
 
@@ -221,7 +213,7 @@ def plan_resume(_: ClusterData, configs: Sequence[str]) -> Plan:
 def plan_training(_: ClusterData, configs: Sequence[str]) -> Plan:
     return Plan(
         [api.AddTraining(config=config) for config in configs],
-        f"Train {_join_names(configs)} now?",
+        f"Train {join_names(configs)} now?",
         "A training job is queued even if there are few new samples.",
     )
 
@@ -246,7 +238,7 @@ def plan_retry(data: ClusterData, items: Sequence[str]) -> Plan:
 
 def _name_items(data: ClusterData, items: Sequence[str]) -> str:
     if len(items) > 1:
-        return f"{len(items):,} work items ({_join_names([f'#{item}' for item in items])})"
+        return f"{len(items):,} work items ({join_names([f'#{item}' for item in items])})"
     item = data.work[items[0]]
     return f"{item.kind} #{item.id} for {item.config}"
 
@@ -262,8 +254,8 @@ def plan_fix(data: ClusterData, keys: Sequence[str]) -> Plan:
         case _:
             return Plan(
                 remedies,
-                f"Apply the suggested fix for {_join_names([repr(p.what) for p in problems])}?",
-                " ".join(problem.cure for problem in problems[:MAX_NAMES]),
+                f"Apply the suggested fix for {join_names([repr(p.what) for p in problems])}?",
+                " ".join(problem.cure for problem in problems[:MAX_LISTED_NAMES]),
             )
 
 
@@ -272,8 +264,8 @@ def plan_evaluation(data: ClusterData, hashes: Sequence[str]) -> Plan:
     pairs = [(models.by_hash[sha], _choose_opponent(data, models.by_hash[sha])) for sha in hashes]
     return Plan(
         [api.AddEvaluation(config=m.config, model=m.sha256, opponent=o.sha256) for m, o in pairs],
-        f"Evaluate {_join_names([models.describe(sha) for sha in hashes])}?",
-        f"A match is queued against {_join_names([models.describe(o.sha256) for _, o in pairs])}.",
+        f"Evaluate {join_names([models.describe(sha) for sha in hashes])}?",
+        f"A match is queued against {join_names([models.describe(o.sha256) for _, o in pairs])}.",
     )
 
 
@@ -327,7 +319,7 @@ def plan_feedback_toggle(data: ClusterData, loops: Sequence[str]) -> Plan:
     values = [(FEEDBACK_SETTING.format(n), "false" if n in enabled else "true") for n in loops]
     return Plan(
         [api.ShareSettings(values=tuple(values))],
-        f"{_join_names(changes).capitalize()}?",
+        f"{join_names(changes).capitalize()}?",
         "The change applies to all game configurations. Running jobs are not affected.",
     )
 
@@ -348,5 +340,5 @@ def plan_setting_undo(data: ClusterData, names: Sequence[str]) -> Plan:
     return Plan(
         [api.ShareSettings(values=values)],
         f"Undo the last change to {plural(len(settings), 'setting')}?",
-        f"{_join_names(changes)}, for the whole cluster.",
+        f"{join_names(changes)}, for the whole cluster.",
     )

@@ -1,26 +1,14 @@
 """Show a recent self-play game on its board."""
 
-from rich.text import Text
-
+from ringrift.present.board import SEAT_SYMBOLS
 from ringrift.tui import queries
-from ringrift.tui.board import SEAT_COLORS, SEAT_SYMBOLS, render_board
+from ringrift.tui.board import SEAT_COLORS, render_board
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Line, Span, dim, join, measure, panel, rule, wrap
 from ringrift.tui.page import Frame
 from ringrift.wire.games import GameSummaryView, GameView
 
 NO_GAMES = "A game appears here when the first self-play game finishes."
-
-
-def convert_text(text: Text) -> Line:
-    """Convert Rich text with non-overlapping spans to a line."""
-    line: Line = []
-    position, base = 0, str(text.style) or theme.PLAIN
-    for span in sorted(text.spans):
-        line.append(Span(text.plain[position : span.start], base))
-        line.append(Span(text.plain[span.start : span.end], str(span.style)))
-        position = span.end
-    return [span for span in (*line, Span(text.plain[position:], base)) if span.text]
 
 
 def format_seat(seat: int) -> Span:
@@ -47,7 +35,7 @@ def choose_featured_step(game: GameView) -> int:
 
 def draw_board(game: GameView, step: int, width: int, height: int) -> list[Line]:
     """Draw the position after `step` moves, centered."""
-    lines = [convert_text(line) for line in render_board(game, step, width, height)]
+    lines = render_board(game, step, width, height)
     margin = " " * ((width - max(map(measure, lines), default=0)) // 2)
     return [join(margin, line) for line in lines]
 

@@ -2,6 +2,7 @@
 
 from ringrift.present import text
 from ringrift.present.model_index import average_gains
+from ringrift.present.nodes import get_games_per_s
 from ringrift.present.work import format_progress
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_bar, draw_digits, find_maximum
@@ -18,10 +19,9 @@ from ringrift.tui.draw.lines import (
     strong,
 )
 from ringrift.tui.page import Frame
-from ringrift.tui.panels.series import choose_window, draw_history, get_games_per_s
+from ringrift.tui.panels.series import choose_window, draw_history
 from ringrift.tui.panels.work import get_fraction_done, is_compiling
 from ringrift.tui.state import ClusterData
-from ringrift.wire.views import HealthView
 
 HEALTH_WIDTH, GAIN_WIDTH = 19, 29
 
@@ -36,14 +36,9 @@ def draw_headline(frame: Frame, height: int) -> list[Line]:
     )
 
 
-def format_score(view: HealthView | None) -> str:
-    """Format a health or resilience score out of 100."""
-    return text.UNKNOWN if view is None or view.score is None else f"{100 * view.score:.0f}"
-
-
 def _draw_health(data: ClusterData) -> list[Line]:
-    digits = [join(" ", row) for row in draw_digits(format_score(data.status.health), theme.STRONG)]
-    resilience = join(dim("resilience "), format_score(data.status.resilience))
+    digits = [join(" ", row) for row in draw_digits(text.health(data.status.health), theme.STRONG)]
+    resilience = join(dim("resilience "), text.health(data.status.resilience))
     return panel("HEALTH", [*digits, resilience], HEALTH_WIDTH)
 
 

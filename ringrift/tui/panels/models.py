@@ -6,6 +6,7 @@ from typing import Final
 from ringrift.base.format import plural
 from ringrift.present import certification, text
 from ringrift.present.model_index import ModelIndex, was_champion
+from ringrift.present.models import format_status
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,
@@ -22,12 +23,16 @@ from ringrift.tui.draw.lines import (
 )
 from ringrift.wire.views import CheckView, MatchView, ModelView, PanelView
 
+_STATUS_SYMBOLS: Final = {
+    "champion": Span("★", theme.CHAMPION),
+    "generator": Span("▶", theme.FOCUS),
+    "candidate": Span("◌"),
+    "rejected": dim("✗"),
+    "retired": dim("●"),
+}
 MODEL_STATUSES: Final = {
-    "champion": Span("★ champion", theme.CHAMPION),
-    "generator": Span("▶ self-play", theme.FOCUS),
-    "candidate": Span("◌ candidate"),
-    "rejected": dim("✗ rejected"),
-    "retired": dim("● retired"),
+    status: Span(f"{symbol.text} {format_status(status)}", symbol.style)
+    for status, symbol in _STATUS_SYMBOLS.items()
 }
 CHECK_SYMBOLS: Final = {True: good("✓"), False: bad("✗"), None: dim("○")}
 

@@ -1,8 +1,11 @@
 """Format the state, load and voting role of nodes."""
 
+from typing import Final
+
 from ringrift.base.format import plural
 from ringrift.present import text
 from ringrift.present.fleet import describe_upgrade, format_price, get_upgrade_label
+from ringrift.present.nodes import count_up, is_unreachable, is_up, list_conditions
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Line,
@@ -21,10 +24,16 @@ from ringrift.tui.panels.problems import get_problem_style
 from ringrift.tui.state import ClusterData
 from ringrift.wire.views import NodeView
 
-
-def is_unreachable(node: NodeView) -> bool:
-    """Return whether a node is down, other than for a planned restart."""
-    return (node.alive is False or node.silent) and not node.restarting
+# Failing loops and open circuit breakers are omitted, because they are shown as problems.
+_CONDITION_SYMBOLS: Final = {
+    "restarting": accent("◌"),
+    "unreachable": bad("✗"),
+    "unknown": warn("?"),
+    "quarantined": bad("▲"),
+    "draining": warn("◐"),
+    "drained": warn("‖"),
+    "memory": warn("△"),
+}
 
 
 def has_fault(data: ClusterData, node: NodeView) -> bool:
@@ -58,42 +67,25 @@ def format_voter_symbol(data: ClusterData, node_id: str) -> Span:
         return bad("✗")
     if node_id == data.status.leader_id:
         return strong("★")
-    return Span("●") if node is not None and node.alive and not node.restarting else warn("◌")
-
-
-def count_live_voters(data: ClusterData) -> int:
-    voters = (data.nodes.get(voter) for voter in data.status.voters)
-    return sum(bool(v and v.alive and not (v.silent or v.restarting)) for v in voters)
+    return Span("●") if node is not None and is_up(node) else warn("◌")
 
 
 def describe_quorum(data: ClusterData) -> Span:
     """Name the leader or, if voters are missing, state how many more failures are tolerated."""
     status = data.status
-    spare = count_live_voters(data) - (len(status.voters) // 2 + 1)
+    spare = count_up(status, voters=True) - (len(status.voters) // 2 + 1)
     if status.leader_id is None or not status.voter_quorum_ok:
         return bad("no quorum" if spare < 0 else "no leader")
-    if count_live_voters(data) < len(status.voters):
+    if count_up(status, voters=True) < len(status.voters):
         return warn(f"tolerates {plural(spare, 'failure') if spare > 0 else 'no failures'}")
     return Span(f"leader {data.get_name(status.leader_id)}")
 
 
 def format_node_state(data: ClusterData, node: NodeView) -> Span:
     """Return the most important fact about a node's state."""
-    if node.restarting:
-        return accent("◌ restarting")
-    if is_unreachable(node):
-        since = "" if node.unreachable_s is None else f" {text.age(node.unreachable_s)}"
-        return bad(f"✗ unreachable{since}")
-    if node.alive is None:
-        return warn("? unknown")
-    if node.quarantined:
-        return bad("▲ quarantined")
-    if node.mode == "draining":
-        return warn(f"◐ draining, {node.items} left" if node.items else "◐ draining")
-    if node.mode == "drained":
-        return warn("‖ drained")
-    if node.memory_pressure_tier not in (None, "NORMAL"):
-        return warn(f"△ memory {text.percent(node.memory_percent)}")
+    for condition in list_conditions(node):
+        if (symbol := _CONDITION_SYMBOLS.get(condition.kind)) is not None:
+            return Span(f"{symbol.text} {condition.text}", symbol.style)
     if (problem := data.worst_problems.get(node.id)) is not None:
         symbol = "▲" if problem.severity == "problem" else "△"
         return Span(f"{symbol} {problem.kind.replace('_', ' ')}", get_problem_style(problem))

@@ -17,7 +17,7 @@ from ringrift.tui.draw.charts import (
 )
 from ringrift.tui.draw.lines import Line, dim, join
 from ringrift.tui.page import Frame
-from ringrift.wire.views import DayView, StatusView
+from ringrift.wire.views import DayView
 
 MIN_WINDOW_S: Final = 300
 SMOOTHING_S: Final = 120
@@ -109,11 +109,3 @@ def draw_history(values: Samples, window: Window, width: int, height: int) -> li
         (columns, "now"),
     ]
     return [*lines, draw_x_axis(times, columns)]
-
-
-def get_games_per_s(status: StatusView) -> float | None:
-    """Return the cluster's self-play speed, or None if it is unknown."""
-    if status.games_per_s is not None:
-        return status.games_per_s
-    rates = [config.games_per_s for config in status.configs if config.games_per_s]
-    return sum(rates) if rates else None

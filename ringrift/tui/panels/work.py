@@ -4,7 +4,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.present import text
-from ringrift.present.work import estimate_remaining_s, format_progress
+from ringrift.present.work import (
+    describe_status,
+    estimate_remaining_s,
+    is_blocked,
+    sort_wait_reasons,
+)
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_bar
 from ringrift.tui.draw.lines import Content, Line, Span, align, bad, dim, join, strong, warn
@@ -17,10 +22,6 @@ KIND_LABELS: Final = {"selfplay": "self-play"}
 
 def format_kind(item: WorkView) -> str:
     return KIND_LABELS.get(item.kind, item.kind)
-
-
-def is_blocked(item: WorkView) -> bool:
-    return item.waiting is not None and item.waiting.blocked
 
 
 def is_compiling(item: WorkView) -> bool:
@@ -49,25 +50,14 @@ def format_work_state(item: WorkView, bar_width: int) -> Content:
             return dim("✗ cancelled")
 
 
-def describe_wait(item: WorkView) -> str:
-    """Return the reason why a pending item has not been claimed."""
-    reason = item.waiting
-    if reason is None:
-        return "reason unknown"
-    return f"{reason.text}: {reason.detail}" if reason.detail else reason.text
-
-
 def format_work_status(item: WorkView) -> Span:
     """Describe an item's progress, error or reason for waiting."""
+    status = describe_status(item)
     if item.state == "claimed":
-        if item.progress is None:
-            return dim(f"no progress reported · {item.summary}")
-        return Span(format_progress(item.progress), theme.MUTED)
+        return Span(status, theme.MUTED) if item.progress else dim(f"{status} · {item.summary}")
     if item.state == "pending":
-        return Span(describe_wait(item), theme.WARN if is_blocked(item) else theme.PLAIN)
-    if item.state == "failed":
-        return bad(item.error or "no error message")
-    return dim(item.summary)
+        return Span(status, theme.WARN if is_blocked(item) else theme.PLAIN)
+    return bad(status or "no error message") if item.state == "failed" else dim(item.summary)
 
 
 def format_time_left(item: WorkView) -> Span:
@@ -103,7 +93,7 @@ def format_short_status(item: WorkView) -> Span:
 
 def list_wait_reasons(data: ClusterData, bar_width: int = 0) -> list[Line]:
     """Count the pending items by reason, with blocked items first."""
-    counts = sorted(data.status.wait_reasons or (), key=lambda each: not each.reason.blocked)
+    counts = sort_wait_reasons(data.status)
     largest = max((each.count for each in counts), default=1)
     lines: list[Line] = []
     for each in counts:

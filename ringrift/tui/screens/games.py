@@ -32,7 +32,6 @@ from ringrift.tui.page import Frame, Page, PageKey
 from ringrift.tui.panels.board import (
     NO_GAMES,
     choose_featured_step,
-    convert_text,
     draw_board,
     format_result,
     format_seat,
@@ -103,7 +102,7 @@ def _build_table(data: ClusterData, games: list[GameSummaryView]) -> Table[GameS
 def _draw_position(game: GameView, step: int, width: int, height: int) -> list[Line]:
     heading = rule(game.summary.config, width, game.summary.player)
     board = draw_board(game, step, width, height - 1)
-    legend = [join(" ", convert_text(line)) for line in render_legend(game)]
+    legend = [join(" ", line) for line in render_legend(game)]
     return stack([heading, *board], legend if len(board) + len(legend) + 2 <= height else [])
 
 

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from ringrift.base.format import plural
 from ringrift.present import text
+from ringrift.present.nodes import count_up, is_up
 from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import Samples, draw_bar, draw_sparkline
@@ -33,7 +34,6 @@ from ringrift.tui.panels.circuits import (
     build_circuit_table,
     build_loop_table,
 )
-from ringrift.tui.panels.headline import format_score
 from ringrift.tui.panels.problems import build_problem_table
 from ringrift.tui.panels.series import choose_window
 from ringrift.tui.state import ClusterData
@@ -79,7 +79,7 @@ def _draw_score(
         window = choose_window(frame)
         history = draw_sparkline(window.select(series), width - 13, 1, _SCORE_RAMP)
         lines.append(join(dim(f"{text.about(window.duration_s):<10}"), history))
-    score = (strong if view.level == "HEALTHY" else warn)(format_score(view))
+    score = (strong if view.level == "HEALTHY" else warn)(text.health(view))
     return panel(title, lines, width, join(score, dim(" of 100")))
 
 
@@ -118,7 +118,7 @@ def _draw_voters(data: ClusterData, width: int) -> list[Line]:
     rows: list[list[Content]] = []
     for voter in sorted(status.voters, key=lambda voter: voter != status.leader_id):
         node, note = data.nodes.get(voter), dim("")
-        if node is not None and (nodes.is_unreachable(node) or node.restarting or not node.alive):
+        if node is not None and not is_up(node):
             note = nodes.format_node_state(data, node)
         elif voter == status.leader_id:
             note = dim(f"leader, term {status.term}")
@@ -130,7 +130,7 @@ def _draw_voters(data: ClusterData, width: int) -> list[Line]:
         lines.append(join(dim(f"{total} voters tolerate no more failures than {total - 1}.")))
     if (lag := status.commit_index - status.applied_index) > 0:
         lines.append(join(dim(f"This replica is {lag:,} entries behind.")))
-    summary = f"{nodes.count_live_voters(data)} of {total} up · quorum {total // 2 + 1}"
+    summary = f"{count_up(status, voters=True)} of {total} up · quorum {total // 2 + 1}"
     return panel("VOTERS", lines, width, summary)
 
 

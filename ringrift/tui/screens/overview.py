@@ -5,6 +5,7 @@ from typing import Final
 
 from ringrift.base.format import inflect, plural
 from ringrift.present import text
+from ringrift.present.nodes import count_up
 from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_sparkline
@@ -183,7 +184,6 @@ def _build_node_table(data: ClusterData, window: Window) -> Table[NodeView]:
             return nodes.format_optional(text.hourly(node.games_per_s))
         return state._replace(text=state.text[2:])
 
-    alive = sum(node.alive is True for node in data.status.nodes)
     return Table(
         name="nodes",
         title="NODES",
@@ -207,7 +207,7 @@ def _build_node_table(data: ClusterData, window: Window) -> Table[NodeView]:
         ],
         rows=nodes.sort_nodes(data),
         key=lambda node: node.id,
-        note=f"{alive} of {len(data.status.nodes)} alive",
+        note=f"{count_up(data.status)} of {len(data.nodes)} alive",
         subjects=nodes.list_node_subjects,
         search=lambda node: f"{node.id} {node.name} {nodes.format_node_state(data, node).text}",
         is_fault=lambda node: nodes.has_fault(data, node),
@@ -231,7 +231,7 @@ def _draw_node_grid(frame: Frame, max_rows: int) -> list[Line]:
         cell = join(nodes.format_voter_symbol(data, node.id), " ", name, " ", detail)
         cells.append(join(fit(cell, NODE_CELL_WIDTH - 1), " "))
     rows = [join(*cells[start : start + per_row]) for start in range(0, len(cells), per_row)]
-    alive = f"{sum(node.alive is True for node in listed)} of {len(listed)} alive"
+    alive = f"{count_up(data.status)} of {len(listed)} alive"
     return panel("NODES", rows, frame.width, f"{alive} · {hidden} not shown" if hidden else alive)
 
 

@@ -3,6 +3,7 @@
 from typing import Final
 
 from ringrift.present import text
+from ringrift.present.table import clip
 from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Content, Line, Span, align, dim, panel, stack, strong, wrap
@@ -38,10 +39,7 @@ def _format_author(data: ClusterData, by: str | None) -> Span:
 
 
 def _shorten(value: str | None) -> str:
-    formatted = format_value(value)
-    return (
-        formatted if len(formatted) <= MAX_VALUE_WIDTH else f"{formatted[: MAX_VALUE_WIDTH - 1]}…"
-    )
+    return clip(format_value(value), MAX_VALUE_WIDTH)
 
 
 def _get_changed_at(setting: SettingView) -> float | None:

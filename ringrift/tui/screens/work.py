@@ -6,7 +6,7 @@ from typing import Final
 
 from ringrift.base.format import plural
 from ringrift.present import text
-from ringrift.present.work import estimate_remaining_s
+from ringrift.present.work import estimate_remaining_s, is_blocked
 from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import draw_sparkline
@@ -90,7 +90,7 @@ def _build_table(frame: Frame) -> Table[WorkView]:
             order = 3
         if order == 3:
             return order, False, item.age_s or 0.0
-        return order, item.kind == "selfplay" and not work.is_blocked(item), item.id
+        return order, item.kind == "selfplay" and not is_blocked(item), item.id
 
     def is_unresolved(item: WorkView) -> bool:
         return (item.age_s or 0.0) < RECENT_FAILURE_S or str(item.id) in data.worst_problems
@@ -164,7 +164,7 @@ def _build_table(frame: Frame) -> Table[WorkView]:
         empty="The queue is empty",
         subjects=lambda item: {"work": str(item.id)},
         search=get_search_text,
-        is_fault=lambda item: item.state == "failed" or work.is_blocked(item),
+        is_fault=lambda item: item.state == "failed" or is_blocked(item),
         folding=Folding(get_group, _choose_group_size(frame), _summarize_fold),
     )
 

@@ -3,6 +3,7 @@
 from typing import Final
 
 from ringrift.present import text
+from ringrift.present.work import is_blocked
 from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
@@ -65,8 +66,8 @@ def draw(frame: Frame) -> list[Line]:
 
 def _draw_status(data: ClusterData, item: WorkView, width: int) -> list[Line]:
     """State the item's progress, error or reason for waiting, after a badge."""
-    level = "bad" if item.state == "failed" else "warn" if work.is_blocked(item) else "good"
-    badge = {"claimed": "RUNNING", "pending": "BLOCKED" if work.is_blocked(item) else "PENDING"}
+    level = "bad" if item.state == "failed" else "warn" if is_blocked(item) else "good"
+    badge = {"claimed": "RUNNING", "pending": "BLOCKED" if is_blocked(item) else "PENDING"}
     label = f" {badge.get(item.state, item.state.upper())} "
     message, node = work.format_work_status(item).text, item.node or item.last_node
     if item.state in ("completed", "cancelled"):

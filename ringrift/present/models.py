@@ -1,0 +1,35 @@
+"""Describe a model's status, training job and match results."""
+
+from typing import Protocol
+
+
+def format_status(status: str) -> str:
+    """Return the display name of a model's status."""
+    return "self-play" if status == "generator" else status
+
+
+class Losses(Protocol):
+    """The results of a training job, from the API or from the journal of `ringrift learn`."""
+
+    @property
+    def policy_loss(self) -> float: ...
+    @property
+    def value_loss(self) -> float: ...
+    @property
+    def holdout_policy_loss(self) -> float | None: ...
+    @property
+    def holdout_value_loss(self) -> float | None: ...
+
+
+def format_losses(job: Losses) -> str:
+    """Format a job's policy and value losses and, if they are known, its validation losses."""
+    losses = f"policy loss {job.policy_loss:.3f}, value loss {job.value_loss:.3f}"
+    if job.holdout_policy_loss is None or job.holdout_value_loss is None:
+        return losses
+    return f"{losses}, validation {job.holdout_policy_loss:.3f} and {job.holdout_value_loss:.3f}"
+
+
+def format_match_result(games: int, score: float, low: float, high: float) -> str:
+    """Format the share of games won, with its 95% confidence interval."""
+    interval = f"95% CI {100 * low:.1f} to {high:.1%}"
+    return f"won {round(score * games)} of {games} = {score:.1%} ({interval})"
