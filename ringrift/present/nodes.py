@@ -52,18 +52,19 @@ def list_conditions(node: NodeView) -> list[Condition]:
     if is_unreachable(node):
         since = "" if node.unreachable_s is None else f" {text.age(node.unreachable_s)}"
         return [Condition("unreachable", f"unreachable{since}")]
-    jobs_left = f", {node.items} left" if node.mode == "draining" and node.items else ""
-    loops = len(node.sick_loops)
-    circuits = len(node.circuits or ())
-    possible = (
-        (node.alive is None, Condition("unknown", "unknown")),
-        (node.quarantined, Condition("quarantined", "quarantined")),
-        (node.mode != "active", Condition(node.mode, node.mode + jobs_left)),
-        (node.memory_pressure_tier not in _CALM_MEMORY_TIERS, Condition("memory", "low on memory")),
-        (loops, Condition("loops", plural(loops, "failing loop"))),
-        (circuits, Condition("circuits", plural(circuits, "open circuit breaker"))),
-    )
-    return [condition for applies, condition in possible if applies]
+    found = [Condition("unknown", "unknown")] if node.alive is None else []
+    if node.quarantined:
+        found.append(Condition("quarantined", "quarantined"))
+    if node.mode != "active":
+        jobs_left = f", {node.items} left" if node.mode == "draining" and node.items else ""
+        found.append(Condition(node.mode, node.mode + jobs_left))
+    if node.memory_pressure_tier not in _CALM_MEMORY_TIERS:
+        found.append(Condition("memory", "low on memory"))
+    if node.sick_loops:
+        found.append(Condition("loops", plural(len(node.sick_loops), "failing loop")))
+    if node.circuits:
+        found.append(Condition("circuits", plural(len(node.circuits), "open circuit breaker")))
+    return found
 
 
 def format_conditions(node: NodeView) -> str:

@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from ringrift.cli.status_report import count_screen_lines, format_full_report, format_screen
-from ringrift.cli.table import format_table
+from ringrift.present.status_report import count_screen_lines, format_full_report, format_screen
+from ringrift.present.table import format_table
 from ringrift.wire.views import FixStep, StatusView, WaitCountView, WaitReasonView
 from tests.support import dashboard
 from tests.support.dashboard import change

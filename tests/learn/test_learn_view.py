@@ -56,7 +56,7 @@ def test_page_fits_terminal_and_shows_results() -> None:
     lines = view.render_page(run, activities, 140, 3600)
     assert max(map(len, lines)) <= 100
     text = "\n".join(lines)
-    assert "0:02:20 of 1:00:00" in text
+    assert "2 min of 1 h" in text
     assert "model 1, Elo" in text
     assert "75% vs model 1" in text
     assert "selfplay 83%" in text
@@ -66,7 +66,7 @@ def test_page_fits_terminal_and_shows_results() -> None:
 def test_event_lines_include_results_and_reasons() -> None:
     run = make_progress(training_finished(1), match_played(1, "random-1", [2] * 19 + [1]))
     (line,) = view.format_event(run, match_played(1, "random-1", [2] * 19 + [1]))
-    assert "model 1 against random-1: 97.5%" in line
+    assert "model 1 against random-1: won 39 of 40 = 97.5%" in line
     (line,) = view.format_event(
         run, PromotionDecided(sha(1), "rejected", None, (), 9, "better than random: 40 %")
     )

@@ -28,10 +28,10 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
+from ringrift.present.certification import describe_basis
 from ringrift.registry import ModelUnavailableError
 from ringrift.registry.evidence import load_archived_details, obtain_certificate
 from ringrift.registry.lineage import build_export_metadata
-from ringrift.tui.certification import describe_basis
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelQuery
 from tests.support.node.pipeline.panels import PanelCluster

@@ -5,7 +5,9 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import board_cells
-from ringrift.tui.board import SEAT_SYMBOLS, board_size, render_board, render_legend
+from ringrift.present.board import SEAT_SYMBOLS
+from ringrift.tui.board import board_size, render_board, render_legend
+from ringrift.tui.draw.lines import measure, to_plain
 from ringrift.wire.games import CellChange, GameStepView, GameSummaryView, GameView
 
 
@@ -20,7 +22,7 @@ def make_game(board: str, *steps: GameStepView) -> GameView:
 
 
 def render_plain(game: GameView, step: int, width: int = 38, height: int = 17) -> str:
-    return "\n".join(line.plain for line in render_board(game, step, width, height))
+    return "\n".join(to_plain(line) for line in render_board(game, step, width, height))
 
 
 @pytest.mark.parametrize(
@@ -35,8 +37,8 @@ def test_every_cell_is_visible_within_the_space(board, width, height):
     lines = render_board(game, 1, width, height)
     columns, rows = board_size(game, width, height)
     assert columns <= width and rows <= height
-    assert [line.cell_len for line in lines] == [columns] * rows
-    assert sum(char in SEAT_SYMBOLS for line in lines for char in line.plain) == count
+    assert [measure(line) for line in lines] == [columns] * rows
+    assert sum(char in SEAT_SYMBOLS for line in lines for char in to_plain(line)) == count
 
 
 def test_step_selects_the_position():
@@ -60,15 +62,15 @@ def test_dense_layout_marks_the_last_move():
     stack = CellChange(30, "stack", 0, 2, 2)
     game = make_game("hex8", make_step(stack), make_step(origin=5, target=30))
     plain, marked = (render_board(game, step, 18, 9) for step in (1, 2))
-    assert sum(a.spans != b.spans for a, b in zip(plain, marked, strict=True)) == 2
+    assert sum(a != b for a, b in zip(plain, marked, strict=True)) == 2
 
 
 @pytest.mark.parametrize(("width", "height"), [(40, 5), (8, 40), (0, 0), (-1, -1)])
 def test_notice_replaces_a_board_that_does_not_fit(width, height):
     game = make_game("hex8")
     [notice] = render_board(game, 0, width, height)
-    assert notice.cell_len <= max(width, 0)
-    assert board_size(game, width, height) == (notice.cell_len, 1)
+    assert measure(notice) <= max(width, 0)
+    assert board_size(game, width, height) == (measure(notice), 1)
 
 
 @pytest.mark.parametrize("board", ["hex8", "square8"])
@@ -90,4 +92,4 @@ def test_out_of_range_data_is_ignored(board):
 @pytest.mark.parametrize("players", [-1, 2, 3, 4, 99])
 def test_legend_fits_in_40_columns(players):
     legend = render_legend(replace(make_game("hex8"), players=players))
-    assert max(line.cell_len for line in legend) <= 40
+    assert max(measure(line) for line in legend) <= 40

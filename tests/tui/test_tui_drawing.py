@@ -5,10 +5,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from ringrift.present.model_index import DAY_S, ModelIndex
 from ringrift.tui.draw import charts, theme
 from ringrift.tui.draw.lines import Span, fit, measure, panel, to_plain
 from ringrift.tui.draw.table import Column, Table, TableState, TableView
-from ringrift.tui.model_index import DAY_S, ModelIndex
 from ringrift.tui.panels.configs import get_stage_age
 from ringrift.tui.panels.curves import draw_elo_panel
 from ringrift.tui.panels.series import Window

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.cli import status as status_commands
-from ringrift.cli.status_report import format_screen
+from ringrift.present.status_report import format_screen
 from ringrift.wire.views import CostView, UpgradeView
 from tests.support.tui.dashboard import PureDashboard
 from tests.support.tui.synthetic_cluster import SyntheticCluster

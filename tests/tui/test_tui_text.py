@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringrift.tui import text
+from ringrift.present import text
 from ringrift.wire.views import RatingView
 from tests.support import dashboard
 

@@ -22,8 +22,8 @@ from ringrift.node.pipeline.selfplay.allocation import Shares
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
+from ringrift.present.model_index import NO_MODELS
 from ringrift.tui.draw.lines import to_plain
-from ringrift.tui.model_index import NO_MODELS
 from ringrift.tui.panels.models import describe_training
 from ringrift.wire.peer import Gpu, SoftState
 from ringrift.wire.views import GpuView, LoopView, ProgressView, StatusView

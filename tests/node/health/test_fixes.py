@@ -11,7 +11,7 @@ from msgspec.structs import replace
 import ringrift
 from ringrift.cli.main import build_parser
 from ringrift.node.state.members import Reach
-from ringrift.tui.summary import format_problem
+from ringrift.present.problems import format_problem
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import Place
 from ringrift.wire.views import Advice, FixStep, ProblemView

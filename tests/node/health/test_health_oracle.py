@@ -16,7 +16,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.work import EvaluationWork, Kind, Outcome, Payload
-from ringrift.tui.summary import summarize_health
+from ringrift.present.problems import summarize_health
 from ringrift.wire.peer import SoftState
 from ringrift.wire.views import HealthView, ProblemView
 from tests.support.node.health.observations import observed

@@ -15,8 +15,8 @@ from ringrift.node.state.legacy_messages import render
 from ringrift.node.state.members import Reach
 from ringrift.node.state.results import format_result_message
 from ringrift.node.state.state import ClusterState
+from ringrift.present.problems import summarize_health
 from ringrift.tui.panels.configs import STAGES, get_stage_age
-from ringrift.tui.summary import summarize_health
 from ringrift.wire import actions
 from ringrift.wire.impact import action_warnings
 from ringrift.wire.views import StatusView

@@ -13,6 +13,7 @@ from ringrift.node.state.models import Verdict
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
+from ringrift.present.certification import describe_basis
 from ringrift.train.stats.panel.promotion import assess_certificate
 from ringrift.train.stats.panel.verdict import assess_evidence
 from ringrift.train.stats.promotion import (
@@ -21,7 +22,6 @@ from ringrift.train.stats.promotion import (
     error_budget,
     expected_win_rate,
 )
-from ringrift.tui.certification import describe_basis
 from ringrift.wire.votes import sign_vote
 from tests.support.node.pipeline.panels import PanelCluster
 from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, make_abilities, match, shard

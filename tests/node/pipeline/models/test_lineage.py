@@ -2,12 +2,12 @@
 
 import pytest
 
-from ringrift.cli.model_report import format_model, format_model_table
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.work import TransferOutcome, TransferWork
+from ringrift.present.model_report import format_model, format_model_table
 from ringrift.registry.lineage import build_export_metadata
 from ringrift.wire.views import ModelsView, ModelView, SeedView
 from tests.support.node.state.cluster import CONFIG, Ledger, sha

@@ -16,9 +16,9 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.formats import WARM_STARTS
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EvaluationWork, SelfplayWork
+from ringrift.present import text
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.window import WARM_START_SAMPLES
-from ringrift.tui import text
 from tests.support.node.state.cluster import CONFIG, Ledger, match, sha, shard, training
 
 WARM = PipelineSettings(warm_start="heuristic-3")
