@@ -25,6 +25,7 @@ from ringrift.train.network.weights import WeightsInfo, save_weights
 from tests.support.cli import ringrift as run_in_process
 from tests.support.node.process import free_offset
 from tests.support.paths import FAKE_JOB, ROOT
+from tests.support.waiting import wait_until
 
 TIMEOUT_S = 900.0  # The first run may have to compile kernels.
 
@@ -132,10 +133,7 @@ def test_documented_cluster_setup_works(machines: list[Machine]) -> None:
     for url, fields in queries:
         for machine in machines:
             assert set(fields.split(", ")) <= machine.get_json(url).keys()
-    deadline = time.monotonic() + TIMEOUT_S
-    while second.get_json("localhost:8770/status")["readiness"] != "ready":
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
+    wait_until(lambda: second.get_json("localhost:8770/status")["readiness"] == "ready")
     members = second.run("ringrift members")
     assert all(str(m.get_json("localhost:8770/status")["node_id"]) in members for m in machines)
     assert "selfplay" in first.run("ringrift work list")

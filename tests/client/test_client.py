@@ -133,7 +133,7 @@ def test_invalid_response_error_names_the_view(client: Client, node: FakeNode, b
 def test_oversized_response_is_rejected(
     client: Client, node: FakeNode, bounds: ConstantPatcher
 ) -> None:
-    bounds(MAX_BODY_BYTES=1 << 20)
+    bounds("ringrift.client.responses", MAX_BODY_BYTES=1 << 20)
     node.raw["/status"] = (200, b" " * (2 << 20))
     with pytest.raises(InvalidResponseError, match="longer than 1 MiB"):
         client.status()

@@ -12,8 +12,8 @@ from ringrift import Remote
 from ringrift.wire.actions import CreateToken
 from ringrift.wire.join import Role
 from tests.support.manual import read_reference
-from tests.support.node.process import DEADLINE_S
 from tests.support.node.process_cluster import ringrift
+from tests.support.waiting import DEADLINE_S
 from tools.docgen.http_api import Listener, read_routes
 
 ROUTES = read_routes()

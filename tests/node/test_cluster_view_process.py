@@ -1,7 +1,6 @@
 """The cluster view from a voter that runs no jobs and from nodes behind NAT, as real processes."""
 
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -14,7 +13,7 @@ from ringrift.client import Client, RefusedError, Remote
 from ringrift.wire.actions import CreateToken, SetNodeMode
 from ringrift.wire.details import AccessView
 from ringrift.wire.views import NodeView, StatusView
-from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process import NodeProcess, wait_for_all
 from tests.support.node.process_cluster import SETTINGS, ringrift
 
 BEHIND_NAT = SETTINGS + "inbound = false\n"
@@ -39,13 +38,12 @@ class Cluster:
 
     def agree_on(self, extract: Callable[[StatusView], object]) -> object:
         """Poll until `extract` returns the same true value on every node."""
-        deadline = time.monotonic() + DEADLINE_S
-        while True:
-            values = [extract(site.until(lambda _: True)) for site in self.sites.values()]
-            if values[0] and all(value == values[0] for value in values):
-                return values[0]
-            assert time.monotonic() < deadline, values
-            time.sleep(0.1)
+
+        def is_agreed(statuses: list[StatusView]) -> bool:
+            first, *others = map(extract, statuses)
+            return bool(first) and all(value == first for value in others)
+
+        return extract(wait_for_all(self.sites.values(), is_agreed)[0])
 
 
 @pytest.fixture(scope="module")

@@ -29,7 +29,8 @@ from ringrift.node.state.formats import SINGLE_CIRCUIT_RESET
 from ringrift.node.state.members import Reach
 from ringrift.wire.events import AnyEvent, LoopFailed
 from ringrift.wire.views import EventView
-from tests.support.node.drivers import make_membership, run_inline, run_voter
+from tests.support.blocking import run_inline
+from tests.support.node.drivers import make_membership, run_voter
 from tests.support.node.state.cluster import join_command, shard
 from tests.support.node.virtual_clock import VirtualClock
 

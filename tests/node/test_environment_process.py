@@ -15,7 +15,8 @@ import pytest
 from ringrift.client import RefusedError
 from ringrift.node.lifecycle import backup
 from ringrift.wire.actions import RestartNode, SetTiming
-from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process import NodeProcess
+from tests.support.waiting import DEADLINE_S
 
 RINGRIFT = str(Path(sys.executable).with_name("ringrift"))
 IDLE = "[node]\ndisk_floor_bytes = 0\n[worker]\nkinds = []\n"

@@ -34,6 +34,7 @@ from ringrift.registry.evidence import load_archived_details, obtain_certificate
 from ringrift.registry.lineage import build_export_metadata
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelQuery
+from tests.support.blocking import run_inline
 from tests.support.node.pipeline.panels import PanelCluster
 from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, sha
 
@@ -44,10 +45,6 @@ ROOT_PEM = certificates.encode_certificates(ROOT.certificate)
 
 async def skip_sleep(seconds: float) -> None:
     await trio.lowlevel.checkpoint()
-
-
-async def run_inline(function):
-    return function()
 
 
 class Cluster(PanelCluster):

@@ -1,6 +1,5 @@
 """Listing shards, and obtaining a file for export from a node behind NAT."""
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -16,6 +15,7 @@ from ringrift.node.net.queries import NodeQueries
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery
+from tests.support.blocking import run_inline
 from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha, shard
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.replacing import ConstantPatcher
@@ -24,7 +24,7 @@ FILE = sha(1)
 
 
 def test_pages_cover_every_matching_shard_once(bounds: ConstantPatcher) -> None:
-    bounds(MAX_LISTED_SHARDS=3)
+    bounds("ringrift.wire.files", MAX_LISTED_SHARDS=3)
     ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config="hex8_3p", mode="active", by="n"))
     for number in range(1, 11):
@@ -71,11 +71,8 @@ class Cluster:
             full_disks=lambda: self.full,
             queries=queries,
             clock=VirtualClock(),
-            blocking=self._run_inline,
+            blocking=run_inline,
         )
-
-    async def _run_inline(self, work: Callable[[], object]) -> object:
-        return work()
 
     async def _obtain(self, sha256: str) -> int | None:
         return 5000 if self.uploaded else None

@@ -27,7 +27,7 @@ from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.wire import game_files
 from ringrift.wire.games import CellChange, GameStepView, GameSummaryView, GameView
 from tests.support import dashboard
-from tests.support.node.data.history import run_inline
+from tests.support.blocking import run_after_checkpoint
 from tests.support.node.virtual_clock import VirtualClock
 
 MODEL = "a" * 64
@@ -64,7 +64,7 @@ class Network:
             replica=SimpleNamespace(state=state),
             paths=SimpleNamespace(work=self._root / name),
             clock=VirtualClock(),
-            blocking=run_inline,
+            blocking=run_after_checkpoint,
         )
         queries = SimpleNamespace(
             register=lambda topic, handler: self.handlers.update({(name, topic): handler}),

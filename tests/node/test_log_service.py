@@ -15,7 +15,7 @@ from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.log_records import encode_record
 from ringrift.node.runtime.reporting import EventBus
-from tests.support.node.worker.harness import run_inline
+from tests.support.blocking import run_inline
 
 ITEM = 9
 

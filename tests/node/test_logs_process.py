@@ -22,9 +22,10 @@ import pytest
 from ringrift.client import RefusedError
 from ringrift.wire.actions import CancelWork, CreateToken
 from tests.support.cli import ringrift as run_cli
-from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process import NodeProcess
 from tests.support.node.process_cluster import ringrift
 from tests.support.paths import ROOT
+from tests.support.waiting import DEADLINE_S
 
 # httpcore leaves the socket of a failed connect to the garbage collector.
 pytestmark = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")

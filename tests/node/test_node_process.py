@@ -6,10 +6,8 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TypeVar
 
 import httpx
 import psutil
@@ -22,16 +20,10 @@ from ringrift.node.runtime.directory import NodePaths, read_profile_name
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import RestartNode, SetNodeMode
-from tests.support.node.process import (
-    DEADLINE_S,
-    NodeProcess,
-    descendants,
-    games,
-    is_gone,
-)
+from tests.support.blocking import run_inline
+from tests.support.node.process import NodeProcess, descendants, games, is_gone
 from tests.support.node.raft.single_voter import open_single_voter
-
-T = TypeVar("T")
+from tests.support.waiting import DEADLINE_S, wait_until
 
 
 @pytest.fixture
@@ -73,8 +65,6 @@ def load_state(data: Path) -> ClusterState:
     """Return the state in a stopped node's Raft log."""
 
     async def run() -> ClusterState:
-        async def run_inline(function: Callable[[], T]) -> T:
-            return function()
 
         identity = json.loads((data / "identity.json").read_text())
         replica = await open_single_voter(
@@ -138,10 +128,7 @@ def test_node_exits_when_sentinel_dies(site: NodeProcess) -> None:
         assert psutil.Process(status.pid).environ()["OPENBLAS_NUM_THREADS"] == "1"
         sentinel.kill()
         sentinel.wait(DEADLINE_S)
-        deadline = time.monotonic() + DEADLINE_S
-        while not all(is_gone(pid) for pid in family):
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+        wait_until(lambda: all(is_gone(pid) for pid in family))
 
 
 def test_two_nodes_cannot_share_directory_or_port(site: NodeProcess) -> None:

@@ -5,8 +5,9 @@ import time
 
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.wire.views import StatusView
-from tests.support.node.process import DEADLINE_S, NodeProcess, games, is_gone
+from tests.support.node.process import NodeProcess, games, is_gone
 from tests.support.node.process_cluster import SETTINGS, Cluster, cluster, is_converged
+from tests.support.waiting import DEADLINE_S, wait_until
 
 # Disable training, because a node cannot play offline with a model that it has not downloaded.
 SELFPLAY_ONLY = SETTINGS.replace("[worker]", "[worker]\noffline_selfplay_after_s = 1").replace(
@@ -29,8 +30,7 @@ def kill_all(nodes: Cluster) -> None:
     """Kill every node and its sentinel, as in a power failure."""
     pids = [status.pid for status in nodes.until(is_converged).values()]
     nodes.stack.pop_all().close()
-    while not all(is_gone(pid) for pid in pids):
-        time.sleep(0.05)
+    wait_until(lambda: all(map(is_gone, pids)))
 
 
 def test_node_without_quorum_plays_offline_and_submits_games_later() -> None:

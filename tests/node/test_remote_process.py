@@ -13,8 +13,9 @@ from ringrift.client import Client, RefusedError, Remote
 from ringrift.wire.actions import CreateToken, RevokeMember, SetConfigMode
 from ringrift.wire.views import LoopView, StatusView
 from tests.support.cli import ringrift as run_cli
-from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process import NodeProcess
 from tests.support.node.process_cluster import SETTINGS, ringrift
+from tests.support.waiting import wait_until
 
 PRIVATE = b"-----BEGIN PRIVATE KEY-----"
 
@@ -110,10 +111,7 @@ def _check_remote_actions(
         with Client(Remote(at, operator)) as olga, Client(Remote(at, viewer)) as vera:
             for action, mode in ((pause, "paused"), (resume, "active")):
                 assert mode in olga.act(action).text
-                deadline = time.monotonic() + DEADLINE_S
-                while vera.status().configs[0].mode != mode:
-                    assert time.monotonic() < deadline
-                    time.sleep(0.1)
+                wait_until(lambda vera=vera, mode=mode: vera.status().configs[0].mode == mode)
             with pytest.raises(RefusedError, match="operator role"):
                 vera.act(pause)
             if site is voter:

@@ -11,8 +11,9 @@ from msgspec import inspect
 from ringrift.cli.main import build_parser
 from ringrift.node.runtime.settings import SECTIONS
 from ringrift.wire.views import ModelsView, SentinelView, StatusView
-from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process import NodeProcess
 from tests.support.released.names import is_missing
+from tests.support.waiting import DEADLINE_S
 
 HERE = Path(__file__).parent
 PORTS = {"node": 8770, "sentinel": 8790}

@@ -3,10 +3,8 @@
 import json
 import shutil
 import tempfile
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
@@ -45,13 +43,13 @@ from ringrift.train.network.weights import load_weights
 from ringrift.wire.events import NodeStarted
 from ringrift.wire.job import ShardQuality
 from ringrift.wire.votes import verify_votes
+from tests.support.blocking import run_inline
 from tests.support.node.process import NodeProcess
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, make_boot, sha
 
 HERE = Path(__file__).parent
 BOARD = Config.parse(CONFIG)
-T = TypeVar("T")
 
 
 def recover_fixture(name: str, tmp_path: Path) -> RecoveredState:
@@ -392,9 +390,6 @@ def test_node_starts_from_released_data_and_rejects_a_newer_format() -> None:
 
 async def raise_format(data: Path) -> None:
     """Upgrade the state format, as a newer version does on its first boot."""
-
-    async def run_inline(function: Callable[[], T]) -> T:
-        return function()
 
     identity = json.loads((data / "identity.json").read_text())
     node, cluster_id = identity["node_id"], identity["incarnation"]

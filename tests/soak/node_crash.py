@@ -34,6 +34,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND
 from ringrift.train.data.shards import read_shard
 from ringrift.wire.views import StatusView
+from tests.support.blocking import run_inline
 
 PROFILE = """
 [peers]
@@ -135,8 +136,6 @@ def replay_log(data: Path) -> ClusterState:
     """Rebuild a stopped node's state from its Raft log."""
 
     async def run() -> ClusterState:
-        async def run_inline(function: Callable[[], object]) -> object:
-            return function()
 
         identity = start_next_boot(NodePaths(data), "drill", lambda n: "0" * n)
         replica = await Voter.open(

@@ -3,7 +3,11 @@
 Tests name the object to replace instead of each module that imports it.
 """
 
+import ast
+import inspect
 import sys
+from functools import cache
+from importlib import import_module
 from types import ModuleType
 
 import pytest
@@ -13,17 +17,31 @@ def _modules() -> list[ModuleType]:
     return [module for name, module in sys.modules.items() if name.startswith("ringrift.")]
 
 
+@cache
+def _find_origin(module: ModuleType, name: str) -> ModuleType:
+    """Follow `from ... import name` statements to the module that defines `name`."""
+    for statement in ast.parse(inspect.getsource(module)).body:
+        if isinstance(statement, ast.ImportFrom) and any(a.name == name for a in statement.names):
+            return _find_origin(import_module(str(statement.module)), name)
+    return module
+
+
 class ConstantPatcher:
-    """Overrides constants by name for one test, as in `bounds(MAX_MEMBERS=4)`."""
+    """Overrides a module's constants for one test, also in the modules that import them.
+
+    An example is `bounds("ringrift.node.state.members", MAX_MEMBERS=4)`. Unrelated constants with
+    the same name keep their values.
+    """
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self._patch = patch
 
-    def __call__(self, **overrides: float) -> None:
+    def __call__(self, module_name: str, /, **overrides: object) -> None:
+        owner = import_module(module_name)
         for name, value in overrides.items():
-            known = [module for module in _modules() if hasattr(module, name)]
-            assert known, f"no loaded ringrift module defines {name}"
-            for module in known:
+            users = [m for m in _modules() if name in vars(m) and _find_origin(m, name) is owner]
+            assert owner in users, f"{module_name} does not define {name}"
+            for module in users:
                 self._patch.setattr(module, name, value)
 
 

@@ -19,6 +19,7 @@ from ringrift.node.state.commands import SetConfigMode
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.peer import SoftState
+from tests.support.blocking import run_inline
 from tests.support.node.api.views import FakeHistory
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import Ledger, join_command
@@ -26,10 +27,6 @@ from tests.support.node.virtual_clock import VirtualClock
 
 PROCESS = ProcessInfo("0" * 32, "n", "n", "1", "laptop", 42)
 T = TypeVar("T")
-
-
-async def run_inline(function: Callable[[], T]) -> T:
-    return function()
 
 
 async def test_views_follow_the_applied_state(

@@ -89,7 +89,7 @@ def test_only_absent_ephemeral_members_expire(ledger):
 
 
 def test_departed_members_make_room_for_new_members(ledger, bounds):
-    bounds(MAX_MEMBERS=3)
+    bounds("ringrift.node.state.members", MAX_MEMBERS=3)
     perform(ledger, WORKER_TOKEN)
     for number in range(1, 10):
         assert isinstance(admit(ledger, number), Done)

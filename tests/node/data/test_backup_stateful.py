@@ -37,7 +37,8 @@ from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import BlobLostError, InputDownload, publish_locally
 from ringrift.wire.views import FROM_PROFILE
-from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, inline, is_intact
+from tests.support.blocking import run_inline
+from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, is_intact
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
 WINDOW = "pipeline.window_start_rows"
@@ -202,11 +203,12 @@ class BackupMachine(RuleBasedStateMachine):
         self.decide()
         replication = Replication(
             site.node, lambda: site.state, site.blobs, lambda: site.unreachable, set,
-            site.fallback.fetch, publish_locally, site.propose, site.clock, inline, 1e9, Wakeup(),
+            site.fallback.fetch, publish_locally, site.propose, site.clock, run_inline, 1e9,
+            Wakeup(),
         )  # fmt: skip
         self.run_one_round(replication)
         wanted = replication.retention_policy([], 0)
-        self.run_one_round(Retention(site.blobs, lambda: wanted, 60, site.clock, inline))
+        self.run_one_round(Retention(site.blobs, lambda: wanted, 60, site.clock, run_inline))
         site.recover()
         if self.mounted:
             assert self.champion in self.lost or site.blobs.has(self.champion)

@@ -23,8 +23,9 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.models import Verdict
 from ringrift.node.worker.workspace import publish_locally
+from tests.support.blocking import run_inline
 from tests.support.node.data.blob_cluster import put_blob, random_content
-from tests.support.node.data.replication import EMPTY, FORMAT, Fleet, run_inline
+from tests.support.node.data.replication import EMPTY, FORMAT, Fleet
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,

@@ -17,8 +17,9 @@ from ringrift.node.data.stranded import StrandedData, StrandedReporter
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
+from tests.support.blocking import run_inline
 from tests.support.node.data.blob_cluster import put_blob
-from tests.support.node.data.replication import Fleet, run_inline
+from tests.support.node.data.replication import Fleet
 from tests.support.node.state.cluster import sha, shard
 from tests.support.node.virtual_clock import VirtualClock
 

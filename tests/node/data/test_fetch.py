@@ -24,7 +24,7 @@ DATA = random_content(1)
 def cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bounds: ConstantPatcher
 ) -> Iterator[BlobCluster]:
-    bounds(RETRY_INTERVAL_S=0.01)
+    bounds("ringrift.node.data.fetch", RETRY_INTERVAL_S=0.01)
     monkeypatch.setitem(RETRY_WINDOW_S, "unreachable", 0.05)
     cluster = BlobCluster(tmp_path)
     yield cluster
@@ -180,7 +180,7 @@ async def test_download_restarts_if_server_ignores_range(cluster: BlobCluster) -
 async def test_resume_attempts_are_limited(
     cluster: BlobCluster, monkeypatch: pytest.MonkeyPatch, bounds: ConstantPatcher
 ) -> None:
-    bounds(MAX_RESUMES=3)
+    bounds("ringrift.node.data.transfer", MAX_RESUMES=3)
     monkeypatch.setitem(RETRY_WINDOW_S, "unreachable", 0.0)
     me = cluster.add_node("me")
     holder, server = add_scripted_node(
@@ -237,7 +237,7 @@ async def test_invalid_response_is_rejected(
 async def test_download_of_unknown_size_is_limited(
     cluster: BlobCluster, bounds: ConstantPatcher
 ) -> None:
-    bounds(MAX_BLOB_BYTES=2_000_000)
+    bounds("ringrift.node.data.fetch", MAX_BLOB_BYTES=2_000_000)
     me = cluster.add_node("me")
     sha256 = put_blob(cluster.add_node("other").store, DATA)
     async with cluster.open():

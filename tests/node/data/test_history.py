@@ -132,7 +132,7 @@ def test_search_is_applied_before_limit(history: History) -> None:
 
 
 def test_routine_events_are_trimmed_first(history: History, bounds: ConstantPatcher) -> None:
-    bounds(MAX_EVENTS=2, TRIM_EVERY=1)
+    bounds("ringrift.node.data.history", MAX_EVENTS=2, TRIM_EVERY=1)
     day_ms = 86_400_000
     kept = history.record_local(LoopFailed(loop="fetch", reason="x"), 40 * day_ms)
     for day in (41, 42, 43, 44):

@@ -17,7 +17,8 @@ from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.results import Applied, Done
 from ringrift.wire.events import ModelPromoted
 from ringrift.wire.raft import Entry
-from tests.support.node.data.history import CONFIG, FakeLog, ShardFeed, run_inline
+from tests.support.blocking import run_after_checkpoint
+from tests.support.node.data.history import CONFIG, FakeLog, ShardFeed
 from tests.support.node.virtual_clock import VirtualClock
 
 
@@ -27,7 +28,7 @@ async def test_initial_burst_is_not_reported_as_rate(
     clock, start = VirtualClock(), trio.current_time()
     log: Any = ShardFeed(clock, start + 10, start + 10.5, start + 30, start + 31)
     history = History(tmp_path / "history.sqlite")
-    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_inline, clock)
+    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_after_checkpoint, clock)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(recorder.run_feed, LoopReporter(LoopRecord(), clock, lambda: None))
         await trio.sleep(11)
@@ -44,7 +45,7 @@ async def test_loop_restart_does_not_double_count_games(
     clock, start = VirtualClock(), trio.current_time()
     log: Any = ShardFeed(clock, start + 10, start + 20)
     history = History(tmp_path / "history.sqlite")
-    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_inline, clock)
+    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_after_checkpoint, clock)
     for _ in range(3):
         with trio.move_on_after(25):
             await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
@@ -58,7 +59,7 @@ async def test_corrupt_history_is_rebuilt_from_log(
     clock, start, path = VirtualClock(), trio.current_time(), tmp_path / "history.sqlite"
     log: Any = ShardFeed(clock, *(start + second for second in range(1, 201)))
     history = History(path)
-    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_inline, clock)
+    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_after_checkpoint, clock)
     with trio.move_on_after(150.5):
         await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
     history.close()
@@ -77,7 +78,7 @@ async def test_corruption_found_by_reader_is_repaired_while_log_is_idle(
 ) -> None:
     clock, start, path = VirtualClock(), trio.current_time(), tmp_path / "history.sqlite"
     log: Any = ShardFeed(clock, start + 1, start + 2, start + 3)
-    recorder = Recorder(History(path), log, EventBus(1), EventBus(9), run_inline, clock)
+    recorder = Recorder(History(path), log, EventBus(1), EventBus(9), run_after_checkpoint, clock)
     published: list[int | None] = []
 
     async def follow() -> None:
@@ -115,7 +116,9 @@ async def test_promotion_times_are_recorded(autojump_clock: MockClock, tmp_path:
 
     log: Any = Log()
     for _ in range(2):
-        recorder = Recorder(History(path), log, EventBus(1), EventBus(9), run_inline, clock)
+        recorder = Recorder(
+            History(path), log, EventBus(1), EventBus(9), run_after_checkpoint, clock
+        )
         with trio.move_on_after(1):
             await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
         assert recorder.promoted == {"a": (100, 300), "b": (200,)}
@@ -134,7 +137,7 @@ async def test_pending_entries_are_recorded_together_and_published_once(autojump
     transactions = []
     record = history.record
     history.record = lambda entries: transactions.append(entries) or record(entries)
-    recorder = Recorder(history, log, EventBus(1), EventBus(99), run_inline, clock)
+    recorder = Recorder(history, log, EventBus(1), EventBus(99), run_after_checkpoint, clock)
     with trio.move_on_after(1):
         await recorder.run_feed(LoopReporter(LoopRecord(), clock, lambda: None))
     history.close()

@@ -24,7 +24,8 @@ from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.wire.views import EventView
 from tests.support import dashboard
-from tests.support.node.data.history import CONFIG, ShardFeed, run_inline
+from tests.support.blocking import run_after_checkpoint
+from tests.support.node.data.history import CONFIG, ShardFeed
 from tests.support.node.virtual_clock import VirtualClock
 
 
@@ -68,7 +69,7 @@ async def test_view_covers_24_hours_and_older_data_expires(
     step_s = DAY.step_ms / 1000
     log: Any = ShardFeed(clock, start + 1, start + 2, start + 1.5 * step_s)
     history = History(tmp_path / "history.sqlite")
-    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_inline, clock)
+    recorder = Recorder(history, log, EventBus(1), EventBus(9), run_after_checkpoint, clock)
     series = TimeSeries(lambda: dashboard.STATUS, recorder, clock)
     async with trio.open_nursery() as nursery:
         for loop in (recorder.run_feed, series.run):
@@ -95,7 +96,7 @@ async def test_hour_fills_within_a_minute_and_rates_count_every_finished_item(
     clock = VirtualClock()
     log: Any = ShardFeed(clock, trio.current_time() + 1)
     history = History(tmp_path / "history.sqlite")
-    recorder = Recorder(history, log, EventBus(1), EventBus(99), run_inline, clock)
+    recorder = Recorder(history, log, EventBus(1), EventBus(99), run_after_checkpoint, clock)
     # The state's counts of finished items never change, as when old items are pruned.
     counts = {"pending": 7, "claimed": 2, "completed": 500, "failed": 3}
     status = replace(dashboard.STATUS, work_counts=counts, games_per_s=0.0004)

@@ -18,6 +18,7 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.net.webhook import WebhookError
 from ringrift.wire.views import Advice, FixStep, LoopView, ProblemView
+from tests.support.blocking import run_inline
 from tests.support.node.health.monitor import Monitor
 from tests.support.node.virtual_clock import VirtualClock
 
@@ -26,10 +27,6 @@ NO_QUORUM = ProblemView(kind="quorum_lost", severity="problem", what="no quorum"
 NO_LEADER = replace(NO_QUORUM, kind="no_leader", what="no leader")
 FULL = ProblemView("disk_full", "problem", "gpu is full", "", subject="node", about="gpu")
 STARTED, ENDED = ("firing", "disk_full"), ("resolved", "disk_full")
-
-
-async def run_inline(function):
-    return function()
 
 
 class Node:

@@ -13,8 +13,9 @@ from trio.testing import MockClock
 from ringrift.node.health.machine import GpuReading
 from ringrift.node.lifecycle.member import find_gpu_model
 from tests.support.node.drivers import make_membership, run_voter
-from tests.support.node.process import DEADLINE_S, PROFILE, NodeProcess, games
+from tests.support.node.process import PROFILE, NodeProcess, games
 from tests.support.node.state.cluster import join_command
+from tests.support.waiting import DEADLINE_S
 
 GPUS = (
     GpuReading("Tesla T4", number=0, id="GPU-a"),

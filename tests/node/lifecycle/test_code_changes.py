@@ -1,7 +1,6 @@
 """New code is used only after its self-test, and voters never restart together."""
 
 import itertools
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,7 @@ from ringrift.node.lifecycle.environment.installation import Fingerprint, Instal
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state import formats
+from tests.support.blocking import run_inline
 from tests.support.node.virtual_clock import VirtualClock
 
 
@@ -42,15 +42,12 @@ async def test_upgrade_waits_for_a_stable_working_installation(
         tested.append(installed)
         return error
 
-    async def inline(function: Callable[[], str]) -> str:
-        return function()
-
     async def settled() -> tuple[str | None, bool]:
         await trio.sleep(60)
         return record.advice and record.advice.kind, monitor.upgrade_ready
 
     clock, record = VirtualClock(), LoopRecord()
-    monitor = InstallationMonitor(lambda: installed, run_test, str, inline, clock)
+    monitor = InstallationMonitor(lambda: installed, run_test, str, run_inline, clock)
     nursery.start_soon(monitor.run, LoopReporter(record, clock, lambda: None))
     assert await settled() == (None, False)
     for step in range(20):

@@ -7,7 +7,7 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -20,7 +20,7 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 from ringrift.wire.actions import CreateToken, SetConfigMode
 from ringrift.wire.views import StatusView
-from tests.support.node.process import DEADLINE_S, NodeProcess, games
+from tests.support.node.process import NodeProcess, games, wait_for_all
 from tests.support.node.process_cluster import SETTINGS
 
 CONFIG = "hex8_2p"
@@ -108,29 +108,6 @@ def join(member: Machine, by: Machine, role: str, name: str) -> None:
     token = by.act(CreateToken(role=role, lifetime_s=600)).token  # type: ignore[arg-type]
     run_ok("join", token, "--name", name, *member.flags)
     member.start()
-
-
-def wait_for_all(
-    nodes: list[Machine], predicate: Callable[[list[StatusView]], bool]
-) -> list[StatusView]:
-    deadline = time.monotonic() + DEADLINE_S
-    statuses: list[StatusView | None] = []
-    while time.monotonic() < deadline:
-        statuses = [each.status() for each in nodes]
-        known = [status for status in statuses if status is not None]
-        if len(known) == len(nodes) and predicate(known):
-            return known
-        time.sleep(0.05)
-    raise AssertionError(
-        f"timed out; last statuses: {[_summarize_status(status) for status in statuses]}"
-    )
-
-
-def _summarize_status(status: StatusView | None) -> object:
-    if status is None:
-        return None
-    loops = [(each.name, each.state, each.reason) for each in status.loops]
-    return status.node_id, status.leader_id, status.voters, status.applied_index, loops
 
 
 def is_quiescent(statuses: list[StatusView]) -> bool:

@@ -12,7 +12,7 @@ from ringrift.node.runtime.directory import NodePaths, start_next_boot, write_id
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.wire.views import Advice
 from tests.support import dashboard
-from tests.support.node.drivers import run_inline
+from tests.support.blocking import run_inline
 from tests.support.node.health.monitor import Monitor
 from tests.support.node.state.cluster import Ledger
 from tests.support.node.virtual_clock import VirtualClock

@@ -9,10 +9,7 @@ import trio.testing
 from ringrift.node.lifecycle.format_hold import POLL_INTERVAL_S, FormatHold
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.state.formats import NEWEST
-
-
-async def run_inline(function):
-    return function()
+from tests.support.blocking import run_inline
 
 
 @pytest.mark.parametrize(

@@ -34,6 +34,7 @@ from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done
 from ringrift.wire.join import JoinReply, Place, Token
+from tests.support.blocking import run_inline
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.virtual_clock import VirtualClock
 
@@ -41,10 +42,6 @@ NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 SECRET = bytes(range(32))
 HASH = hashlib.sha256(SECRET).hexdigest()
 AT = Place("127.0.0.1", 8775)
-
-
-async def run_inline(function):  # type: ignore[no-untyped-def]
-    return function()
 
 
 def fake_hex(count: int) -> str:

@@ -120,7 +120,7 @@ async def test_diverged_observer_restarts(
 
 
 def test_only_recent_digests_are_kept(bounds: ConstantPatcher) -> None:
-    bounds(MARK_EVERY=10)
+    bounds("ringrift.node.state.state", MARK_EVERY=10)
     ledger = Ledger.bootstrap()
     while ledger.state.index < (MAX_MARKS + 2) * 10:
         ledger.do(c.SetConfigMode(config="square8_2p", mode="active", by="n"))

@@ -129,7 +129,7 @@ def test_recovering_node_replaces_revoked_member_in_full_cluster(
 ) -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
-    bounds(MAX_MEMBERS=2)
+    bounds("ringrift.node.state.members", MAX_MEMBERS=2)
     new = InitialVoter("new", "new", None)
     with pytest.raises(RecoveryError, match="2 members"):
         prepare_recovered_state(ledger.state, new, OLD, NEW, "operator recover", 1)

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import httpx
 
-from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process import NodeProcess
+from tests.support.waiting import DEADLINE_S
 
 
 def wait_for_reason(client: httpx.Client, reason: str) -> tuple[int, dict[str, float]]:

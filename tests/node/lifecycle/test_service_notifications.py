@@ -9,7 +9,8 @@ import psutil
 import pytest
 
 from ringrift.node.lifecycle import notify
-from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process import NodeProcess
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.fixture

@@ -129,7 +129,7 @@ async def start_stalled_download(node: BlobNode, sha256: str) -> trio.SSLStream[
 async def test_download_over_the_limit_gets_retry_after(
     cluster: BlobCluster, bounds: ConstantPatcher
 ) -> None:
-    bounds(MAX_DOWNLOADS=2)
+    bounds("ringrift.node.data.server", MAX_DOWNLOADS=2)
     owner = cluster.add_node("maker")
     sha256 = put_blob(owner.store, random_content(1, 30_000_000))
     small = put_blob(owner.store, b"small")
@@ -150,8 +150,8 @@ async def test_download_over_the_limit_gets_retry_after(
 async def test_stalled_download_is_disconnected(
     cluster: BlobCluster, bounds: ConstantPatcher
 ) -> None:
-    bounds(MAX_DOWNLOADS=1)
-    bounds(STALL_TIMEOUT_S=0.2)
+    bounds("ringrift.node.data.server", MAX_DOWNLOADS=1)
+    bounds("ringrift.node.data.server", STALL_TIMEOUT_S=0.2)
     owner = cluster.add_node("maker")
     sha256 = put_blob(owner.store, random_content(1, 30_000_000))
     async with cluster.open(), client(owner.contexts.https) as http:

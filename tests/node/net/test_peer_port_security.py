@@ -223,7 +223,7 @@ async def test_incomplete_body_times_out(
     log: LogCapture,
     bounds: ConstantPatcher,
 ) -> None:
-    bounds(BODY_TIMEOUT_S=0.3)
+    bounds("ringrift.node.net.access", BODY_TIMEOUT_S=0.3)
     async with run_unchanged_server(tmp_path, capsys) as node:
         for caller, path in ((None, "/join"), (node.members["op"], "/actions")):
             stream = await node.stream(caller, pki.ALPN_HTTP)
@@ -456,7 +456,7 @@ async def test_concurrent_requests_are_limited_per_member(
     log: LogCapture,
     bounds: ConstantPatcher,
 ) -> None:
-    bounds(MAX_REQUESTS_PER_MEMBER=3)
+    bounds("ringrift.node.net.access", MAX_REQUESTS_PER_MEMBER=3)
     async with run_unchanged_server(tmp_path, capsys) as node:
         viewer, op = node.members["viewer"], node.members["op"]
         streams = [await node.stream(viewer, pki.ALPN_HTTP) for _ in range(3)]

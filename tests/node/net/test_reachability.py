@@ -15,9 +15,10 @@ from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import PeersSettings, SettingsError
 from ringrift.wire.actions import CreateToken
 from tests.support.node.net.mesh_network import MeshNetwork
-from tests.support.node.process import DEADLINE_S, games
+from tests.support.node.process import games
 from tests.support.node.process_cluster import cluster, ringrift
 from tests.support.node.state.cluster import ledger_with_replica_tracking
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.mark.parametrize(

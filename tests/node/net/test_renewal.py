@@ -19,6 +19,7 @@ from ringrift.node.net.mesh import Address
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import RenewReply, RenewRequest
+from tests.support.blocking import run_inline
 from tests.support.node.net.authority import NOW
 from tests.support.node.net.peer_server import (
     ClientIdentity,
@@ -28,10 +29,6 @@ from tests.support.node.net.peer_server import (
 )
 from tests.support.node.state.cluster import Ledger, make_boot
 from tests.support.node.virtual_clock import VirtualClock
-
-
-async def run_inline(call: Callable[[], object]) -> object:
-    return call()
 
 
 class FakeHolder:

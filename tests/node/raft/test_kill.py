@@ -3,22 +3,16 @@
 import random
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.disk import RealDisk
+from tests.support.blocking import run_inline
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import CLUSTER_ID
 from tests.support.paths import ROOT
 
-T = TypeVar("T")
 KILLS = 4
-
-
-async def inline(call: Callable[[], T]) -> T:
-    return call()
 
 
 async def test_acknowledged_commands_survive_sigkill(tmp_path: Path) -> None:
@@ -44,7 +38,7 @@ async def test_acknowledged_commands_survive_sigkill(tmp_path: Path) -> None:
             operation, _, index = line.partition(" ")
             (added if operation == "added" else cancelled).add(int(index))
         replica = await open_single_voter(
-            RealDisk(directory), SystemClock(), inline, node_id="n", cluster_id=CLUSTER_ID
+            RealDisk(directory), SystemClock(), run_inline, node_id="n", cluster_id=CLUSTER_ID
         )
         rows = replica.state.work.rows
         assert added <= set(rows)

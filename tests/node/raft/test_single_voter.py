@@ -195,7 +195,7 @@ async def test_failed_fsync_stops_the_replica(
 async def test_full_queue_blocks_proposers(
     autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
-    bounds(MAX_UNCOMMITTED_ENTRIES=2)
+    bounds("ringrift.node.raft.core", MAX_UNCOMMITTED_ENTRIES=2)
     replica = await open_voter(CountingDisk(), queue=2, batch=2)
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
@@ -212,7 +212,7 @@ async def test_full_queue_blocks_proposers(
 async def test_feed_yields_each_entry_once_and_rejects_lagging_reader(
     autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
-    bounds(MAX_WINDOW_ENTRIES=10)
+    bounds("ringrift.node.raft.replica", MAX_WINDOW_ENTRIES=10)
     replica = await open_voter(CountingDisk())
     seen: list[int] = []
     async with trio.open_nursery() as nursery:
@@ -237,7 +237,7 @@ async def test_feed_yields_each_entry_once_and_rejects_lagging_reader(
         assert [event.summary() for event in newest.events] == [
             f"selfplay #{newest.index} for {CONFIG} queued"
         ]
-        bounds(MAX_WINDOW_BYTES=1000)
+        bounds("ringrift.node.raft.replica", MAX_WINDOW_BYTES=1000)
         await session.propose(ADD)
         index = replica.applied_index
         with pytest.raises(FeedBehindError) as behind:
@@ -407,8 +407,8 @@ async def test_full_disk_is_reported_and_retried(autojump_clock: MockClock) -> N
 async def test_command_that_needs_a_newer_state_format_is_rejected(
     autojump_clock: MockClock, bounds: ConstantPatcher
 ) -> None:
-    bounds(NEWEST=2)
-    bounds(SINCE={"SetTiming": 2, "SelfplayWork.weights": 2})
+    bounds("ringrift.node.state.formats", NEWEST=2)
+    bounds("ringrift.node.state.formats", SINCE={"SetTiming": 2, "SelfplayWork.weights": 2})
     replica = await open_voter(CountingDisk())
     unset = replace(ADD, payload=replace(SELFPLAY, weights=UNSET))
     async with trio.open_nursery() as nursery:

@@ -64,7 +64,7 @@ def test_seed_is_deterministic_across_processes() -> None:
 
 @pytest.mark.parametrize("tier", ["core", "driver"])
 def test_trace_level_does_not_affect_the_run(tier: Tier, bounds: ConstantPatcher) -> None:
-    bounds(RUN_DURATION_S=SHORT_S, FAULT_FREE_S=SHORT_S / 2)
+    bounds("ringrift.node.sim.simulation", RUN_DURATION_S=SHORT_S, FAULT_FREE_S=SHORT_S / 2)
     details: tuple[Detail, ...] = ("none", "plain", "verbose")
     silent, plain, verbose = (run_seed(tier, 5, 3, detail) for detail in details)
     assert silent.checksum == plain.checksum == verbose.checksum
@@ -100,6 +100,6 @@ def test_livelock_is_detected(bounds: ConstantPatcher) -> None:
         events.call_later(0.0, reschedule)
 
     reschedule()
-    bounds(MAX_ACTIONS=1_000)
+    bounds("ringrift.node.sim.network", MAX_ACTIONS=1_000)
     with pytest.raises(AssertionError, match="more than 1000 actions"):
         events.run(1.0)

@@ -93,7 +93,7 @@ def test_revoked_and_viewer_commands_are_refused_and_audited() -> None:
 def test_old_records_can_be_archived_before_eviction(
     bounds: ConstantPatcher,
 ) -> None:
-    bounds(MAX_LINES=5)
+    bounds("ringrift.node.state.charter", MAX_LINES=5)
     ledger = Ledger.bootstrap()
     archived: list[int] = []
     for _ in range(20):

@@ -136,7 +136,7 @@ def test_retired_game_ranges_have_a_size_limit(bounds: ConstantPatcher) -> None:
     ledger = make_ledger()
     for number in range(1, 9):
         ledger.register(number)
-    bounds(MAX_REMEMBERED_BYTES=150)
+    bounds("ringrift.node.state.shards", MAX_REMEMBERED_BYTES=150)
     assert ledger.state.shards.dedup_horizon_ms(CONFIG) == 0
     moments: list[int] = []
     for number in range(1, 7):

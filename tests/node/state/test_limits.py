@@ -32,7 +32,7 @@ def assert_refused(result: object, expected: str) -> None:
 
 def test_member_count_is_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
-    bounds(MAX_MEMBERS=1)
+    bounds("ringrift.node.state.members", MAX_MEMBERS=1)
     assert_refused(ledger.do(join_command("m")), "1 members")
     again = join_command("n", 2)
     assert isinstance(ledger.do(again), Done)
@@ -40,7 +40,7 @@ def test_member_count_is_limited(bounds: ConstantPatcher) -> None:
 
 def test_session_count_is_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
-    bounds(MAX_SESSIONS=1)
+    bounds("ringrift.node.state.charter", MAX_SESSIONS=1)
     assert_refused(ledger.submit(0, 0, c.OpenSession(owner="m", boot=1)), "1 sessions")
     # A new boot replaces the owner's earlier session, so it needs no extra capacity.
     assert not isinstance(ledger.submit(0, 0, c.OpenSession(owner="n", boot=2)), Refused)
@@ -50,10 +50,10 @@ def test_live_and_total_work_items_are_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     items = [ledger.add(), ledger.add()]
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
-    bounds(MAX_LIVE_ITEMS=2)
+    bounds("ringrift.node.state.work", MAX_LIVE_ITEMS=2)
     assert_refused(ledger.do(add), "queued or claimed")
     ledger.do(c.CancelWork(item=items[0], by="n"))
-    bounds(MAX_ITEMS=2)
+    bounds("ringrift.node.state.work", MAX_ITEMS=2)
     assert_refused(ledger.do(add), "evict some")
     ledger.do(c.EvictWork(items=(items[0],)))
     ledger.add()
@@ -62,7 +62,7 @@ def test_live_and_total_work_items_are_limited(bounds: ConstantPatcher) -> None:
 def test_full_shard_index_accepts_only_known_shards(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     ledger.register(1)
-    bounds(MAX_SHARDS=1)
+    bounds("ringrift.node.state.shards", MAX_SHARDS=1)
     assert_refused(ledger.register(2), "1 shards")
     assert ledger.register(1) == ShardKept(sha(1), True)
 
@@ -74,16 +74,16 @@ def test_full_registry_refuses_models_and_stops_training(
     ledger.publish(5)
     item = ledger.add(training((sha(1),)))
     claim = ledger.claim().claim
-    bounds(MAX_MODELS=1)
+    bounds("ringrift.node.state.models", MAX_MODELS=1)
     done = c.CompleteWork(item=item, claim=claim, outcome=training_outcome(sha(6)))
     assert_refused(ledger.do(done), "1 models")
     assert ledger.state.work.rows[item].state == "claimed"
     ledger.do(c.CancelWork(item=item, by="n"))
     ledger.register(2)
     eager = PipelineSettings(fit_first_rows=1)
-    bounds(MAX_MODELS=2)
+    bounds("ringrift.node.state.models", MAX_MODELS=2)
     assert schedule_training(ledger.state, eager) != []
-    bounds(MAX_MODELS=1)
+    bounds("ringrift.node.state.models", MAX_MODELS=1)
     assert schedule_training(ledger.state, eager) == []
 
 
@@ -93,7 +93,7 @@ def test_matches_per_model_are_limited(
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     ledger.record(model, "random-1", 1, 9, 10)
-    bounds(MAX_MATCHES=1)
+    bounds("ringrift.node.state.models", MAX_MATCHES=1)
     ledger.record(model, "heuristic-1", 5, 5, 10)
     assert ledger.state.models.rows[model].matches == {"random-1": match(1, 9, 10)}
 
@@ -118,7 +118,7 @@ def test_total_row_count_is_limited() -> None:
 
 def test_token_count_is_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
-    bounds(MAX_TOKENS=1)
+    bounds("ringrift.node.state.tokens", MAX_TOKENS=1)
     make = partial(c.CreateToken, by="n", role="node", lifetime_s=9)
     assert isinstance(ledger.do(make(token=sha(1))), Done)
     assert_refused(ledger.do(make(token=sha(2))), "1 tokens")
@@ -135,7 +135,7 @@ def test_full_state_refuses_new_data_but_finishes_and_evicts_work(
     claim = ledger.claim().claim
     used = ledger.state.size_bytes
     assert used == sum(table.bytes for table in ledger.state.tables().values())
-    bounds(MAX_STATE_BYTES=used + state.RESERVE_BYTES - 1)
+    bounds("ringrift.node.state.state", MAX_STATE_BYTES=used + state.RESERVE_BYTES - 1)
     assert ledger.state.full
     for command in (
         c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1),

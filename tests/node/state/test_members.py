@@ -223,7 +223,7 @@ def test_full_table_evicts_the_oldest_revoked_member(bounds: ConstantPatcher) ->
     ledger = make_closed_cluster()
     for number, member in enumerate(("m", "o")):
         admit(ledger, create_token(ledger, 10 + number, "node"), member, 510 + number)
-    bounds(MAX_MEMBERS=4)
+    bounds("ringrift.node.state.members", MAX_MEMBERS=4)
     secret = create_token(ledger, 2, "node")
     assert "4 members" in refusal(admit(ledger, secret, "p", 502))
     for member in ("o", "m"):
@@ -240,7 +240,7 @@ def test_full_table_evicts_the_oldest_revoked_member(bounds: ConstantPatcher) ->
 def test_format_upgrade_requires_support_from_every_node(
     bounds: ConstantPatcher,
 ) -> None:
-    bounds(NEWEST=1)
+    bounds("ringrift.node.state.formats", NEWEST=1)
     ledger = make_closed_cluster()
     admit(ledger, create_token(ledger, 2, "node"), "m", 502)
     ledger.do(c.JoinMember(node="m", name="m", life=make_boot(), key=sha(502)))
@@ -253,7 +253,7 @@ def test_format_upgrade_requires_support_from_every_node(
     with pytest.raises(c.CommandError, match="supports up to 1"):
         ledger.do(raised)
     assert ledger.state.digest() == before
-    bounds(NEWEST=2)
+    bounds("ringrift.node.state.formats", NEWEST=2)
     assert isinstance(ledger.do(raised), Done)
     assert ledger.state.charter.current.format == 2
     assert "has format 2 already" in refusal(ledger.do(raised))

@@ -27,9 +27,9 @@ from ringrift.node.worker.workspace import Workspace
 from ringrift.wire.events import AnyEvent, JobShed
 from ringrift.wire.peer import SoftState
 from ringrift.wire.work_kinds import WORK_KINDS
+from tests.support.blocking import run_inline
 from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger, make_abilities, make_boot
 from tests.support.node.virtual_clock import VirtualClock
-from tests.support.node.worker.harness import run_inline
 
 BROKEN, HEALTHY = "hex8_2p", "square8_2p"
 ALL_CONFIGS = tuple(

@@ -14,6 +14,7 @@ from ringrift.node.worker.workspace import PROCESS_FILE, ProcessRecord
 from tests.support.node.data.blob_cluster import put_blob, random_content
 from tests.support.node.state.cluster import shard, training
 from tests.support.node.worker.harness import open_node
+from tests.support.waiting import sleep_until
 
 
 @pytest.mark.parametrize(
@@ -29,9 +30,9 @@ async def test_external_failures_do_not_count_as_job_failures(
         item = await node.add(training((games,)))
         worker = node.worker("good", 60.0)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: worker.progress() != {})
+            await sleep_until(lambda: worker.progress() != {})
             crash_job_after(change, tmp_path / "work", blobs.path(games))
-            await node.wait_until(lambda: node.item(item).state == "pending")
+            await sleep_until(lambda: node.item(item).state == "pending")
             assert node.item(item).attempts == attempts
         assert blobs.has(games) == (change in ("none", "work"))
 

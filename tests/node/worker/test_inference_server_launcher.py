@@ -11,6 +11,7 @@ from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.worker.inference_server import InferenceServerExitError, InferenceServerLauncher
 from ringrift.train.inference.serving import socket_name
+from tests.support.waiting import sleep_until
 
 SERVE_ONCE = """
 import os, socket, sys
@@ -33,8 +34,7 @@ def make_launcher(
 
 async def query_server(directory: Path) -> bytes:
     path = directory / socket_name(GPU)
-    while not path.exists():
-        await trio.sleep(0.01)
+    await sleep_until(path.exists)
     with trio.fail_after(60):
         link = trio.socket.socket(socket.AF_UNIX)
         with link:

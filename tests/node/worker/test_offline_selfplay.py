@@ -2,7 +2,7 @@
 
 import hashlib
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import get_args
@@ -25,6 +25,7 @@ from ringrift.node.worker.offline import OfflineSelfplay, find_blocker, plan_off
 from ringrift.node.worker.workspace import JobRecovery, Workspace
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command, sha
 from tests.support.paths import FAKE_JOB
+from tests.support.waiting import sleep_until
 
 SETTINGS = WorkerSettings(autonomy_after_s=0.2, stop_grace_s=10.0, heartbeat_timeout_s=20.0)
 ALL = Admission(get_args(Kind))
@@ -93,11 +94,6 @@ class FakeReplica:
         return self.log
 
 
-async def wait_until(condition: Callable[[], bool]) -> None:
-    while not condition():
-        await trio.sleep(0.01)
-
-
 class OfflineNode:
     """A node that runs only the offline self-play loop."""
 
@@ -117,7 +113,7 @@ class OfflineNode:
         return list(self.directory.glob("work/0-*/out/*.shard"))
 
     async def wait_for_status(self, message: str) -> None:
-        await wait_until(lambda: message in self.record.reason)
+        await sleep_until(lambda: message in self.record.reason)
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -156,14 +152,14 @@ async def test_shards_are_registered_when_leader_returns(tmp_path: Path) -> None
     node = OfflineNode(tmp_path)
     shards = node.ledger.state.shards
     async with node.running():
-        await wait_until(lambda: len(node.pending_shards()) >= 3)
+        await sleep_until(lambda: len(node.pending_shards()) >= 3)
         assert node.slots.busy <= 2
         assert node.record.reason == f"no leader; running offline self-play ({CONFIG})"
         assert shards.totals_for(CONFIG).games == 0
         node.replica.leader_id = "n"
-        await wait_until(lambda: shards.totals_for(CONFIG).shards >= 3)
-        await wait_until(lambda: node.slots.busy == 0 and not list(tmp_path.glob("work/*")))
-        await wait_until(
+        await sleep_until(lambda: shards.totals_for(CONFIG).shards >= 3)
+        await sleep_until(lambda: node.slots.busy == 0 and not list(tmp_path.glob("work/*")))
+        await sleep_until(
             lambda: node.record.metrics["recovered"] == shards.totals_for(CONFIG).games
         )
     assert all(row.late and row.item == 0 for row in shards.rows.values())
@@ -173,16 +169,16 @@ async def test_shards_are_registered_when_leader_returns(tmp_path: Path) -> None
 async def test_selfplay_resumes_if_leader_is_lost_during_submission(tmp_path: Path) -> None:
     node = OfflineNode(tmp_path)
     async with node.running():
-        await wait_until(lambda: node.pending_shards() != [])
+        await sleep_until(lambda: node.pending_shards() != [])
         node.commits, node.replica.leader_id = False, "n"
-        await wait_until(lambda: node.slots.busy == 0)
+        await sleep_until(lambda: node.slots.busy == 0)
         await node.wait_for_status("has a leader")
         pending = set(node.pending_shards())
         node.replica.leader_id = None
-        await wait_until(lambda: len(set(node.pending_shards()) - pending) >= 3)
+        await sleep_until(lambda: len(set(node.pending_shards()) - pending) >= 3)
         node.commits, node.replica.leader_id = True, "n"
-        await wait_until(lambda: node.slots.busy == 0 and not list(tmp_path.glob("work/*")))
-        await wait_until(
+        await sleep_until(lambda: node.slots.busy == 0 and not list(tmp_path.glob("work/*")))
+        await sleep_until(
             lambda: (
                 node.record.metrics["recovered"]
                 == node.ledger.state.shards.totals_for(CONFIG).games
@@ -199,7 +195,7 @@ async def test_selfplay_waits_for_local_model(tmp_path: Path) -> None:
         assert node.slots.busy == 0
         node.blobs.path(model).parent.mkdir(parents=True)
         node.blobs.path(model).write_bytes(b"weights")
-        await wait_until(lambda: node.pending_shards() != [])
+        await sleep_until(lambda: node.pending_shards() != [])
         await node.wait_for_status("running offline self-play")
 
 
@@ -212,4 +208,4 @@ async def test_selfplay_waits_for_cluster_state(
         await node.wait_for_status("cluster state")
         assert node.slots.busy == 0
         node.replica.log, node.replica.applied_index = node.ledger.state, 3
-        await wait_until(lambda: node.pending_shards() != [])
+        await sleep_until(lambda: node.pending_shards() != [])

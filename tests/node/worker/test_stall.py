@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -11,6 +10,7 @@ from ringrift.node.worker.process import ProcessLimits
 from ringrift.node.worker.stall import CpuUsage, StallDetector, measure_cpu_usage
 from ringrift.wire.job import COMPILING, Failed, Finished, Progress
 from tests.node.worker.test_process_supervision import make_process, run
+from tests.support.waiting import wait_until
 
 TIMEOUT_S, INTERVAL_S, HORIZON_S = 600, 10, 7200
 
@@ -54,10 +54,7 @@ def test_cpu_usage_distinguishes_blocked_from_runnable(code: str, runnable: bool
     with subprocess.Popen(command, process_group=0, **pipes) as process:
         try:
             process.stdout.readline()
-            deadline = time.monotonic() + 30
-            while measure_cpu_usage(process.pid).is_runnable != runnable:
-                assert time.monotonic() < deadline
-                time.sleep(0.01)
+            wait_until(lambda: measure_cpu_usage(process.pid).is_runnable == runnable)
         finally:
             process.kill()
     assert measure_cpu_usage(process.pid) == (0.0, False)

@@ -11,6 +11,7 @@ from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.work import EvaluationWork
 from tests.support.node.worker.harness import NODE, open_node
 from tests.support.replacing import ConstantPatcher
+from tests.support.waiting import sleep_until
 
 MODEL = hashlib.sha256(b"weights").hexdigest()
 
@@ -28,11 +29,11 @@ async def test_match_at_its_time_limit_submits_a_result_or_fails(
         item = await node.add(EvaluationWork(MODEL, "random-1", 40, 8), max_attempts=1)
         worker = node.worker("partial" if has_result else "good", 600)
         async with node.run_worker(worker):
-            await node.wait_until(worker.progress if has_result else worker.claims)
-            bounds(SOFT_TIMEOUT_FRACTION=0.0)
+            await sleep_until(worker.progress if has_result else worker.claims)
+            bounds("ringrift.node.worker.worker", SOFT_TIMEOUT_FRACTION=0.0)
             if has_result:
-                await node.wait_until(lambda: node.state.models.rows[MODEL].matches)
+                await sleep_until(lambda: node.state.models.rows[MODEL].matches)
                 assert node.item(item).live
             else:
-                await node.wait_until(lambda: node.item(item).state == "failed")
+                await sleep_until(lambda: node.item(item).state == "failed")
                 assert "timed out" in str(node.item(item).error)

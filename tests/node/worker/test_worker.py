@@ -35,6 +35,7 @@ from tests.support.node.data.blob_cluster import put_blob, random_content
 from tests.support.node.state.cluster import join_command, shard, training
 from tests.support.node.worker.harness import NODE, open_node
 from tests.support.replacing import ConstantPatcher
+from tests.support.waiting import sleep_until
 
 
 async def test_claimed_work_is_completed_and_cleaned_up(tmp_path: Path) -> None:
@@ -42,10 +43,10 @@ async def test_claimed_work_is_completed_and_cleaned_up(tmp_path: Path) -> None:
         items = [await node.queue(), await node.queue()]
         worker = node.worker("good", 0.0, slots=2)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: all(node.item(i).state == "completed" for i in items))
-            await node.wait_until(lambda: worker.slots.busy == 0)
+            await sleep_until(lambda: all(node.item(i).state == "completed" for i in items))
+            await sleep_until(lambda: worker.slots.busy == 0)
             # A slot is freed when its process exits, which can be before cleanup finishes.
-            await node.wait_until(lambda: not list((tmp_path / "work").iterdir()))
+            await sleep_until(lambda: not list((tmp_path / "work").iterdir()))
         assert node.state.shards.totals_for("hex8_2p").games == 16
         blobs = BlobStore(tmp_path / "blobs")
         assert all(blobs.verify(sha256) for sha256 in node.state.shards.rows)
@@ -60,7 +61,7 @@ async def test_shard_quality_is_recorded_only_after_format_upgrade(
                 if raised:
                     await node.propose(RaiseFormat(format=SHARD_QUALITY, by="n"))
                 item = await node.queue()
-                await node.wait_until(lambda item=item: node.item(item).state == "completed")
+                await sleep_until(lambda item=item: node.item(item).state == "completed")
         has_quality = {
             row.item: row.facts.quality is not UNSET for row in node.state.shards.rows.values()
         }
@@ -73,7 +74,7 @@ async def test_slots_limit_concurrent_jobs(tmp_path: Path) -> None:
             await node.queue()
         worker = node.worker("good", 0.05)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: worker.slots.busy == 1)
+            await sleep_until(lambda: worker.slots.busy == 1)
             assert len(list(node.state.work.claimed())) == 1
             assert len(list(node.state.work.pending())) == 2
 
@@ -85,7 +86,7 @@ async def test_node_with_more_slots_than_claim_limit_can_claim(
         item = await node.queue()
         worker = node.worker("good", 0.0, slots=MAX_CLAIMED_ITEMS + 1)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: node.item(item).state == "completed")
+            await sleep_until(lambda: node.item(item).state == "completed")
     bounded = typing.get_type_hints(ClaimWork, include_extras=True)["slots"]
     assert msgspec.convert(MAX_CLAIMED_ITEMS, bounded) == MAX_CLAIMED_ITEMS
 
@@ -102,7 +103,7 @@ async def test_training_takes_a_quarter_of_slots_by_preempting_selfplay(tmp_path
             return {row.item for row in node.state.shards.rows.values()} == set(games)
 
         async with node.run_worker(worker):
-            await node.wait_until(lambda: all_have_shards() and count_selfplay() == 9)
+            await sleep_until(lambda: all_have_shards() and count_selfplay() == 9)
             (shard, *_) = node.state.shards.rows
             await node.propose(CancelWork(item=games.pop(), by="n"))
             training_item = await node.add(training((shard,)), priority=100)
@@ -114,7 +115,7 @@ async def test_training_takes_a_quarter_of_slots_by_preempting_selfplay(tmp_path
             assert busy[-1] == (7, 9)
             (trained,) = node.state.models.rows.values()
             assert trained.training.steps == 20  # 10 for each thread
-            await node.wait_until(lambda: worker.slots.busy == 7)
+            await sleep_until(lambda: worker.slots.busy == 7)
         # The preempted job had registered games, so its item counts as completed.
         assert sorted(node.item(item).state for item in games) == ["claimed"] * 7 + ["completed"]
 
@@ -124,14 +125,14 @@ async def test_drain_releases_item_without_counting_an_attempt(tmp_path: Path) -
         item = await node.queue(games=4_000)
         worker = node.worker("good", 0.05)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: node.state.shards.totals_for("hex8_2p").games > 0)
+            await sleep_until(lambda: node.state.shards.totals_for("hex8_2p").games > 0)
             await node.propose(SetNodeMode(node=NODE, mode="draining", by="n"))
-            await node.wait_until(lambda: node.state.node_mode(NODE) == "drained")
+            await sleep_until(lambda: node.state.node_mode(NODE) == "drained")
             assert (node.item(item).state, node.item(item).attempts) == ("pending", 0)
-            await node.wait_until(lambda: worker.slots.busy == 0)
+            await sleep_until(lambda: worker.slots.busy == 0)
             submitted = node.state.shards.totals_for("hex8_2p").games
             await node.propose(SetNodeMode(node=NODE, mode="active", by="n"))
-            await node.wait_until(lambda: node.state.shards.totals_for("hex8_2p").games > submitted)
+            await sleep_until(lambda: node.state.shards.totals_for("hex8_2p").games > submitted)
 
 
 async def test_cancelling_item_stops_its_job(tmp_path: Path) -> None:
@@ -139,9 +140,9 @@ async def test_cancelling_item_stops_its_job(tmp_path: Path) -> None:
         item = await node.queue(games=4_000)
         worker = node.worker("good", 0.05)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: worker.progress() != {})
+            await sleep_until(lambda: worker.progress() != {})
             await node.propose(CancelWork(item=item, by="n"))
-            await node.wait_until(lambda: worker.slots.busy == 0)
+            await sleep_until(lambda: worker.slots.busy == 0)
         assert node.item(item).state == "cancelled"
 
 
@@ -159,7 +160,7 @@ async def test_item_fails_with_job_error_after_max_attempts(
     async with open_node(tmp_path) as node:
         item = await node.queue()
         async with node.run_worker(node.worker(behaviour, 0.0)):
-            await node.wait_until(lambda: node.item(item).state == "failed")
+            await sleep_until(lambda: node.item(item).state == "failed")
         assert node.item(item).attempts == 2
         assert message in (node.item(item).error or "")
 
@@ -169,7 +170,7 @@ async def test_out_of_range_result_fails_attempt(tmp_path: Path, kind: str) -> N
     async with open_node(tmp_path) as node:
         item = await node.queue(max_attempts=1)
         async with node.run_worker(node.worker(f"overflow {kind}", 0.0)):
-            await node.wait_until(lambda: node.item(item).state == "failed")
+            await sleep_until(lambda: node.item(item).state == "failed")
         assert "invalid result" in (node.item(item).error or "")
 
 
@@ -180,8 +181,8 @@ async def test_impossible_report_fails_the_attempt_and_keeps_its_games(
     async with open_node(tmp_path) as node:
         item = await node.queue(max_attempts=1)
         async with node.run_worker(node.worker(f"impossible {kind}", 0.0)):
-            await node.wait_until(lambda: node.item(item).state == "failed")
-            await node.wait_until(lambda: not list((tmp_path / "work").iterdir()))
+            await sleep_until(lambda: node.item(item).state == "failed")
+            await sleep_until(lambda: not list((tmp_path / "work").iterdir()))
         assert f"decisions is {2**53}, expected 0 to " in node.item(item).error
         totals = node.state.shards.totals_for("hex8_2p")
         assert totals.games == 8 if kind == "finished" else totals.games >= 4
@@ -192,16 +193,16 @@ async def test_killed_job_is_retried(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         item = await node.queue(games=4_000)
         async with node.run_worker(node.worker("good", 0.02)):
-            await node.wait_until(lambda: node.state.shards.totals_for("hex8_2p").games > 0)
+            await sleep_until(lambda: node.state.shards.totals_for("hex8_2p").games > 0)
             claim = node.item(item).claim
             assert claim is not None
             record = tmp_path / "work" / f"{item}-{claim.index}" / PROCESS_FILE
             os.kill(
                 msgspec.json.decode(record.read_bytes(), type=ProcessRecord).pid, signal.SIGKILL
             )
-            await node.wait_until(lambda: node.item(item).claim not in (None, claim))
+            await sleep_until(lambda: node.item(item).claim not in (None, claim))
             submitted = node.state.shards.totals_for("hex8_2p").games
-            await node.wait_until(lambda: node.state.shards.totals_for("hex8_2p").games > submitted)
+            await sleep_until(lambda: node.state.shards.totals_for("hex8_2p").games > submitted)
         assert "killed by SIGKILL" in (node.item(item).error or "")
 
 
@@ -210,7 +211,7 @@ async def test_unreported_shard_of_killed_job_is_recovered(tmp_path: Path) -> No
         item = await node.queue(max_attempts=1)
         worker = node.worker("unreported-shard", 0.0)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: node.item(item).state == "failed" and not worker.claims())
+            await sleep_until(lambda: node.item(item).state == "failed" and not worker.claims())
         assert node.state.shards.totals_for("hex8_2p").games == 4
 
 
@@ -221,15 +222,15 @@ async def test_concurrent_recoveries_are_all_counted(tmp_path: Path) -> None:
 
         async def recover(claim_dir: object) -> int:
             directories.add(claim_dir)
-            await node.wait_until(lambda: len(directories) == 2)
+            await sleep_until(lambda: len(directories) == 2)
             return 4
 
         worker.recovery.recover = recover
         await node.queue()
         await node.queue()
         async with node.run_worker(worker):
-            await node.wait_until(lambda: len(directories) == 2 and not worker.claims())
-            await node.wait_until(lambda: node.record.metrics.get("completed") == 2)
+            await sleep_until(lambda: len(directories) == 2 and not worker.claims())
+            await sleep_until(lambda: node.record.metrics.get("completed") == 2)
         assert node.record.metrics["recovered"] == 8
 
 
@@ -238,7 +239,7 @@ async def test_close_releases_all_claims(tmp_path: Path) -> None:
         items = [await node.queue(games=4_000), await node.queue(games=4_000)]
         worker = node.worker("good", 0.05, slots=2)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: worker.slots.busy == 2)
+            await sleep_until(lambda: worker.slots.busy == 2)
             await worker.close("shutting down")
             assert [node.item(i).state for i in items] == ["pending", "pending"]
             assert [node.item(i).attempts for i in items] == [0, 0]
@@ -247,15 +248,15 @@ async def test_close_releases_all_claims(tmp_path: Path) -> None:
 async def test_close_without_leader_leaves_shards_for_next_boot(
     tmp_path: Path, bounds: ConstantPatcher
 ) -> None:
-    bounds(NO_LEADER_TIMEOUT_S=0.2)
+    bounds("ringrift.node.worker.worker", NO_LEADER_TIMEOUT_S=0.2)
     disk = MemoryDisk(random.Random(1))
     async with open_node(tmp_path, disk) as before:
         await before.queue(games=4_000)
         worker = before.worker("good", 0.02)
         async with before.run_worker(worker):
-            await before.wait_until(lambda: before.state.shards.totals_for("hex8_2p").games > 0)
+            await sleep_until(lambda: before.state.shards.totals_for("hex8_2p").games > 0)
             before.leader_id = None
-            await before.wait_until(lambda: len(before.unregistered_shards()) >= 3)
+            await sleep_until(lambda: len(before.unregistered_shards()) >= 3)
             with trio.fail_after(REGISTER_TIMEOUT_S / 2):
                 await worker.close("shutting down")
             # The job's last lines are still unhandled, but all its shards are on disk.
@@ -265,17 +266,17 @@ async def test_close_without_leader_leaves_shards_for_next_boot(
     async with open_node(tmp_path, disk, boot=2) as after:
         assert len(pending - after.state.shards.rows.keys()) >= 2
         async with after.run_worker(after.worker("good", 0.02)):
-            await after.wait_until(lambda: pending <= after.state.shards.rows.keys())
-            await after.wait_until(lambda: not pending & after.unregistered_shards())
+            await sleep_until(lambda: pending <= after.state.shards.rows.keys())
+            await sleep_until(lambda: not pending & after.unregistered_shards())
 
 
 async def test_close_waits_for_jobs_without_leader(tmp_path: Path, bounds: ConstantPatcher) -> None:
-    bounds(NO_LEADER_TIMEOUT_S=0.0)
+    bounds("ringrift.node.worker.worker", NO_LEADER_TIMEOUT_S=0.0)
     async with open_node(tmp_path) as node:
         await node.queue(games=4_000)
         worker = node.worker("good", 0.05)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: node.unregistered_shards() != set())
+            await sleep_until(lambda: node.unregistered_shards() != set())
             node.leader_id = None
             # Simulate an offline self-play job, which reserves its own slot.
             worker.slots.busy += 1
@@ -294,12 +295,12 @@ async def test_exited_job_frees_slot_while_submission_is_blocked(
         await node.queue(games=400)
         worker = node.worker("good", 0.02)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: node.state.shards.totals_for("hex8_2p").games > 0)
+            await sleep_until(lambda: node.state.shards.totals_for("hex8_2p").games > 0)
             node.leader_id = None
-            await node.wait_until(lambda: len(node.unregistered_shards()) >= 3)
+            await sleep_until(lambda: len(node.unregistered_shards()) >= 3)
             worker.stop_jobs("lease expired")
             with trio.fail_after(REGISTER_TIMEOUT_S / 2):
-                await node.wait_until(lambda: worker.slots.busy == 0)
+                await sleep_until(lambda: worker.slots.busy == 0)
             assert worker.claims() != ()
 
 
@@ -310,7 +311,7 @@ async def test_restart_after_crash_releases_claim_and_registers_shards_once(
     async with open_node(tmp_path, disk) as before:
         item = await before.queue(games=4_000)
         async with before.run_worker(before.worker("good", 0.02)):
-            await before.wait_until(lambda: before.state.shards.totals_for("hex8_2p").shards >= 3)
+            await sleep_until(lambda: before.state.shards.totals_for("hex8_2p").shards >= 3)
         acknowledged = set(before.state.shards.rows)
         assert before.item(item).state == "claimed"
     # The job was killed with the worker and may have left an unregistered shard.
@@ -318,7 +319,7 @@ async def test_restart_after_crash_releases_claim_and_registers_shards_once(
         assert (after.item(item).state, after.item(item).attempts) == ("pending", 0)
         worker = after.worker("good", 0.02)
         async with after.run_worker(worker):
-            await after.wait_until(lambda: worker.slots.busy == 1)
+            await sleep_until(lambda: worker.slots.busy == 1)
         registered = after.state.shards.rows
         assert acknowledged <= registered.keys()
         ranges = [(s.facts.run_id, s.facts.first_game) for s in registered.values()]
@@ -358,7 +359,7 @@ async def test_inputs_are_fetched_before_job_starts(tmp_path: Path) -> None:
         peer = FakePeer(BlobStore(tmp_path / "blobs"))
         worker = node.worker("good", 0.0, fetch=peer.fetch)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: peer.requested == [WEIGHTS])
+            await sleep_until(lambda: peer.requested == [WEIGHTS])
             # During the download, the claim is renewed and reports its progress.
             (key,) = worker.claims()
             progress = worker.progress()[key]
@@ -369,9 +370,9 @@ async def test_inputs_are_fetched_before_job_starts(tmp_path: Path) -> None:
                 "files fetched",
             )
             peer.gate.set()
-            await node.wait_until(lambda: node.item(item).state == "completed")
+            await sleep_until(lambda: node.item(item).state == "completed")
             again = await node.queue()
-            await node.wait_until(lambda: node.item(again).state == "completed")
+            await sleep_until(lambda: node.item(again).state == "completed")
         assert peer.requested == [WEIGHTS]
         sources = {row.facts.source for row in node.state.shards.rows.values()}
         assert WEIGHTS in sources
@@ -384,9 +385,9 @@ async def test_drain_cancels_download_and_releases_claim(tmp_path: Path) -> None
         peer = FakePeer(BlobStore(tmp_path / "blobs"))
         worker = node.worker("good", 0.0, fetch=peer.fetch)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: peer.requested != [])
+            await sleep_until(lambda: peer.requested != [])
             await node.propose(SetNodeMode(node=NODE, mode="draining", by="n"))
-            await node.wait_until(lambda: node.state.node_mode(NODE) == "drained")
+            await sleep_until(lambda: node.state.node_mode(NODE) == "drained")
             assert (node.item(item).state, node.item(item).attempts) == ("pending", 0)
         assert peer.stopped == 1
 
@@ -402,9 +403,9 @@ async def test_drained_training_job_publishes_checkpoint(tmp_path: Path) -> None
         item = await node.add(training((games,)))
         worker = node.worker("good", 60.0)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: worker.progress() != {})
+            await sleep_until(lambda: worker.progress() != {})
             await node.propose(SetNodeMode(node=NODE, mode="draining", by="n"))
-            await node.wait_until(lambda: node.item(item).state == "pending")
+            await sleep_until(lambda: node.item(item).state == "pending")
         checkpoint = hashlib.sha256(b"checkpoint").hexdigest()
         assert (node.item(item).left, node.item(item).attempts) == (checkpoint, 0)
         assert blobs.verify(checkpoint) and list_input_files(node.item(item)) == (games, checkpoint)
@@ -418,7 +419,7 @@ async def test_training_runs_without_unavailable_optimizer_state(tmp_path: Path)
         peer = FakePeer(BlobStore(tmp_path / "blobs"), "fetch failed")
         peer.gate.set()
         async with node.run_worker(node.worker("good", 0.0, fetch=peer.fetch)):
-            await node.wait_until(lambda: node.item(item).state == "completed")
+            await sleep_until(lambda: node.item(item).state == "completed")
         assert peer.requested == [WEIGHTS]
 
 
@@ -429,9 +430,9 @@ async def test_losing_claim_cancels_download(tmp_path: Path) -> None:
         peer = FakePeer(BlobStore(tmp_path / "blobs"))
         worker = node.worker("good", 0.0, fetch=peer.fetch)
         async with node.run_worker(worker):
-            await node.wait_until(lambda: peer.requested != [])
+            await sleep_until(lambda: peer.requested != [])
             await node.propose(CancelWork(item=item, by="n"))
-            await node.wait_until(lambda: worker.slots.busy == 0)
+            await sleep_until(lambda: worker.slots.busy == 0)
         assert peer.stopped == 1
         assert node.runs == 1
 
@@ -445,7 +446,7 @@ async def test_unavailable_required_input_fails_attempt(tmp_path: Path, error: s
         peer.gate.set()
         fetch = fetch_without_peers if error is None else peer.fetch
         async with node.run_worker(node.worker("good", 0.0, fetch=fetch)):
-            await node.wait_until(lambda: node.item(item).state == "failed")
+            await sleep_until(lambda: node.item(item).state == "failed")
         expected = error or f"file {WEIGHTS} is not on this node"
         assert expected in (node.item(item).error or "")
         assert node.item(item).excluded == (NODE,)

@@ -8,6 +8,7 @@ from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from tests.support.node.state.cluster import training
 from tests.support.node.worker import harness
 from tests.support.node.worker.harness import FAKE_JOB, open_node
+from tests.support.waiting import sleep_until
 
 RECORD_GPUS = """
 import os, runpy
@@ -27,9 +28,9 @@ async def test_small_training_job_gets_one_gpu_and_untrained_selfplay_gets_none(
         worker = node.worker("good", 0.0, slots=8, gpus=("0", "1", "2"))
         async with node.run_worker(worker):
             games = await node.queue()
-            await node.wait_until(lambda: node.item(games).state == "completed")
+            await sleep_until(lambda: node.item(games).state == "completed")
             training_item = await node.add(training(tuple(node.state.shards.rows)))
-            await node.wait_until(lambda: node.item(training_item).state == "completed")
+            await sleep_until(lambda: node.item(training_item).state == "completed")
     assert output.read_text().splitlines() == ["", "0"]
 
 
@@ -58,9 +59,9 @@ async def test_gpu_is_not_assigned_after_cuda_failure(
         node.run_worker(node.worker("good", 0.0, slots=8, gpus=("0",))),
     ):
         games = await node.queue()
-        await node.wait_until(lambda: node.item(games).state == "completed")
+        await sleep_until(lambda: node.item(games).state == "completed")
         training_item = await node.add(training(tuple(node.state.shards.rows)), max_attempts=1)
-        await node.wait_until(lambda: node.item(training_item).state == "failed")
+        await sleep_until(lambda: node.item(training_item).state == "failed")
         games = await node.queue()
-        await node.wait_until(lambda: node.item(games).state == "completed")
+        await sleep_until(lambda: node.item(games).state == "completed")
     assert output.read_text().splitlines() == ["0", ""]

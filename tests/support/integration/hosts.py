@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from ringrift.engine.caches import cache_directory
+from tests.support.waiting import wait_until
 
 RINGRIFT = Path(sys.executable).with_name("ringrift")
 TIMEOUT_S = 240.0
@@ -20,9 +21,8 @@ T = TypeVar("T")
 
 def wait_for(description: str, check: Callable[[], T], timeout_s: float = TIMEOUT_S) -> T:
     started = time.monotonic()
-    while not (result := check()):
-        assert time.monotonic() - started < timeout_s, f"timed out waiting for {description}"
-        time.sleep(max(0.5, timeout_s / 1000))
+    interval_s = max(0.5, timeout_s / 1000)
+    result = wait_until(check, lambda: description, timeout_s=timeout_s, interval_s=interval_s)
     print(f"{time.monotonic() - started:6.1f} s  {description}")
     return result
 

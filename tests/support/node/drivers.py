@@ -1,10 +1,9 @@
 """Run drivers against a single in-memory voter on a virtual clock."""
 
 import random
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -14,15 +13,10 @@ from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.members import Reach
+from tests.support.blocking import run_inline
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import join_command
 from tests.support.node.virtual_clock import VirtualClock
-
-T = TypeVar("T")
-
-
-async def run_inline(function: Callable[[], T]) -> T:
-    return function()
 
 
 class VoterHarness:

@@ -5,7 +5,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
@@ -16,8 +16,7 @@ from ringrift.client import Client, ClientError, RefusedError
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.views import StatusView
 from tests.support.paths import FAKE_JOB
-
-DEADLINE_S = 240.0
+from tests.support.waiting import DEADLINE_S, wait_until
 
 PROFILE = f"""
 [node]
@@ -117,16 +116,22 @@ class NodeProcess:
 
     def until(self, predicate: Callable[[StatusView], bool]) -> StatusView:
         """Poll until the node's status satisfies `predicate`, and return that status."""
-        deadline = time.monotonic() + DEADLINE_S
-        while time.monotonic() < deadline:
-            status = self.status()
-            if status is not None and predicate(status):
-                return status
-            time.sleep(0.05)
-        raise AssertionError(f"timed out; last status: {self.status()}")
+        return wait_for_all([self], lambda statuses: predicate(statuses[0]))[0]
 
     def sentinel(self) -> dict[str, object]:
         return httpx.get(f"http://127.0.0.1:{8790 + self.offset}/status").json()
+
+
+def wait_for_all(
+    nodes: Collection[NodeProcess], predicate: Callable[[list[StatusView]], object]
+) -> list[StatusView]:
+    """Poll until all nodes respond and their statuses satisfy `predicate`, and return those."""
+
+    def check() -> list[StatusView] | None:
+        statuses = [status for node in nodes if (status := node.status()) is not None]
+        return statuses if len(statuses) == len(nodes) and predicate(statuses) else None
+
+    return wait_until(check, lambda: [node.status() for node in nodes])
 
 
 def descendants(pid: int) -> list[psutil.Process]:

@@ -1,7 +1,6 @@
 """Run a three-voter cluster as real processes with fake jobs."""
 
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -9,7 +8,7 @@ from pathlib import Path
 from ringrift.wire.actions import CreateToken
 from ringrift.wire.views import StatusView
 from tests.support.cli import ringrift as run_cli
-from tests.support.node.process import DEADLINE_S, PROFILE, NodeProcess
+from tests.support.node.process import PROFILE, NodeProcess, wait_for_all
 
 NAMES = ("first", "second", "third")
 SETTINGS = PROFILE.replace('name = "tester"', 'name = ""')
@@ -62,15 +61,11 @@ class Cluster:
 
     def until(self, predicate: Callable[[dict[str, StatusView]], bool]) -> dict[str, StatusView]:
         """Poll until all nodes respond and their statuses satisfy `predicate`."""
-        deadline = time.monotonic() + DEADLINE_S
-        statuses: dict[str, StatusView | None] = {}
-        while time.monotonic() < deadline:
-            statuses = {name: site.status() for name, site in self.sites.items()}
-            responses = {name: status for name, status in statuses.items() if status is not None}
-            if len(responses) == len(self.sites) and predicate(responses):
-                return responses
-            time.sleep(0.1)
-        raise AssertionError(f"timed out; last statuses: {statuses}")
+
+        def by_name(statuses: list[StatusView]) -> dict[str, StatusView]:
+            return dict(zip(self.sites, statuses, strict=True))
+
+        return by_name(wait_for_all(self.sites.values(), lambda found: predicate(by_name(found))))
 
 
 @contextmanager

@@ -9,10 +9,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from tests.support.node.process import DEADLINE_S, NodeProcess
+from tests.support.node.process import NodeProcess
 from tests.support.node.process_cluster import NAMES as VOTERS
 from tests.support.node.process_cluster import Cluster, is_converged
 from tests.support.paths import ROOT
+from tests.support.waiting import DEADLINE_S
 
 RINGRIFT = Path(sys.executable).with_name("ringrift")
 FAULTY_JOB = ROOT / "tests/support/jobs/faulty_job.py"

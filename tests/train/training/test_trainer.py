@@ -419,7 +419,7 @@ def test_warmup_runs_only_for_new_optimizer(
         return real_step(learner, rate, rows)
 
     monkeypatch.setattr(Learner, "step", recording_step)
-    bounds(WARM_UP_ROWS=256, WARM_UP_STEPS=4)
+    bounds("ringrift.train.training.learner", WARM_UP_ROWS=256, WARM_UP_STEPS=4)
     assert WARM_UP_ROWS > 256
     first = run(job(new_rows=100, learning_rate=0.01))
     assert rates[:5] == pytest.approx([0.0025, 0.005, 0.0075, 0.01, 0.01])

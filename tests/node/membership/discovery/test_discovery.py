@@ -29,6 +29,7 @@ from ringrift.node.membership.mdns import (
 from ringrift.node.runtime.clock import Clock, SystemClock, ThreadRunner
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, check_loop_health
 from ringrift.node.runtime.settings import DiscoverySettings
+from tests.support.blocking import run_after_checkpoint
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.paths import ROOT
 from tests.support.replacing import ObjectPatcher
@@ -60,7 +61,7 @@ class Node:
             self.book,
             self.notify,
             self.clock,
-            ThreadRunner(2) if clock is None else run_inline,
+            ThreadRunner(2) if clock is None else run_after_checkpoint,
             programs,
         )
 
@@ -77,11 +78,6 @@ class Node:
 
     def known_addresses(self, node: str) -> tuple[tuple[str, int], ...]:
         return self.book.addresses(node, self.clock.now())
-
-
-async def run_inline(function: Callable[[], object], /) -> object:
-    await trio.lowlevel.checkpoint()
-    return function()
 
 
 def new_id(prefix: str) -> str:

@@ -148,11 +148,14 @@ def test_finished_work_is_evicted_early_when_over_the_size_budget(
         ledger.do(c.CancelWork(item=item, by="n"))
     rows = ledger.state.work.rows
     finished_bytes = rows.bytes - rows.row_size(items[3])
-    bounds(MAX_FINISHED_BYTES=finished_bytes - rows.row_size(items[0]) - 1)
+    bounds(
+        "ringrift.node.pipeline.cluster.expiry",
+        MAX_FINISHED_BYTES=finished_bytes - rows.row_size(items[0]) - 1,
+    )
     assert expiry.evict_finished_work(ledger.state, 1e9, 0) == [
         c.EvictWork(items=(items[0], items[1]))
     ]
-    bounds(MAX_FINISHED_BYTES=finished_bytes)
+    bounds("ringrift.node.pipeline.cluster.expiry", MAX_FINISHED_BYTES=finished_bytes)
     assert expiry.evict_finished_work(ledger.state, 1e9, 0) == []
 
 
@@ -166,8 +169,8 @@ def test_finished_work_is_evicted_by_age_and_count(bounds: ConstantPatcher) -> N
     assert expiry.evict_finished_work(ledger.state, 10.0, ended[1] + 10_000) == [
         c.EvictWork(items=tuple(items[:2]))
     ]
-    bounds(MAX_FINISHED_ITEMS=1)
-    bounds(EVICTION_BATCH_SIZE=2)
+    bounds("ringrift.node.pipeline.cluster.expiry", MAX_FINISHED_ITEMS=1)
+    bounds("ringrift.node.pipeline.cluster.expiry", EVICTION_BATCH_SIZE=2)
     commands = expiry.evict_finished_work(ledger.state, 10.0, ended[0])
     assert commands == [c.EvictWork(items=tuple(items[:2])), c.EvictWork(items=(items[2],))]
     apply_all(ledger, commands)

@@ -31,6 +31,7 @@ from tests.support.node.pipeline.feedback import (
 )
 from tests.support.node.state.cluster import CONFIG, join_command, make_abilities
 from tests.support.node.worker.harness import NODE, WorkerHarness
+from tests.support.waiting import sleep_until
 
 RECORDING_JOB = """
 import sys
@@ -75,7 +76,7 @@ def start_job(cluster: FeedbackCluster, controller: str) -> JobSpec:
         assert cluster.run_controller(controller)
         with trio.fail_after(60):
             async with harness.run_worker(harness.worker("good", 0.0)):
-                await harness.wait_until(spec.exists)
+                await sleep_until(spec.exists)
         return spec.read_bytes()
 
     with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:

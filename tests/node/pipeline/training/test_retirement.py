@@ -76,7 +76,7 @@ def test_shard_of_an_open_training_job_is_kept(ledger):
 def test_only_shards_over_the_index_limit_are_retired_early(state_format, bounds):
     ledger = with_shards(state_format)
     assert shards_after(ledger, SMALL_WINDOW, hour=0) == 100
-    bounds(MAX_INDEXED_SHARDS=60)
+    bounds("ringrift.node.pipeline.training.retirement", MAX_INDEXED_SHARDS=60)
     assert shards_after(ledger, SMALL_WINDOW, hour=0) == 60
     assert ledger.state.shards.by_age(CONFIG)[0] == sha(41)
 
@@ -102,7 +102,7 @@ def test_surplus_models_are_retired_before_former_champions(bounds: ConstantPatc
         ledger.do(decide(config=CONFIG, model=model, verdict=verdict))
         champion = model if promoted else champion
     assert retire(ledger.state, SETTINGS, 0, 0) == []
-    bounds(MAX_KEPT_MODELS=8)
+    bounds("ringrift.node.pipeline.training.retirement", MAX_KEPT_MODELS=8)
     (command,) = retire(ledger.state, SETTINGS, 0, 0)
     # Six of the oldest eight models were rejected.
     assert command == c.RetireModels(models=(models[2], models[5], models[7]))
@@ -118,7 +118,7 @@ def test_surplus_models_are_retired_before_former_champions(bounds: ConstantPatc
 
 
 def test_former_champions_do_not_accumulate_without_limit(bounds: ConstantPatcher) -> None:
-    bounds(MAX_KEPT_MODELS=8)
+    bounds("ringrift.node.pipeline.training.retirement", MAX_KEPT_MODELS=8)
     ledger = ledger_with_replica_tracking()
     for number in range(10, 90):
         model = ledger.publish(number)

@@ -4,11 +4,9 @@ import hashlib
 import io
 import os
 import sys
-from collections.abc import Callable
 from contextlib import redirect_stderr, redirect_stdout
 from functools import cache
 from pathlib import Path
-from typing import TypeVar
 from unittest.mock import patch
 
 import trio
@@ -30,6 +28,7 @@ from ringrift.node.state.results import Done, Refused
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import fetch_without_peers
 from ringrift.wire.backup import BackupRequest
+from tests.support.blocking import run_inline
 from tests.support.node.state.cluster import (
     CLUSTER_ID,
     CONFIG,
@@ -40,13 +39,8 @@ from tests.support.node.state.cluster import (
 )
 from tests.support.node.virtual_clock import VirtualClock
 
-T = TypeVar("T")
 FILE_BYTES = 1_000
 _parser = cache(build_parser)
-
-
-async def inline(function: Callable[[], T]) -> T:
-    return function()
 
 
 def cli(*arguments: object) -> tuple[int, str]:
@@ -124,7 +118,7 @@ class Site:
             "state": lambda: self.state,
             "blobs": self.blobs,
             "clock": self.clock,
-            "blocking": inline,
+            "blocking": run_inline,
         }
         self.fallback = BackupFallback(
             **shared,

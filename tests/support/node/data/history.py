@@ -1,8 +1,7 @@
 """A fake Raft log feed for history tests."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from types import SimpleNamespace
-from typing import TypeVar
 
 import trio
 
@@ -12,12 +11,6 @@ from ringrift.wire.raft import Entry
 from tests.support.node.virtual_clock import VirtualClock
 
 CONFIG = "hex8_2p"
-T = TypeVar("T")
-
-
-async def run_inline(function: Callable[[], T]) -> T:
-    await trio.lowlevel.checkpoint()  # Yield, as waiting for a thread would.
-    return function()
 
 
 class FakeLog:

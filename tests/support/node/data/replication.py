@@ -1,8 +1,5 @@
 """An in-memory model of file replication."""
 
-from collections.abc import Callable
-from typing import TypeVar
-
 from msgspec.structs import replace
 
 from ringrift.node.data.placement import (
@@ -13,7 +10,6 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha
 
-T = TypeVar("T")
 FORMAT = 3
 EMPTY = frozenset[str]()
 
@@ -70,7 +66,3 @@ class Fleet:
             report = c.ReportFiles(node=node, has=(*scan.has, *fetched), lacks=tuple(scan.lacks))
             self.ledger.do(report)
         return copied
-
-
-async def run_inline(function: Callable[[], T]) -> T:
-    return function()

@@ -2,10 +2,9 @@
 
 import random
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -39,17 +38,13 @@ from ringrift.node.worker.workspace import (
     fetch_without_peers,
 )
 from ringrift.wire.work_kinds import WORK_KINDS
+from tests.support.blocking import run_inline
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import join_command, sha, shard, training, training_outcome
 from tests.support.paths import FAKE_JOB
 
 NODE = "node-1"
 SETTINGS = WorkerSettings(claim_interval_s=0.05, heartbeat_timeout_s=20.0, stop_grace_s=10.0)
-T = TypeVar("T")
-
-
-async def run_inline(function: Callable[[], T]) -> T:
-    return function()
 
 
 class WorkerHarness:
@@ -166,10 +161,6 @@ class WorkerHarness:
 
     def item(self, item: int) -> Item:
         return self.state.work.rows[item]
-
-    async def wait_until(self, condition: Callable[[], bool]) -> None:
-        while not condition():
-            await trio.sleep(0.01)
 
     @asynccontextmanager
     async def run_worker(self, worker: Worker) -> AsyncIterator[None]:
