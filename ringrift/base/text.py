@@ -1,13 +1,14 @@
 """Read user-supplied text regardless of the editor or keyboard that produced it.
 
 Settings, keys, recorded games, match results and typed moves are all read through this module. It
-handles byte-order marks, UTF-16, Windows line endings, full-width digits and typographic
-punctuation.
+handles byte-order marks, UTF-16, Windows line endings, Markdown code fences, full-width digits and
+typographic punctuation.
 """
 
 import gzip
 import io
 import json
+import re
 import unicodedata
 import zlib
 from collections.abc import Generator, Iterable, Iterator
@@ -25,6 +26,7 @@ MAX_RECORD_LINES = 1_000_000
 
 _GZIP_MAGIC = b"\x1f\x8b"
 _BOM = "\ufeff"  # concatenated files can have a byte-order mark at the start of any line
+_FENCED: Final = re.compile(r"(\s*+)```\w*+[ \t]*+(\n.*\n)```\s*+", re.DOTALL)
 _ASCII_REPLACEMENTS: Final = str.maketrans(
     {**dict.fromkeys("“”„‟«»", '"'), **dict.fromkeys("‘’‚‛", "'")}
     | {**dict.fromkeys("‐‒–−", "-"), "—": "--", _BOM: None, "\u200b": None, "\u00ad": None}
@@ -56,16 +58,18 @@ def open_text(path: Path, max_bytes: int | None = None) -> Generator[TextIO]:
 
 
 def read_text(path: Path, max_bytes: int) -> str:
-    """Return the text of a small file or pipe. See `open_text`.
+    """Return the text of a small file or pipe, without a code fence around it. See `open_text`.
 
     Raises:
         OSError: The file cannot be read, is too large or is truncated.
     """
     try:
         with open_text(path, max_bytes) as file:
-            return file.read()
+            text = file.read()
     except (EOFError, UnicodeError, zlib.error, gzip.BadGzipFile) as error:
         raise UnsuitableFileError("it is truncated or not a text file", path) from error
+    fenced = _FENCED.fullmatch(text)
+    return fenced[1] + fenced[2] if fenced else text  # Line numbers stay the same.
 
 
 def decode_text(content: bytes) -> str:
@@ -95,8 +99,9 @@ def read_input_lines(file: BinaryIO) -> Iterator[str]:
 def json_lines(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
     """Yield (starting line number, text) for each record in JSON Lines input.
 
-    Blank lines are skipped. A first line without brackets is treated as a title and skipped if a
-    record follows it.
+    Records may be pretty-printed, and may be the elements of an array if each starts on its own
+    line. Blank lines and code fences are skipped. A first line without brackets is treated as a
+    title and skipped if a record follows it.
     """
     records = _split_records(lines)
     for first in records:
@@ -113,21 +118,28 @@ def json_lines(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
 
 def _split_records(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
     pending: list[str] = []  # lines of a pretty-printed record
+    closing = "}"  # the start of its last line, which is indented like its first
+    in_array = False
     start_line = previous_end = size = 0
     for number, line in enumerate(lines, 1):
         size += len(line)
         if size > MAX_RECORD_BYTES or number - previous_end > MAX_RECORD_LINES:
             raise UnsuitableFileError(f"the record from line {previous_end + 1} is too long")
         text = line.strip(f"{_BOM} \t\n")
-        if pending or text == "{":
-            start_line = start_line if pending else number
-            pending.append(text)
-            if line.startswith("}"):
-                yield start_line, " ".join(pending)
-                pending, previous_end, size = [], number, 0
-        elif text:
-            yield number, text
-            previous_end, size = number, 0
+        if not pending:
+            if text == ("]" if in_array else "["):
+                in_array = not in_array
+                continue
+            if not text or text.startswith("```"):
+                continue
+            start_line = number
+            closing = line.partition("{")[0].lstrip(_BOM) + "}"
+        pending.append(text)
+        if pending[0] != "{" or line.startswith(("}", closing)):
+            yield start_line, " ".join(pending).removesuffix("," if in_array else "")
+            pending = []
+            previous_end = number
+            size = 0
     if pending:
         yield start_line, " ".join(pending)
 
@@ -135,3 +147,8 @@ def _split_records(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
 def normalize_input(text: str) -> str:
     """Normalize full-width and typographic characters: `３，４` becomes `3,4`."""
     return unicodedata.normalize("NFKC", text.translate(_ASCII_REPLACEMENTS))
+
+
+def normalize_keyword(text: str) -> str:
+    """Normalize a word from a fixed list of lowercase choices: ` ＷＡＮ` becomes `wan`."""
+    return normalize_input(text).strip().lower()

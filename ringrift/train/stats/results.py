@@ -19,7 +19,7 @@ from typing import Annotated, Literal, cast
 import msgspec
 
 from ringrift.base.bounded import MIB, open_bounded
-from ringrift.base.text import json_lines, open_text
+from ringrift.base.text import json_lines, open_text, read_text
 from ringrift.base.writing import atomic_write, create_directory, fsync_descriptor, fsync_path
 from ringrift.engine.config import Config
 from ringrift.train.stats.rating import Match, Rating, fit_ratings, head_to_head_difference
@@ -327,9 +327,10 @@ def read_folder(folder: Path) -> dict[str, list[RawMatch]]:
 def read_summary(path: Path) -> Summary:
     """Read a stored summary. Raise ResultsError if it is invalid."""
     try:
-        with open_text(path, MAX_FILE_BYTES) as text:
-            return json_decoder(Summary).decode(text.read())
-    except (msgspec.MsgspecError, UnicodeError, EOFError, RecursionError, zlib.error) as error:
+        return json_decoder(Summary).decode(read_text(path, MAX_FILE_BYTES))
+    except OSError as error:
+        raise ResultsError(f"{path} cannot be read ({error.strerror or error}).") from error
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise ResultsError(f"{path}: {error}.") from None
 
 
