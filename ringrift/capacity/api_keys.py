@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from ringrift.base.bounded import KIB
+from ringrift.base.paths import expand_home
 from ringrift.base.text import read_text
 
 KEY_VARIABLES: Final = {
@@ -33,7 +34,7 @@ def read_api_key(service: str, env: Mapping[str, str]) -> str | None:
     if path:
         source = f"the file that {source}_FILE names"  # The variable may hold the key by mistake.
         try:
-            key = read_text(Path(path), MAX_KEY_BYTES)
+            key = read_text(Path(expand_home(path)), MAX_KEY_BYTES)
         except OSError as error:
             raise ApiKeyError(f"Cannot read {source}: {error.strerror}") from None
     elif not key:

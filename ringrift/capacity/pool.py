@@ -5,6 +5,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta
 
+from ringrift.base.paths import IsPath
 from ringrift.wire.fleet import MAX_INSTANCES
 
 MAX_TARGET: Final = MAX_INSTANCES // 2
@@ -12,6 +13,7 @@ MAX_TARGET: Final = MAX_INSTANCES // 2
 
 _Dollars = Annotated[float, Meta(gt=0, le=1e6)]
 _Text = Annotated[str, Meta(min_length=1, pattern=r"^[^\x00]*\Z")]
+_Path = Annotated[_Text, IsPath()]
 
 
 class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -42,10 +44,10 @@ class SlurmSettings(_Table, frozen=True, kw_only=True):
         program: The `ringrift` program on compute nodes. Defaults to the autoscaler's own.
     """
 
-    directory: _Text
+    directory: _Path
     options: tuple[_Text, ...] = ()
-    scratch: _Text | None = None
-    program: _Text | None = None
+    scratch: _Path | None = None
+    program: Annotated[_Text, IsPath(when=lambda text: "/" in text)] | None = None
 
 
 class DstackSettings(_Table, frozen=True, kw_only=True):
@@ -73,7 +75,7 @@ class Pool(_Table, frozen=True, kw_only=True):
     idle_timeout_s: int = msgspec.field(default=15 * 60, name="idle_timeout")
     silent_timeout_s: int = msgspec.field(default=10 * 60, name="silent_timeout")
     interval_s: int = msgspec.field(default=30, name="interval")
-    state_directory: _Text | None = None
+    state_directory: _Path | None = None
     budget: Budget | None = None
     slurm: SlurmSettings | None = None
     dstack: DstackSettings | None = None

@@ -9,9 +9,11 @@ import msgspec
 
 from ringrift.base.bounded import KIB
 from ringrift.base.format import parse_duration
+from ringrift.base.paths import resolve_fields, resolve_path
 from ringrift.base.text import read_text
 from ringrift.base.toml import TomlError, parse_toml
 from ringrift.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
+from ringrift.node.runtime.profile import is_path
 from ringrift.wire.decoding import convert
 
 MAX_FILE_BYTES: Final = 64 * KIB
@@ -45,7 +47,7 @@ class PoolError(ValueError):
 
 
 def load_pool(path: Path) -> Pool:
-    """Read and validate a pool file. Its relative directories are resolved against the file's.
+    """Read and validate a pool file. Its relative paths start at its directory.
 
     Raises:
         PoolError: The file is unreadable or invalid. The message names the field.
@@ -57,8 +59,8 @@ def load_pool(path: Path) -> Pool:
     except TomlError as error:
         raise PoolError(f"{path}: {error}") from error
     try:
-        return _resolve_directories(parse_pool(table), path.absolute().parent)
-    except PoolError as error:
+        return _resolve_paths(parse_pool(table), path)
+    except (PoolError, OSError) as error:
         raise PoolError(f"{path}: {error}") from error
 
 
@@ -70,7 +72,7 @@ def parse_pool(table: dict[str, Any]) -> Pool:
         raise PoolError("a value is not valid text; save the file as UTF-8") from error
     durations = {key: _parse_duration(key, table[key]) for key in DURATION_LIMITS if key in table}
     try:
-        pool = convert(table | durations, Pool)
+        pool = convert(table | durations, Pool, strict=False)  # Numbers may be quoted.
     except msgspec.ValidationError as error:
         raise PoolError(_describe_error(str(error))) from error
     if not re.fullmatch(r"[a-z][a-z0-9-]{0,23}", pool.name):
@@ -159,17 +161,8 @@ def _validate_dstack(dstack: DstackSettings) -> None:
             )
 
 
-def _resolve_directories(pool: Pool, base: Path) -> Pool:
-    def resolve(field: str, directory: str) -> str:
-        try:
-            return str(base / Path(directory).expanduser())
-        except RuntimeError as error:
-            raise PoolError(f"{field}: cannot find the home directory in {directory!r}") from error
-
-    replace = msgspec.structs.replace
-    if pool.state_directory is not None:
-        pool = replace(pool, state_directory=resolve("state_directory", pool.state_directory))
-    if pool.slurm is not None:
-        directory = resolve("slurm.directory", pool.slurm.directory)
-        pool = replace(pool, slurm=replace(pool.slurm, directory=directory))
-    return pool
+def _resolve_paths(pool: Pool, file: Path) -> Pool:
+    # Slurm workers share this machine's files. A dstack worker's profile is in its container.
+    if pool.slurm is not None and pool.profile is not None and is_path(pool.profile):
+        pool = msgspec.structs.replace(pool, profile=resolve_path(pool.profile, file))
+    return resolve_fields(pool, file)

@@ -5,10 +5,12 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Literal, cast, get_args
+from typing import Annotated, Final, Literal, cast, get_args
 
 import msgspec
 
+from ringrift.base.paths import IsPath, resolve_fields, resolve_path
+from ringrift.base.text import normalize_keyword
 from ringrift.node.runtime.profile import is_path, load_settings, sanitize_name
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
 from ringrift.node.runtime.variables import SETTINGS, variable_name
@@ -56,7 +58,7 @@ class HostSpec(msgspec.Struct, frozen=True, kw_only=True):
     address: str
     user: str | None = None
     port: int | None = None
-    identity_file: str | None = None
+    identity_file: Annotated[str, IsPath()] | None = None
     role: Literal["voter", "node"] = "node"
     profile: str | None = None
     data: str | None = None
@@ -87,12 +89,12 @@ class _FieldError(ValueError):
         super().__init__(f"field {field}: {problem}")
 
 
-def build_inventory(document: Mapping[str, object], directory: Path) -> Inventory:
+def build_inventory(document: Mapping[str, object], file: Path) -> Inventory:
     """Validate a parsed inventory.
 
     Args:
         document: The tables `cluster`, `defaults` and `hosts`.
-        directory: The base of relative paths on the operator's machine.
+        file: The inventory's location, at which paths on the operator's machine start.
 
     Raises:
         InventoryError: Lists the first mistake of each host.
@@ -108,12 +110,16 @@ def build_inventory(document: Mapping[str, object], directory: Path) -> Inventor
     hosts, errors = list[HostSpec](), list[str]()
     for name, entry in entries.items():
         try:
-            hosts.append(_build_host(name, defaults, _require_table("hosts", entry), directory))
+            hosts.append(_build_host(name, defaults, _require_table("hosts", entry)))
         except _FieldError as error:
             errors.append(f"host {quote(name)}, {error}")
     if errors := errors or _find_conflicts(hosts):
         raise InventoryError("\n".join(errors))
-    return Inventory(tuple(hosts), timing, _resolve_local(root_key, directory))
+    try:
+        resolved = tuple(resolve_fields(host, file) for host in hosts)
+        return Inventory(resolved, timing, Path(resolve_path(root_key, file)))
+    except OSError as error:
+        raise InventoryError(str(error)) from None
 
 
 def quote(value: object) -> str:
@@ -130,14 +136,14 @@ def _read_cluster(table: Table) -> tuple[Timing, str]:
     return cast(Timing, timing), root_key
 
 
-def _build_host(name: str, defaults: Table, entry: Table, directory: Path) -> HostSpec:
+def _build_host(name: str, defaults: Table, entry: Table) -> HostSpec:
     if sanitize_name(name) != name:
         example = sanitize_name(name)
         raise _FieldError("name", f"use up to 48 letters, digits, - and _, as in {example!r}")
     _reject_unknown(entry, _HOST_FIELDS)
     given = {"address": name, **defaults, **entry}
     fields = {
-        field: _check_field(field, value, directory)
+        field: _check_field(field, value)
         for field, value in given.items()
         if field not in _TABLE_FIELDS
     }
@@ -150,7 +156,7 @@ def _build_host(name: str, defaults: Table, entry: Table, directory: Path) -> Ho
     return host
 
 
-def _check_field(field: str, value: object, directory: Path) -> object:
+def _check_field(field: str, value: object) -> object:
     if field in _CHOICES:
         return _require_choice(field, value, _CHOICES[field])
     if field in _RANGES:
@@ -169,7 +175,7 @@ def _check_field(field: str, value: object, directory: Path) -> object:
     if is_remote_path and not text.startswith(("/", "~/")):
         expected = "expected a path on the host that starts with / or ~/"
         raise _FieldError(field, f"{expected}, got {quote(text)}")
-    return str(_resolve_local(text, directory)) if field == "identity_file" else text
+    return text
 
 
 def _read_settings(value: object) -> dict[str, str]:
@@ -238,10 +244,6 @@ def _find_conflicts(hosts: list[HostSpec]) -> list[str]:
     return errors
 
 
-def _resolve_local(text: str, directory: Path) -> Path:
-    return Path.home() / text[2:] if text.startswith("~/") else directory / text
-
-
 def _require_table(field: str, value: object) -> Table:
     if not isinstance(value, dict):
         raise _FieldError(field, "expected a table of fields")
@@ -255,7 +257,7 @@ def _require_text(field: str, value: object) -> str:
 
 
 def _require_choice(field: str, value: object, choices: tuple[str, ...]) -> str:
-    choice = value.strip().lower() if isinstance(value, str) else ""
+    choice = normalize_keyword(value) if isinstance(value, str) else ""
     if choice not in choices:
         raise _FieldError(field, f"expected {' or '.join(choices)}, got {quote(value)}")
     return choice

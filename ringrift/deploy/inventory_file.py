@@ -35,7 +35,7 @@ def load_inventory(path: Path, notify: Callable[[str], None]) -> Inventory:
                 notify(note)
         else:
             document = parse_toml(text).table
-        return build_inventory(document, path.absolute().parent)
+        return build_inventory(document, path)
     except OSError as error:
         reason = error.strerror or error
         raise InventoryError(f"Cannot read the inventory {path}: {reason}") from None

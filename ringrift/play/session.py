@@ -8,6 +8,8 @@ from typing import Literal
 
 import numpy as np
 
+from ringrift.base.format import inflect
+from ringrift.base.paths import expand_home
 from ringrift.base.text import normalize_input
 from ringrift.engine.baselines import BASELINES, RANDOM_NAME, find_baseline
 from ringrift.engine.config import EngineError, quote_truncated
@@ -23,6 +25,7 @@ from ringrift.play.advisors import (
     Advisor,
     Question,
 )
+from ringrift.registry.references import rebase_reference
 
 # For each move that has cells: its short label, and the indices of the words that the user selects
 # on the board, in order. Other fields, such as ring counts, are chosen from the list.
@@ -129,7 +132,7 @@ def build_prompt(phase: str, pending: str, texts: list[str]) -> str:
     if phase == "ring_placement":
         max_rings = max((int(t[-1]) for t in texts if t.startswith("place")), default=0)
         count = f"1-{max_rings}" if max_rings > 1 else max_rings or "no"
-        return f"Place {count} ring{'s'[: max_rings - 1]}{alternative}"
+        return f"Place {count} {inflect(max_rings, 'ring')}{alternative}"
     if phase == "movement":
         recovering = any(kind == "recovery_slide" for kind in kinds)
         moving = "Move or capture" if "overtaking_capture" in kinds else "Move a stack"
@@ -514,16 +517,19 @@ class Session:
 
     def _save(self, name: str) -> str:
         moves = list(self._replay or (played.text for played in self.played))
-        seats = self.seats
-        seed = self.seed
-        resigned = self.resigned
-        found = build_record(self.start, moves, seats=seats, seed=seed, resigned=resigned)
         try:
-            path = Path(name).expanduser()
+            path = Path(expand_home(name))
             # Overwrite only files that this session loaded or saved, so a typo cannot destroy data.
             if path.exists() and path.resolve() not in self.own_files:
                 return f"Cannot save: {path} already exists. Choose another name."
-            save_record(path, found)
+            seats = tuple(
+                rebase_reference(seat, Path(), path.parent) if seat in self.models else seat
+                for seat in self.seats
+            )
+            record = build_record(
+                self.start, moves, seats=seats, seed=self.seed, resigned=self.resigned
+            )
+            save_record(path, record)
         except (OSError, ValueError, RuntimeError) as error:
             return f"Cannot save: {getattr(error, 'strerror', None) or error}"
         self.own_files.add(path.resolve())

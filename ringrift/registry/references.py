@@ -9,9 +9,11 @@ A reference is `[CONFIG:]MODEL`, where MODEL is one of:
     anything else       the path of a model file
 """
 
+import os
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Literal
 
 from ringrift import builtin
@@ -78,6 +80,21 @@ def parse_reference(text: str, config: str | None = None) -> ModelReference:
     if _HASH_PREFIX.fullmatch(word):
         return ModelReference("hash", word, config)
     return ModelReference("path", text, config)
+
+
+def rebase_reference(text: str, source: Path, target: Path) -> str:
+    """Convert a path that is relative to the directory `source` into one relative to `target`.
+
+    Any other reference, and a path at which there is no file, is returned unchanged.
+    """
+    prefixed = _CONFIG_PREFIX.fullmatch(text)
+    name = prefixed[2] if prefixed else text
+    is_relative = parse_reference(text).kind == "path" and not name.startswith(("/", "~"))
+    if not is_relative or not os.path.lexists(source / name):
+        return text
+    # `..` follows symbolic links, so both directories are resolved. The file's own link is kept.
+    file = (source / name).parent.resolve() / Path(name).name
+    return f"{text.removesuffix(name)}./{os.path.relpath(file, target.resolve())}"
 
 
 def is_model_reference(text: str) -> bool:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from ringrift import builtin
+from ringrift.base.paths import expand_home
 from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
 from ringrift.registry.references import SYNTAX, ModelReference, parse_reference, select_model
 from ringrift.train.base.header import HeaderError
@@ -222,7 +223,7 @@ def read_model_file(reference: ModelReference) -> ModelFile:
     if reference.kind == "builtin":
         name = str(builtin.get_model_path(reference.config or builtin.DEFAULT_CONFIG))
     try:
-        file = inspect_model_file(Path(name))
+        file = inspect_model_file(Path(expand_home(name)))
     except OSError as error:
         if isinstance(error, FileNotFoundError) and not {"/", "."} & set(name):
             raise ModelReferenceError(f"Invalid model {name!r}: expected {SYNTAX}.") from error

@@ -9,6 +9,7 @@ import re
 import typing
 import unicodedata
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -16,8 +17,9 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from ringrift.base.bounded import MIB
+from ringrift.base.paths import expand_home, resolve_field, resolve_path
 from ringrift.base.processes import absolute_path
-from ringrift.base.text import normalize_input, read_text
+from ringrift.base.text import normalize_input, normalize_keyword, read_text
 from ringrift.base.toml import TomlError, parse_toml
 from ringrift.engine.config import CONFIGS
 from ringrift.node.runtime.settings import (
@@ -64,10 +66,12 @@ def resolve_profile_path(profile: str) -> Path:
     """Find a profile by name or by path."""
     if is_path(profile):
         try:
-            path = Path(profile).expanduser()
+            path = Path(expand_home(profile))
             exists, is_file = path.exists(), path.is_file()
-        except (OSError, RuntimeError) as error:
-            raise SettingsError(f"the profile {profile} cannot be read: {error}") from error
+        except OSError as error:
+            raise SettingsError(
+                f"the profile {profile} cannot be read: {error.strerror}"
+            ) from error
         if not exists:
             raise SettingsError(f"the profile {profile} does not exist")
         if not is_file:  # A node rereads its profile, so a pipe would not work.
@@ -96,7 +100,7 @@ def load_settings(profile: str | Path, env: Mapping[str, str]) -> Settings:
     for name, (section, field) in find_setting_variables(env).items():
         sections[section][field] = (env[name], f"variable {name}")
     built: dict[str, Any] = {
-        name: _build_section(SECTIONS[name], name, fields) for name, fields in sections.items()
+        name: _build_section(name, fields) for name, fields in sections.items()
     }
     settings = Settings(profile=path.stem, **built)
     validate_settings(settings, partial(_find_origin, sections, str(path)))
@@ -118,14 +122,14 @@ def read_setting_origins(profile: str | Path) -> dict[str, str]:
 
 def read_profile_description(path: Path) -> str:
     """Return the comment on a profile's first line, or an empty string."""
-    first = path.read_text(encoding="utf-8").partition("\n")[0]
+    first = read_text(path, MAX_PROFILE_BYTES).partition("\n")[0]
     return first.removeprefix("#").strip() if first.startswith("#") else ""
 
 
 def parse_setting_value(section: str, field: str, text: str) -> object:
     """Parse a value with the syntax of an environment variable. Raises `InvalidValueError`."""
     field = stored_field(section, field)
-    built = _build_section(SECTIONS[section], section, {field: (text, f"{section}.{field}")})
+    built = _build_section(section, {field: (text, f"{section}.{field}")})
     return getattr(built, field)
 
 
@@ -155,15 +159,13 @@ def _read_profile(path: Path, descendants: tuple[Path, ...] = ()) -> dict[str, _
 
 
 def _resolve_base(path: Path, where: str, reference: object) -> Path:
-    """Resolve `extends` to a built-in profile or a file, preferring a path relative to `path`."""
+    """Resolve `extends` to a built-in profile or a file relative to `path`."""
     if not isinstance(reference, str):
         raise SettingsError(f'{where}: {EXTENDS}: must name a profile, as in {EXTENDS} = "cuda"')
-    sibling = path.parent / reference
-    if is_path(reference) and sibling.exists():
-        reference = str(sibling)
     try:
-        return resolve_profile_path(reference)
-    except SettingsError as error:
+        name = resolve_path(reference, path) if is_path(reference) else normalize_keyword(reference)
+        return resolve_profile_path(name)
+    except (SettingsError, OSError) as error:
         raise SettingsError(f"{where}: {EXTENDS}: {error}") from error
 
 
@@ -182,7 +184,8 @@ def _find_origin(
 def _collect_sections(path: Path, text: str, table: Mapping[str, object]) -> dict[str, _RawFields]:
     sections: dict[str, _RawFields] = {name: {} for name in SECTIONS}
     for given, fields in table.items():
-        where, section = f"{path}:{_find_line(text, given, None)}", given.lower()
+        where = f"{path}:{_find_line(text, given, None)}"
+        section = given.lower()
         if section not in SECTIONS:
             hint = _suggest_name(section, SECTIONS)
             raise SettingsError(f"{where}: unknown section {given[:MAX_ECHOED_CHARS]!r}{hint}")
@@ -190,7 +193,7 @@ def _collect_sections(path: Path, text: str, table: Mapping[str, object]) -> dic
             raise SettingsError(f"{where}: {section} must be a section; write [{section}]")
         for name, value in typing.cast("dict[str, object]", fields).items():
             where = f"{path}:{_find_line(text, given, name)}"
-            field = _resolve_field(where, section, name.lower())
+            field = _find_field(where, section, name.lower())
             label = display_field(section, field)
             prefix = f"{where}: [{section}] {label}"
             if field in sections[section]:
@@ -200,11 +203,14 @@ def _collect_sections(path: Path, text: str, table: Mapping[str, object]) -> dic
                 msgspec.json.encode(value)
             except UnicodeEncodeError as error:
                 raise SettingsError(f"{prefix}: is not UTF-8; save the file as UTF-8") from error
+            if isinstance(value, str):
+                with suppress(OSError):  # A bad path disables its feature, but not the node.
+                    value = resolve_field(_get_field_type(section, field), value, path)
             sections[section][field] = (value, where)
     return sections
 
 
-def _resolve_field(where: str, section: str, name: str) -> str:
+def _find_field(where: str, section: str, name: str) -> str:
     """Return the stored name of a field. Raises `SettingsError` if the field is unknown."""
     field, known = stored_field(section, name), SECTIONS[section].__struct_fields__
     if field in known:
@@ -243,10 +249,10 @@ def _find_line(text: str, section: str, field: str | None) -> int:
     return 1
 
 
-def _build_section(kind: type[Section], section: str, given: _RawFields) -> Section:
+def _build_section(section: str, given: _RawFields) -> Section:
     values: dict[str, object] = {}
     for field, (value, where) in given.items():
-        hint = typing.get_type_hints(kind, include_extras=True)[field]
+        hint = _get_field_type(section, field)
         is_text = isinstance(value, str)  # a variable, a quoted number or a comma-separated list
         try:
             if isinstance(value, str):
@@ -266,7 +272,11 @@ def _build_section(kind: type[Section], section: str, given: _RawFields) -> Sect
                     f"{sanitize_name(str(value))!r}"
                 )
             raise InvalidValueError(f"{where}: [{section}] {label}", reason) from error
-    return kind(**values)
+    return SECTIONS[section](**values)
+
+
+def _get_field_type(section: str, field: str) -> object:
+    return typing.get_type_hints(SECTIONS[section], include_extras=True)[field]
 
 
 def _get_choices(hint: object) -> tuple[str, ...]:
@@ -283,7 +293,7 @@ def _get_choices(hint: object) -> tuple[str, ...]:
 def _to_lowercase(value: object) -> object:
     if isinstance(value, list):
         return [_to_lowercase(each) for each in typing.cast("list[object]", value)]
-    return value.strip().lower() if isinstance(value, str) else value
+    return normalize_keyword(value) if isinstance(value, str) else value
 
 
 def _find_invalid(value: object, valid: tuple[str, ...]) -> list[str]:

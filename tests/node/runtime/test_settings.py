@@ -216,7 +216,7 @@ def test_huge_dotted_key_is_rejected_before_parsing(tmp_path: Path, line: str, p
 def test_dots_in_strings_and_comments_are_allowed(tmp_path: Path, quote: str) -> None:
     dots = "a." * 20
     path = write_profile(tmp_path, f"# it's {dots}\nbackup.to = {quote}{dots}{quote}\n")
-    assert load_settings(path, {}).backup.to == dots
+    assert load_settings(path, {}).backup.to == str(tmp_path / dots)
 
 
 @pytest.mark.parametrize("line", ["[{}]", "node.{} = 1", "worker.slots = {}"])

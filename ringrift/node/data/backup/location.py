@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import unquote
 
+from ringrift.base.paths import expand_home
 from ringrift.node.data.backup.folder import FolderStore
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.store import BackupUsageError
@@ -31,8 +32,8 @@ def normalize(location: str) -> str:
             f"Invalid backup location {location!r}: expected a directory or s3://BUCKET/PREFIX"
         )
     try:
-        return str(Path(location).expanduser())
-    except RuntimeError as error:
+        return str(Path(expand_home(location)))
+    except OSError as error:
         raise BackupUsageError(f"Unknown home directory in {location!r}") from error
 
 

@@ -9,6 +9,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from ringrift.base.paths import IsPath
 from ringrift.train.stats.window import MAX_SAMPLES_PER_GAME
 from ringrift.wire.job import ConfigName, Preset, Teacher
 from ringrift.wire.proxy import parse_proxy
@@ -657,6 +658,7 @@ class BackupSettings(Section, frozen=True):
             "AWS_SECRET_ACCESS_KEY (optionally AWS_REGION and AWS_ENDPOINT_URL) in the "
             "environment; empty disables backups",
         ),
+        IsPath(when=lambda text: bool(text) and "://" not in text),
     ] = ""
     interval_s: Annotated[Seconds, Meta(description="interval between incremental backups")] = 600.0
     verify_bytes: Annotated[

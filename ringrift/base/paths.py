@@ -1,0 +1,68 @@
+"""Interpret the paths that users write: `~` is expanded, and a file's paths are relative to it.
+
+A command-line parameter is a path if its type includes `Path`. A field of a user's file is a path
+if it is annotated with `IsPath`.
+"""
+
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar, get_args, get_type_hints
+
+import msgspec
+
+from ringrift.base.bounded import UnsuitableFileError
+
+S = TypeVar("S", bound=msgspec.Struct)
+
+
+@dataclass(frozen=True, slots=True)
+class IsPath:
+    """Marks a string field as a path, as in `Annotated[str, IsPath()]`.
+
+    Attributes:
+        when: Whether a value is a path, for fields that may also hold a name or a URL.
+    """
+
+    when: Callable[[str], bool] = bool
+
+
+def expand_home(text: str) -> str:
+    """Expand a leading `~` or `~USER`, which shells leave alone in files and after `--option=`.
+
+    Raises:
+        UnsuitableFileError: The user is unknown, and no file has that literal name.
+    """
+    expanded = os.path.expanduser(text)  # noqa: PTH111 - `Path` would drop a final slash
+    if expanded.startswith("~") and not os.path.lexists(text.partition("/")[0]):
+        raise UnsuitableFileError("unknown home directory", Path(text))
+    return expanded
+
+
+def resolve_path(text: str, file: Path) -> str:
+    """Return the absolute form of a path that is written in `file`. Raises `OSError`."""
+    return str(file.absolute().parent / expand_home(text))
+
+
+def resolve_field(hint: object, text: str, file: Path) -> str:
+    """Apply `resolve_path` to a field's value if `hint` marks it as a path."""
+    return resolve_path(text, file) if _is_path(hint, text) else text
+
+
+def resolve_fields(table: S, file: Path) -> S:
+    """Apply `resolve_field` to a struct that was read from `file`, and to its nested structs."""
+    changes: dict[str, Any] = {}
+    for name, hint in get_type_hints(type(table), include_extras=True).items():
+        value = getattr(table, name, None)
+        if isinstance(value, msgspec.Struct):
+            changes[name] = resolve_fields(value, file)
+        elif isinstance(value, str):
+            changes[name] = resolve_field(hint, value, file)
+    return msgspec.structs.replace(table, **changes)
+
+
+def _is_path(hint: object, text: str) -> bool:
+    if isinstance(hint, IsPath):
+        return hint.when(text)
+    return any(_is_path(inner, text) for inner in get_args(hint))
