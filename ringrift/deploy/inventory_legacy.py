@@ -18,6 +18,7 @@ INSTANCE_FIELDS: Final = {
 INACTIVE_STATUSES: Final = ("retired", "terminated", "disabled", "proxy_only")
 ROLES_WITHOUT_JOBS: Final = ("coordinator",)
 SELFPLAY_ROLES: Final = ("gpu_selfplay", "cpu_selfplay")
+_SEPARATOR: Final = re.compile(r"^[ \u00a0]+|(?<=[:-])\u00a0", re.MULTILINE)
 _TEXT_TAG: Final = "tag:yaml.org,2002:str"
 
 
@@ -67,6 +68,8 @@ def _mark_as_text(names: yaml.SequenceNode) -> None:
 
 def convert_legacy(text: str) -> Conversion:
     """Parse and convert a legacy inventory. Raises `InventoryError`."""
+    # YAML would take a no-break space in an indent or after `key:` as part of a name.
+    text = _SEPARATOR.sub(lambda match: " " * len(match[0]), text)
     try:
         top = _copy_table(yaml.load(text, _Loader), "the file")
     except InventoryError:

@@ -2,7 +2,14 @@
 
 import pytest
 
-from ringrift.base.format import format_duration, format_limit, format_size, parse_duration, plural
+from ringrift.base.format import (
+    format_duration,
+    format_limit,
+    format_size,
+    join_names,
+    parse_duration,
+    plural,
+)
 
 
 @pytest.mark.parametrize(
@@ -42,3 +49,25 @@ def test_sizes_are_decimal_and_limits_are_binary():
 
 def test_only_one_is_singular():
     assert [plural(n, "game") for n in (0, 1, 1_200)] == ["0 games", "1 game", "1,200 games"]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "text"),
+    [(59, "<1 min"), (5_940, "99 min"), (5_990, "2 h"), (356_400, "99 h"), (360_000, "4 d")],
+)
+def test_coarse_duration_has_one_unit_and_two_digits(seconds: float, text: str) -> None:
+    assert format_duration(seconds, coarse=True) == text
+
+
+@pytest.mark.parametrize(
+    ("names", "text"),
+    [
+        ("", ""),
+        ("a", "a"),
+        ("ab", "a and b"),
+        ("abc", "a, b and c"),
+        ("abcde", "a, b, c and 2 more"),
+    ],
+)
+def test_names_are_joined_up_to_a_limit(names: str, text: str) -> None:
+    assert join_names(names, 3) == text

@@ -12,6 +12,7 @@ from ringrift.base.text import (
     normalize_input,
     open_text,
     read_input_lines,
+    read_text,
 )
 
 SAVED = '{"a": "ü"}\n{"b": 2}\n'
@@ -39,6 +40,10 @@ def read_records(path: Path) -> list[object]:
         f"Games of Friday\n\n{SAVED}".encode(),
         SAVED.replace("\n{", "\n\ufeff{").encode(),
         "\n".join(json.dumps(each, indent=2) for each in RECORDS).encode(),
+        json.dumps(RECORDS, indent=2).encode(),
+        json.dumps(RECORDS, indent="\t").replace("\n", "\r\n").encode("utf-16"),
+        '[\n{"a": "ü"},\n{"b": 2}\n]'.encode(),
+        f"```jsonl\n{SAVED}```\n".encode(),
     ],
 )
 def test_common_encodings_and_layouts_are_accepted(tmp_path: Path, content: bytes) -> None:
@@ -67,3 +72,21 @@ def test_typographic_and_full_width_input_is_normalized() -> None:
         "b\n",
         "1",
     ]
+
+
+def test_nested_objects_do_not_end_an_array_element() -> None:
+    records = [{"steps": [{"m": 1}, {"m": 2}], "rules": {"swap": True}}, {"b": 2}]
+    found = list(json_lines(json.dumps(records, indent=2).splitlines(keepends=True)))
+    assert [(line, json.loads(text)) for line, text in found] == [(2, records[0]), (15, records[1])]
+
+
+@pytest.mark.parametrize(
+    ("content", "text"),
+    [
+        ("\n```toml\r\na = 1\r\n```\r\n", "\n\na = 1\n"),
+        ("a = '''\n```\nb\n```\n'''", "a = '''\n```\nb\n```\n'''"),
+    ],
+)
+def test_only_a_fence_around_the_whole_text_is_removed(tmp_path: Path, content: str, text: str):
+    (tmp_path / "pasted").write_bytes(content.encode())
+    assert read_text(tmp_path / "pasted", 100) == text

@@ -146,3 +146,9 @@ def test_legacy_names_and_numbers_are_kept_as_written(tmp_path):
     inventory = load_inventory(path, pytest.fail)
     assert [(host.name, host.port) for host in inventory.hosts] == [(name, 22) for name in names]
     assert [host.name for host in inventory.hosts if host.role == "voter"] == ["010"]
+
+
+def test_legacy_inventory_may_be_pasted_from_a_web_page(tmp_path: Path) -> None:
+    text = LEGACY.read_text()
+    pasted = text.replace(": ", ":\u00a0").replace("  ", " \u00a0").replace("- ", "-\u00a0")
+    assert load(tmp_path, f"```yaml\n{pasted}```", "a.yaml") == load(tmp_path, text, "a.yaml")

@@ -1,0 +1,38 @@
+"""Files of variables are checked against what systemd would read from them."""
+
+from pathlib import Path
+
+import pytest
+
+from ringrift.deploy.agent.service import format_env_file
+from ringrift.deploy.env_file import check_env_file
+from ringrift.deploy.service_spec import ServiceError
+
+
+def check(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "node.env").write_bytes(content)
+    check_env_file(tmp_path / "node.env")
+
+
+@pytest.mark.parametrize(
+    ("content", "expected"),
+    [
+        (b"A=1\n\nexport B=secret\n", "node.env:3: .*`export`"),
+        (b"A='x\r\ny z=1'\r\nB-C=secret", "node.env:3: .*NAME=VALUE"),
+        ("A=“secret”".encode(), "node.env:1: .*plain quotes"),
+        ("A=secreté".encode("latin-1"), "node.env:1: .*UTF-8"),
+        ("A=secret".encode("utf-8-sig"), "byte-order mark"),
+        ("A=secret".encode("utf-16"), "UTF-8"),
+    ],
+)
+def test_lost_variable_is_located_without_its_value(tmp_path: Path, content: bytes, expected: str):
+    with pytest.raises(ServiceError, match=expected) as caught:
+        check(tmp_path, content)
+    assert "secret" not in str(caught.value).removeprefix(str(tmp_path))
+
+
+def test_lines_after_valid_syntax_are_still_checked(tmp_path: Path) -> None:
+    valid = b'# export A=\xe9\n; a b=c\n A = 1\r\nB="x\nexport C=1"\nD=a\\\nb c=d\nE=\n'
+    valid += format_env_file({"F": '"$a` \\', "G": "“é”"}).encode()
+    with pytest.raises(ServiceError, match=r"node\.env:11: "):
+        check(tmp_path, valid + b"export H=1")
