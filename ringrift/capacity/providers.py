@@ -12,6 +12,7 @@ import httpx
 import msgspec
 
 from ringrift.base.bounded import MIB
+from ringrift.base.format import format_duration
 from ringrift.capacity.api_keys import KEY_VARIABLES, ApiKeyError, read_api_key
 from ringrift.wire.decoding import json_decoder
 
@@ -300,7 +301,7 @@ class ProviderClient:
     def _wait_for_turn(self) -> None:
         delay_s = self._next_request_at - self._clock()
         if delay_s > MAX_RETRY_DELAY_S:
-            raise ProviderError(f"rate limited for another {delay_s:.0f} s")
+            raise ProviderError(f"rate limited for another {format_duration(delay_s)}")
         if delay_s > 0:
             self._sleep(delay_s)
 

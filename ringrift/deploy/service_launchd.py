@@ -36,7 +36,7 @@ class Launchd:
         self.scope: Scope = scope
         self.directory, self._domain = SYSTEM_DIRECTORY, "system"
         if scope == "user":
-            self.directory = Path("~/Library/LaunchAgents").expanduser()
+            self.directory = Path.home() / "Library/LaunchAgents"
             self._domain = f"gui/{os.geteuid()}"
         self._run = run
 

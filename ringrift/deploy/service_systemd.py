@@ -34,7 +34,7 @@ class Systemd:
         self.scope: Scope = scope
         self.directory = SYSTEM_DIRECTORY
         if scope == "user":
-            config = os.environ.get("XDG_CONFIG_HOME") or Path("~/.config").expanduser()
+            config = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
             self.directory = Path(config, "systemd", "user")
         self._options = ["--user"] if scope == "user" else []
         self._run = run

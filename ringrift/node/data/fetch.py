@@ -16,6 +16,7 @@ import httpx
 import structlog
 import trio
 
+from ringrift.base.format import plural
 from ringrift.node.data.blobs import BlobError, BlobStore, BlobWriter, is_sha256
 from ringrift.node.data.transfer import (
     BlobDownload,
@@ -168,7 +169,7 @@ class Fetcher:
             await self._clock.sleep(RETRY_INTERVAL_S * self._rng.uniform(0.5, 1.5))
         if not retry_until:
             raise BlobError(f"cannot fetch file {sha256}: no peer accepts connections")
-        tried = "1 node" if len(retry_until) == 1 else f"{len(retry_until)} nodes"
+        tried = plural(len(retry_until), "node")
         raise BlobError(f"cannot fetch file {sha256}: tried {tried} ({reason})")
 
     def _record_failure(self, node: str, sha256: str, error: SourceError) -> None:

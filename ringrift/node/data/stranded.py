@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from ringrift.base.format import is_or_are, plural
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.state.files import NeededFile
 from ringrift.wire.text import printable
@@ -81,7 +82,7 @@ class StrandedReporter:
         with suppress(OSError):  # If the list cannot be saved, print all of it.
             report.write_bytes(msgspec.json.encode({"reason": reason, "files": entries}))
             listing = [*listing[:MAX_PRINTED_FILES], f"The full list is in {report}."]
-        count = "1 file is" if len(files) == 1 else f"{len(files)} files are"
+        count = f"{plural(len(files), 'file')} {is_or_are(len(files))}"
         _print(
             [
                 f"Warning: {count} stranded on this node: {reason}.",

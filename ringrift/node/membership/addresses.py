@@ -466,7 +466,7 @@ async def query_tailscale(
         if code != 0 and not data:
             return Tailnet("daemon is not running")
         return parse_tailscale_status(data, port)
-    raise TailscaleError(f"{program} did not respond within {TAILSCALE_TIMEOUT_S:.0f} s")
+    raise TailscaleError(f"{program} did not respond within {TAILSCALE_TIMEOUT_S:g} s")
 
 
 async def _capture_output(command: Sequence[str]) -> tuple[int | None, bytes]:

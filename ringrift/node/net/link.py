@@ -201,7 +201,7 @@ class Link:
                 raise LinkError(f"{self.peer} did not send a hello with its own node ID.")
             self.hello = hello
             return hello
-        raise LinkError(f"{self.peer} did not send a hello within {HELLO_TIMEOUT_S:.0f} s.")
+        raise LinkError(f"{self.peer} did not send a hello within {HELLO_TIMEOUT_S:g} s.")
 
     async def run(self, receive: Callable[[p.PeerMessage], None]) -> None:
         """Exchange messages until `close` is called. Raises `LinkError` if the link fails.
@@ -268,4 +268,4 @@ class Link:
     async def _enforce_idle_timeout(self) -> None:
         while (idle := self._clock.now() - self._last_received_at) < IDLE_TIMEOUT_S:
             await self._clock.sleep(IDLE_TIMEOUT_S - idle)
-        raise LinkError(f"{self.peer} has been silent for {IDLE_TIMEOUT_S:.0f} s.")
+        raise LinkError(f"{self.peer} has been silent for {IDLE_TIMEOUT_S:g} s.")

@@ -10,6 +10,7 @@ in tiers, so an operation that has failed for hours is rarely retried. Operators
 from dataclasses import dataclass
 
 from ringrift.base.backoff import compute_backoff_s
+from ringrift.base.format import format_duration
 from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.views import CircuitState, CircuitView
 
@@ -111,7 +112,7 @@ class CircuitBreakers:
         circuit = self._circuits[name]
         count = f"{circuit.failures} times in a row" if circuit.failures > 1 else "once"
         wait_s = max(0.0, (circuit.retry_at or now) - now)
-        return f"{name} failed {count}, retrying in {wait_s:.0f} s: {circuit.reason}"
+        return f"{name} failed {count}, retrying in {format_duration(wait_s)}: {circuit.reason}"
 
     def reset(self, name: str | None = None) -> None:
         """Close the named breaker and its scoped breakers, or all breakers if `name` is None."""

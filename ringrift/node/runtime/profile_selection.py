@@ -4,6 +4,8 @@ import re
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from ringrift.base.format import format_size
+
 GB: Final = 1_000_000_000
 GPU_PROFILES: Final = {
     "GH200": "gh200",
@@ -52,7 +54,7 @@ class ProfileChoice(NamedTuple):
 
 def select_profile(machine: Machine) -> ProfileChoice:
     """Return the default profile for a machine."""
-    specs = f"{machine.cores} cores, {machine.memory_bytes / GB:.0f} GB of memory"
+    specs = f"{machine.cores} cores, {format_size(machine.memory_bytes)} of memory"
     if machine.mac:
         return ProfileChoice("mac", f"this is a Mac with {specs}")
     if machine.battery:
@@ -60,7 +62,7 @@ def select_profile(machine: Machine) -> ProfileChoice:
     best = max(machine.gpus, key=lambda gpu: gpu.memory_bytes, default=None)
     specs += f" and {_describe_gpus(machine.gpus, best)}" if best else " and no NVIDIA GPU"
     if machine.disk_free_bytes < SERVER_DISK_BYTES:
-        free = f"{machine.disk_free_bytes / GB:.0f} GB of free disk"
+        free = f"{format_size(machine.disk_free_bytes)} of free disk"
         profile = "laptop" if best is None else SMALL_DISK_GPU_PROFILE
         return ProfileChoice(profile, f"this machine has only {free}, {specs}")
     if best is not None:

@@ -17,7 +17,7 @@ import msgspec
 import structlog
 import trio
 
-from ringrift.base.format import format_size
+from ringrift.base.format import format_duration, format_size
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.pipeline.training.training_jobs import count_selfplay_samples
@@ -60,12 +60,14 @@ def find_blocker(
         return (
             "idle: the cluster has a leader"
             if leaderless_s == 0
-            else f"no leader for {leaderless_s:.0f} s"
+            else f"no leader for {format_duration(leaderless_s)}"
         )
     if "selfplay" not in admitted.kinds:
         return admitted.reason or "self-play is not enabled in worker.kinds"
     if leaderless_s > settings.autonomy_after_s + settings.autonomy_for_s:
-        return f"no leader for {leaderless_s / 3600:.0f} h: offline self-play time limit reached"
+        return (
+            f"no leader for {format_duration(leaderless_s)}: offline self-play time limit reached"
+        )
     if pending_bytes >= settings.autonomy_bytes:
         return f"offline self-play size limit reached: {format_size(pending_bytes)} unregistered"
     return None

@@ -30,7 +30,7 @@ class Snapshot:
     def __post_init__(self) -> None:
         if not self.standard_error > 0 or not math.isfinite(self.elo + self.hours):
             raise ValueError(
-                f"Invalid snapshot at {self.hours} h: expected a finite rating and a positive "
+                f"Invalid snapshot at hour {self.hours}: expected a finite rating and a positive "
                 f"error, got {self.elo} ± {self.standard_error}."
             )
 

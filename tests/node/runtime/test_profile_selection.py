@@ -63,8 +63,8 @@ def test_gpu_with_most_memory_selects_profile() -> None:
 @pytest.mark.parametrize(
     ("machine", "profile", "word"),
     [
-        (SERVER, "cpu", "96 cores, 1000 GB of memory and no NVIDIA GPU"),
-        (SMALL, "laptop", "2 cores, 8 GB of memory and no NVIDIA GPU"),
+        (SERVER, "cpu", "96 cores, 1.0 TB of memory and no NVIDIA GPU"),
+        (SMALL, "laptop", "2 cores, 8.0 GB of memory and no NVIDIA GPU"),
         (replace(SERVER, mac=True, battery=True), "mac", "a Mac"),
         (replace(SERVER, battery=True, gpus=(GpuInfo("NVIDIA H100"),)), "laptop", "a battery"),
     ],

@@ -43,7 +43,7 @@ ALL = Admission(get_args(Kind))
         (61.0, ALL, 10 << 30, "size limit"),
         # The 24-hour limit starts with offline self-play, one minute after the leader is lost.
         (86_460.0, ALL, 0, None),
-        (86_461.0, ALL, 0, "24 h"),
+        (86_461.0, ALL, 0, "1 d"),
     ],
 )
 def test_offline_selfplay_respects_time_and_size_limits(

@@ -5,6 +5,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final, get_args
 
+from ringrift.base.format import format_duration, format_size
 from ringrift.node.state.commands import Command
 from ringrift.node.state.state import MAX_STATE_BYTES
 
@@ -83,12 +84,12 @@ class PipelineCounts:
 
     def format_lines(self) -> list[str]:
         unapplied = self.list_unapplied()
-        size = f"{self.peak_state_bytes / 2**20:.1f} MiB"
+        size = format_size(self.peak_state_bytes)
         share = f"{self.peak_state_bytes / MAX_STATE_BYTES:.0%} of the limit"
         applied = len(COMMAND_NAMES) - len(unapplied)
         return [
             *(f"{label:38}{self.events[name]:>10}" for name, label in EVENT_LABELS.items()),
-            f"{'longest wait for a promotion':38}{self.longest_wait_s / 60:>6.0f} min",
+            f"{'longest wait for a promotion':38}{format_duration(self.longest_wait_s):>10}",
             f"{'peak state size':38}{size:>10}   {share}",
             f"{'command types applied':38}{applied:>10}   of {len(COMMAND_NAMES)}",
             *([f"not applied: {', '.join(unapplied)}"] if unapplied else []),

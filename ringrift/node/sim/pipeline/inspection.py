@@ -4,6 +4,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from ringrift.base.format import format_size
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker
@@ -48,7 +49,7 @@ class Inspector:
         if size > STATE_BUDGET_BYTES:
             tables = sorted(cluster.state.tables().items(), key=lambda it: -it[1].bytes)
             largest = ", ".join(f"{name} {it.bytes / 2**20:.1f}" for name, it in tables[:4])
-            text = f"the state holds {size / 2**20:.1f} MiB ({largest})."
+            text = f"the state holds {format_size(size)} ({largest})."
             raise cluster.log.build_violation("the state stays below half of its limit", text)
 
     def reload_state(self) -> ClusterState:

@@ -137,7 +137,7 @@ class Leader:
         cluster = self._cluster
         since = self._refused_since.setdefault(controller.name, cluster.now)
         if cluster.now - since >= MAX_REFUSED_S:
-            text = f"controller {controller.name} is refused for {MAX_REFUSED_S:.0f} s. {refusal}"
+            text = f"controller {controller.name} is refused for {MAX_REFUSED_S:g} s. {refusal}"
             raise cluster.log.build_violation(
                 "no command is refused forever", text, cluster.log.leader
             )

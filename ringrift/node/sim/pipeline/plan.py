@@ -4,6 +4,7 @@ import random
 from dataclasses import dataclass
 from typing import Final, Literal, get_args
 
+from ringrift.base.format import format_duration
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST, PANELS
 
 Scenario = Literal[
@@ -75,7 +76,7 @@ class Plan:
     step_s: float
 
     def __str__(self) -> str:
-        stay = "permanent" if self.stay_s is None else f"mean stay {self.stay_s / 60:.0f} min"
+        stay = "permanent" if self.stay_s is None else f"mean stay {format_duration(self.stay_s)}"
         return (
             f"{self.scenario}, {self.consensus}, {self.workers} workers ({self.gpu_workers} with "
             f"a GPU, {stay}), format {self.first_format}, {self.game_s:.1f} s per game"

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from ringrift.base.format import format_duration
 from ringrift.node.pipeline.evaluation.matches import choose_test_simulations
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.faulty import SuppressingWorker
@@ -59,7 +60,7 @@ class ProgressChecker:
             cluster.counts.longest_wait_s = max(cluster.counts.longest_wait_s, waited_s)
         if waited_s < PROMOTION_TIMEOUT_S + self._estimate_other_tests_s():
             return
-        text = f"clearly stronger candidates have waited for {waited_s / 60:.0f} minutes"
+        text = f"clearly stronger candidates have waited for {format_duration(waited_s)}"
         if is_expected:
             raise log.build_violation("stronger models are promoted", f"{text}.")
         self._check_health(problems, text)
@@ -71,7 +72,7 @@ class ProgressChecker:
         if count != previous:
             self._produced[name] = count, cluster.now
         elif cluster.now - since >= timeout_s:
-            text = f"no new {name} for {(cluster.now - since) / 60:.0f} minutes."
+            text = f"no new {name} for {format_duration(cluster.now - since)}."
             raise cluster.log.build_violation("self-play and training continue", text)
 
     def _measure_wait_s(self) -> float:
