@@ -165,7 +165,7 @@ def load(path: Path, number: int = 1) -> Trace:
     try:
         data = _read_record(path, number)
         moves = tuple(get_field(step, "m", str) for step in get_steps(data))
-        rules, seats, seed = get_object(data, "rules"), data.get("seats"), data.get("seed")
+        rules = get_object(data, "rules")
         rings, rounds = get_integer(rules, "ringsPerPlayer"), get_integer(rules, "lpsRounds")
         start = Start(get_field(data, "init", str), get_field(data, "start", str), rings, rounds)
         game = start.game()
@@ -176,12 +176,19 @@ def load(path: Path, number: int = 1) -> Trace:
     except EngineError as error:
         raise EngineError(f"Invalid game in {path}: {error}") from error
     except (ValueError, KeyError, RecursionError) as error:
-        raise EngineError(f"File {path} does not contain a complete game record.") from error
+        reason = f"{error} is missing" if isinstance(error, KeyError) else error
+        raise EngineError(
+            f"File {path} does not contain a complete game record: {reason}."
+        ) from error
     except (EOFError, zlib.error) as error:
         raise EngineError(f"File {path} is truncated or corrupt.") from error
-    return Trace(
-        start,
-        moves,
-        seats if isinstance(seats, str) else None,
-        seed if isinstance(seed, int) else None,
-    )
+    seats = data.get("seats")
+    return Trace(start, moves, seats if isinstance(seats, str) else None, _read_seed(data))
+
+
+def _read_seed(record: Record) -> int | None:
+    """Return the seed, or None unless it is an integer. Other programs use text as a seed."""
+    try:
+        return get_integer(record, "seed")
+    except (KeyError, EngineError):
+        return None
