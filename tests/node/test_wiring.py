@@ -1,0 +1,245 @@
+"""The background loops of each kind of node, and the callers that may use each route.
+
+A change to `ACCESS` changes who can read or modify a cluster, so review it as a security change.
+"""
+
+import datetime as dt
+import socket
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
+from pathlib import Path
+from unittest.mock import Mock
+
+import httpx
+import pytest
+import trio
+from cluster_support import Ledger, join_command
+from msgspec.structs import replace
+from starlette.responses import Response
+from starlette.routing import Route
+from starlette.types import ASGIApp
+
+from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
+from ringrift.node.lifecycle.create import create_cluster
+from ringrift.node.lifecycle.options import Options
+from ringrift.node.net.certificates import Subject
+from ringrift.node.node import Node
+from ringrift.node.runtime.clock import SystemClock
+from ringrift.node.runtime.directory import NodePaths, write_identity
+from ringrift.node.runtime.settings import Settings
+from ringrift.node.state import commands as c
+from ringrift.node.state.state import ClusterState
+
+KINDS = ("standalone", "voter", "non-voter", "embedded")
+ALL = set(KINDS)
+SERVERS = ALL - {"embedded"}
+MEMBERS = {"voter", "non-voter"}
+
+LOOPS = [
+    ("replica feed", ALL),
+    ("data-directory installation profile", SERVERS),
+    ("restart event-log history local-events watchdog host", ALL),
+    ("ratings views", SERVERS),
+    ("reports", MEMBERS),
+    ("day identity", SERVERS),
+    ("exports", MEMBERS),
+    ("alerts probes http http-exposed operators", SERVERS),
+    ("peers door gossip agreement fetch credentials mdns tailscale", MEMBERS),
+    ("reachability push receipts", MEMBERS),
+    ("autopilot", {"voter"}),
+    ("standing autonomy backstop format-hold membership", ALL),
+    ("consensus", MEMBERS),
+    ("worker leases copies retention", ALL),
+    ("evidence-files", {"standalone", "voter"}),
+    ("endorsements", {"voter"}),
+    ("builtin-models", ALL - {"non-voter"}),
+    ("backup-recovery backup", SERVERS),
+    ("settings populator seeding training-trigger retirement evaluation promotion", ALL),
+    ("panels rating-matches generator lost-champions claim-expiry reaper releaser", ALL),
+    ("session-expiry token-expiry member-expiry format eviction settings-check", ALL),
+]
+"""The released loop names in start order, and the kinds of node that run them."""
+
+NODES = {"voter", "node"}
+PEERS = NODES | {"viewer", "operator"}
+ROLES = PEERS | {"anonymous", "revoked"}
+"""The callers on the peer port. Every other caller is named after its listener."""
+READERS = PEERS | {"loopback", "socket"}
+OPERATORS = {"operator", "socket"}
+
+ACCESS = {
+    "GET /live": READERS | {"exposed", "probe"},
+    "GET /ready": READERS | {"exposed", "probe"},
+    "GET /status": READERS | {"exposed"},
+    "GET /health": READERS | {"exposed"},
+    "GET /metrics": READERS | {"exposed"},
+    "GET /models": READERS | {"exposed"},
+    "GET /access": READERS,
+    "GET /audit": READERS,
+    "GET /backup": READERS,
+    "GET /day": READERS,
+    "GET /events": READERS,
+    "GET /events/recent": READERS,
+    "GET /games": READERS,
+    "GET /games/{id}": READERS,
+    "GET /hour": READERS,
+    "GET /nodes/{id}": READERS,
+    "GET /settings": READERS,
+    "GET /shards": READERS,
+    "GET /work": READERS,
+    "GET /work/{id}": READERS,
+    "GET /tokens": PEERS | {"socket"},
+    "GET /files/{sha256}": OPERATORS,
+    "GET /logs": OPERATORS,
+    "POST /actions": OPERATORS,
+    "POST /backup": OPERATORS,
+    "POST /fleet": OPERATORS,
+    "GET /snapshot": {"socket"},
+    "POST /join": ROLES,
+    "POST /renew": PEERS,
+    "GET /contact": PEERS,
+    "GET /blobs/{sha256:path}": NODES,
+    "PUT /blobs/{sha256:path}": NODES,
+}
+
+
+def fingerprint(name: str) -> str:
+    return name.encode().hex().ljust(64, "0")
+
+
+def build_state() -> ClusterState:
+    """Return a state with one member for each role, which is also its name."""
+    ledger = Ledger()
+    ledger.submit(0, 0, c.OpenSession(owner="voter", boot=1))
+    ledger.do(replace(join_command("voter"), key=fingerprint("voter")))
+    for name in ("node", "viewer", "operator", "revoked"):
+        key = fingerprint(name)
+        role = "operator" if name == "revoked" else name
+        ledger.do(c.CreateToken(token=key, role=role, lifetime_s=9, by="voter"))
+        ledger.do(c.AdmitMember(token=key, member=name, name=name, key=key, by="voter"))
+    ledger.do(c.RevokeMember(member="revoked", by="voter"))
+    return ledger.state
+
+
+@asynccontextmanager
+async def build_node(kind: str, directory: Path) -> AsyncIterator[Node]:
+    """Build a node with every optional loop enabled, without starting it."""
+    paths = NodePaths(directory)
+    if kind in MEMBERS:
+        now = dt.datetime.now(dt.UTC)
+        identity = create_cluster(paths, "n", "local", random_hex, now, lambda root: None)
+        write_identity(paths, replace(identity, votes=kind == "voter"))
+    base = Settings("test")
+    settings = replace(
+        base,
+        http=replace(base.http, listen="127.0.0.2", port=0, probe_listen="127.0.0.1", probe_port=1),
+        peers=replace(base.peers, listen="127.0.0.1", port=0),
+        discovery=replace(base.discovery, mdns=True, tailscale=True),
+        alerts=replace(base.alerts, webhook_url="http://127.0.0.1:9/unused"),
+        backup=replace(base.backup, to=str(directory / "backup")),
+        worker=replace(base.worker, exit_when_idle_s=600.0, command=("unused",)),
+    )
+    embedded = kind == "embedded"
+    options = Options(settings, paths, embedded=embedded, profile=None if embedded else "laptop")
+    with ExitStack() as stack:
+        yield Node(await bootstrap(options, stack, SystemClock()))
+
+
+@pytest.fixture(autouse=True)
+def _no_sockets_or_gpus(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket.socket, "bind", lambda self, address: None)
+    monkeypatch.setattr(socket.socket, "listen", lambda self, backlog: None)
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+
+
+class CapturedAppError(Exception):
+    """Ends a listener's loop at the point where it would serve `app`."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self.app = app
+
+
+async def capture_apps(node: Node, monkeypatch: pytest.MonkeyPatch) -> dict[str, ASGIApp]:
+    """Return the application of each listener, by the name of its loop."""
+    apps: dict[str, ASGIApp] = {}
+
+    async def serve(app: ASGIApp, *_: object, **__: object) -> None:
+        raise CapturedAppError(app)
+
+    def open_peer_port(*_: object, app: ASGIApp, **__: object) -> None:
+        raise ExceptionGroup("", [CapturedAppError(app)])
+
+    monkeypatch.setattr("ringrift.node.net.server.serve", serve)
+    monkeypatch.setattr("ringrift.node.net.peers.PeerPort", open_peer_port)
+    for loop in node.supervisor._loops:
+        if loop.name in ("probes", "http", "http-exposed", "operators", "door"):
+            with pytest.raises(ExceptionGroup) as raised:
+                await loop.body(Mock())
+            apps[loop.name] = raised.value.exceptions[0].app
+    return apps
+
+
+async def request(app: ASGIApp, caller: str, method: str, path: str) -> httpx.Response:
+    subject = None if caller == "anonymous" else Subject(caller, fingerprint(caller))
+
+    async def connect(scope, receive, send) -> None:
+        state = {"subject": subject, "hang_up": trio.sleep_forever} if caller in ROLES else {}
+        await app({**scope, "state": state}, receive, send)
+
+    host = "127.0.0.2" if caller == "exposed" else "127.0.0.1"
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(connect)) as client:
+        return await client.request(method, f"http://{host}{path}")
+
+
+def list_callers(apps: dict[str, ASGIApp]) -> dict[str, ASGIApp]:
+    return {
+        "probe": apps["probes"],
+        "loopback": apps["http"],
+        "exposed": apps["http-exposed"],
+        "socket": apps["operators"],
+        **{role: apps["door"] for role in ROLES if "door" in apps},
+    }
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_loops_start_in_order(kind: str, tmp_path: Path) -> None:
+    async with build_node(kind, tmp_path) as node:
+        names = [view.name for view in node.supervisor.views()]
+    assert names == [name for row, kinds in LOOPS if kind in kinds for name in row.split()]
+
+
+@pytest.mark.parametrize("kind", sorted(SERVERS))
+async def test_each_route_is_served_to_exactly_its_callers(
+    kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    declared: set[tuple[str, str]] = set()
+    create_route = Route.__init__
+
+    def record_route(route: Route, *args, **kwargs) -> None:
+        create_route(route, *args, **kwargs)
+        declared.update((method, route.path) for method in route.methods - {"HEAD"})
+        route.app = Response(route.path)
+
+    monkeypatch.setattr(Route, "__init__", record_route)
+    served: dict[str, set[str]] = {}
+    async with build_node(kind, tmp_path) as node:
+        callers = list_callers(await capture_apps(node, monkeypatch))
+        monkeypatch.setattr(type(node.replica), "state", build_state())
+        for method, path in declared:
+            for caller, app in callers.items():
+                response = await request(app, caller, method, path.replace("{", "").rstrip("}"))
+                if response.status_code == 200 and response.text == path:
+                    served.setdefault(f"{method} {path}", set()).add(caller)
+    expected = {route: allowed & callers.keys() for route, allowed in ACCESS.items()}
+    assert served == {route: allowed for route, allowed in expected.items() if allowed}
+
+
+async def test_access_route_reports_the_permissions_of_each_listener(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with build_node("voter", tmp_path) as node:
+        callers = list_callers(await capture_apps(node, monkeypatch))
+        monkeypatch.setattr(type(node.replica), "state", build_state())
+        for caller in READERS:
+            view = (await request(callers[caller], caller, "GET", "/access")).json()
+            assert view["actions"] == view["logs"] == (caller in OPERATORS), caller
