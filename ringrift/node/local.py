@@ -9,8 +9,8 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from ringrift import __version__
+from ringrift.node.api.rating_tracker import RatingTracker
 from ringrift.node.api.views import ProcessInfo
-from ringrift.node.backups import Backups
 from ringrift.node.controllers import ControlContext
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.data.history import Recorder
@@ -19,28 +19,28 @@ from ringrift.node.data.replication import Replication
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.machine import HostMonitor, build_soft_state
 from ringrift.node.health.observed import Observation
-from ringrift.node.lifecycle.backstop import WorkerActivity
 from ringrift.node.lifecycle.bootstrap import Bootstrap
-from ringrift.node.lifecycle.duplicates import has_joined
-from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.member import Membership, node_name
 from ringrift.node.lifecycle.restarts import is_planned_restart
 from ringrift.node.net.access import RequestError
-from ringrift.node.node_reports import NodeReports
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
 from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.voter import Voter
-from ringrift.node.rating_tracker import RatingTracker
-from ringrift.node.replica_runner import ReplicaRunner
 from ringrift.node.runtime.clock import AwakeClock, Clock
 from ringrift.node.runtime.loops import (
     LagWatchdog,
     Supervisor,
 )
-from ringrift.node.services import ClusterServices, StandaloneServices
+from ringrift.node.services.backstop import WorkerActivity
+from ringrift.node.services.backups import Backups
+from ringrift.node.services.duplicates import has_joined
+from ringrift.node.services.environment import EnvironmentMonitor
+from ringrift.node.services.peers import ClusterServices, StandaloneServices
+from ringrift.node.services.replica import ReplicaRunner
+from ringrift.node.services.reports import NodeReports
 from ringrift.node.state.formats import (
     GOSSIPED_BLOCKERS,
     GOSSIPED_CIRCUITS,

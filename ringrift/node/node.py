@@ -21,26 +21,18 @@ from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.details import build_access_route, build_detail_routes
 from ringrift.node.api.exposure import build_http_loops
 from ringrift.node.api.probes import build_probe_app, build_probe_routes
+from ringrift.node.api.rating_tracker import RatingTracker
 from ringrift.node.api.settings import build_settings_view
 from ringrift.node.api.tokens import build_tokens_route
-from ringrift.node.backups import Backups
-from ringrift.node.builtin_service import BuiltinImporter
 from ringrift.node.controllers import Controller, build_controllers, create_lease_table
 from ringrift.node.data import replication
 from ringrift.node.data.history import Recorder
 from ringrift.node.data.replication import Replication, Retention
 from ringrift.node.data.stranded import StrandedData
 from ringrift.node.data.timeseries import SAMPLE_INTERVAL_S, TimeSeries
-from ringrift.node.evidence_service import Endorser, EvidenceWriter
-from ringrift.node.export_service import ExportService
-from ringrift.node.game_service import GameService
 from ringrift.node.health.machine import HostMonitor
 from ringrift.node.health.settings_check import build_settings_check_loop
-from ringrift.node.leader import ControllerDriver
-from ringrift.node.lifecycle.backstop import SpendingBackstop
 from ringrift.node.lifecycle.bootstrap import Bootstrap
-from ringrift.node.lifecycle.duplicates import DuplicateCheck
-from ringrift.node.lifecycle.environment.monitor import EnvironmentMonitor
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.format_hold import FormatHold
 from ringrift.node.lifecycle.member import (
@@ -54,20 +46,14 @@ from ringrift.node.lifecycle.restarts import EXIT_RESTART, EXIT_STOPPED
 from ringrift.node.lifecycle.role_change import RoleChange, prepare_next_boot
 from ringrift.node.lifecycle.shutdown import RequestTracker, step_down
 from ringrift.node.local import LocalNode
-from ringrift.node.log_service import LogService
 from ringrift.node.model_list import save_model_list
-from ringrift.node.monitoring import Monitoring
 from ringrift.node.net.certificates import root_fingerprint
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.server import Bind, bind_unix, build_server_loop
 from ringrift.node.net.server import bind as bind_address
-from ringrift.node.node_reports import NodeReports
-from ringrift.node.panel_service import PanelService
 from ringrift.node.pipeline import shared
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
-from ringrift.node.rating_tracker import RatingTracker
-from ringrift.node.replica_runner import ReplicaRunner
 from ringrift.node.runtime.clock import AwakeClock, MonotonicClock, ThreadRunner
 from ringrift.node.runtime.directory import Identity
 from ringrift.node.runtime.loops import (
@@ -79,7 +65,21 @@ from ringrift.node.runtime.loops import (
     Wakeup,
 )
 from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.services import ClusterServices, StandaloneServices
+from ringrift.node.services.alerts import Monitoring
+from ringrift.node.services.backstop import SpendingBackstop
+from ringrift.node.services.backups import Backups
+from ringrift.node.services.builtin_models import BuiltinImporter
+from ringrift.node.services.duplicates import DuplicateCheck
+from ringrift.node.services.environment import EnvironmentMonitor
+from ringrift.node.services.evidence import Endorser, EvidenceWriter
+from ringrift.node.services.exports import ExportService
+from ringrift.node.services.games import GameService
+from ringrift.node.services.leader import ControllerDriver
+from ringrift.node.services.logs import LogService
+from ringrift.node.services.panels import PanelService
+from ringrift.node.services.peers import ClusterServices, StandaloneServices
+from ringrift.node.services.replica import ReplicaRunner
+from ringrift.node.services.reports import NodeReports
 from ringrift.node.state.commands import JoinMember
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND, ForkServerLauncher

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 import trio
 from msgspec.structs import replace
 
+from ringrift.node.api.rating_tracker import RatingTracker
 from ringrift.node.api.views import ProcessInfo, build_status_view
 from ringrift.node.health.changes import StatusChangeDetector
 from ringrift.node.health.observed import Observation
@@ -14,7 +15,6 @@ from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.reachability import Reachability
 from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
 from ringrift.node.raft.replica import Replica
-from ringrift.node.rating_tracker import RatingTracker
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.wire.events import AnyEvent

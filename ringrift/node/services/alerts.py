@@ -22,7 +22,7 @@ from ringrift.node.net.queries import TOO_OLD, NodeQueries
 from ringrift.node.net.webhook import Webhook, WebhookError
 from ringrift.node.runtime.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.node.runtime.loops import Loop, LoopReporter
-from ringrift.node.services import ClusterServices, StandaloneServices
+from ringrift.node.services.peers import ClusterServices, StandaloneServices
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.views import Advice, FixStep, StatusView

@@ -20,7 +20,7 @@ from ringrift.node.runtime.log_reader import START, Position, format_cursor, par
 from ringrift.node.runtime.log_records import MAX_SOURCE_CHARS, clip_line
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.services import ClusterServices, StandaloneServices
+from ringrift.node.services.peers import ClusterServices, StandaloneServices
 from ringrift.node.worker.workspace import OFFLINE_ITEM, list_claim_directories
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.events import event_level

@@ -24,9 +24,7 @@ from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.data.stranded import StrandedData, StrandedReporter
 from ringrift.node.data.transfer import SourceSelector
-from ringrift.node.leader import build_autopilot_loop
 from ringrift.node.lifecycle.bootstrap import Bootstrap
-from ringrift.node.lifecycle.duplicates import build_contact_route, find_witness
 from ringrift.node.lifecycle.role_change import COMPARE_INTERVAL_S, StateDivergence
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.driver import GossipDriver
@@ -50,6 +48,8 @@ from ringrift.node.net.reachability import ReachabilityMonitor
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import Loop, Wakeup
+from ringrift.node.services.duplicates import build_contact_route, find_witness
+from ringrift.node.services.leader import build_autopilot_loop
 from ringrift.node.state.members import Reach
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.worker import Propose

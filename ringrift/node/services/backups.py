@@ -13,7 +13,7 @@ from ringrift.node.data.backup.service import BackupService, build_request_route
 from ringrift.node.data.backup.writer import BackupWriter
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.runtime.loops import Loop
-from ringrift.node.services import ClusterServices, StandaloneServices
+from ringrift.node.services.peers import ClusterServices, StandaloneServices
 from ringrift.node.worker.worker import Propose
 from ringrift.node.worker.workspace import Fetch
 from ringrift.wire.proxy import parse_proxy

@@ -23,7 +23,7 @@ from ringrift.node.api.cache import ViewCache
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.net.access import RequestError, json_response
 from ringrift.node.runtime.loops import Loop
-from ringrift.node.services import ClusterServices, StandaloneServices
+from ringrift.node.services.peers import ClusterServices, StandaloneServices
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.wire import game_files
 from ringrift.wire.game_files import MAX_GAMES_PER_CONFIG, GameFileError

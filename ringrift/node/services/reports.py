@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.fleet import FleetInbox
 from ringrift.node.api.node_settings import list_changed_settings
-from ringrift.node.backups import Backups
 from ringrift.node.data.replication import Replication
 from ringrift.node.health.machine import HostMonitor
 from ringrift.node.health.reports import (
@@ -20,7 +19,8 @@ from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.format_hold import FormatHold
 from ringrift.node.net.report_collector import ReportCollector
 from ringrift.node.runtime.loops import Supervisor
-from ringrift.node.services import ClusterServices, StandaloneServices
+from ringrift.node.services.backups import Backups
+from ringrift.node.services.peers import ClusterServices, StandaloneServices
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.worker import Worker
 from ringrift.wire import reports as r

@@ -1,0 +1,1 @@
+"""The services that make up a node. `node.py` lists them in start order."""
