@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from benchmarks.state_size import fake_hash, make_item, make_shard
 from ringrift.consensus import SigningKey
-from ringrift.node.node import Node
+from ringrift.node.context import NodeContext
 from ringrift.node.pipeline.evaluation.tournament import build_rating_match
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.state import commands as c
@@ -162,7 +162,7 @@ class FleetTraffic:
         results: The number of accepted results, by work kind.
     """
 
-    def __init__(self, leader: Node, results_per_s: float) -> None:
+    def __init__(self, leader: NodeContext, results_per_s: float) -> None:
         self.results = Counter[Kind]()
         self._leader = leader
         self._interval_s = 1 / results_per_s
@@ -210,7 +210,7 @@ class FleetTraffic:
 
     async def _train_and_evaluate(self) -> None:
         """Finish a training job or a match at a fixed interval, so that ratings keep changing."""
-        settings = self._leader.base.settings.pipeline
+        settings = self._leader.settings.pipeline
         node = NODES[0]
         for number in itertools.count():
             await trio.sleep(MATCH_INTERVAL_S)

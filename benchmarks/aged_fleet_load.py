@@ -97,13 +97,13 @@ def host_node(rate: float, is_traced: bool, arguments: list[str]) -> int:
     run = Node.run
 
     async def run_measured(node: Node, *tasks: Callable[[], Awaitable[object]]) -> None:
-        list_statuses = node.cluster.member_statuses
-        node.cluster.member_statuses = lambda: {**list_statuses(), **alive}
+        list_statuses = node.context.gossip.member_statuses
+        node.context.gossip.member_statuses = lambda: {**list_statuses(), **alive}
         tracer = StepTracer()
         if is_traced:
             trio.lowlevel.add_instrument(tracer)
         monitor = LagMonitor()
-        traffic = FleetTraffic(node, rate) if rate else None
+        traffic = FleetTraffic(node.context, rate) if rate else None
 
         requested = trio.Event()
 

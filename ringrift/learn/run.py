@@ -178,7 +178,7 @@ class LearningRun:
 
     def _name_player(self, player: str) -> str:
         assert self._node is not None
-        models = self._node.replica.state.models.rows
+        models = self._node.context.replica.state.models.rows
         return f"model {models[player].generation}" if player in models else player
 
     def _describe_work(self, item: Item) -> str:
@@ -210,10 +210,10 @@ class LearningRun:
     # Journal and shutdown
 
     async def _journal_loop(self, node: Node) -> None:
-        while not node.exit.requested.is_set():
+        while not node.context.exit.requested.is_set():
             await self._sync_journal(node)
             if (reason := self._stop_reason(node)) is not None:
-                node.exit.request(EXIT_STOPPED, reason)
+                node.context.exit.request(EXIT_STOPPED, reason)
             await self.clock.sleep(POLL_INTERVAL_S)
         while True:  # keep counting time while jobs submit their results
             self._update_elapsed()
@@ -221,7 +221,7 @@ class LearningRun:
 
     def _stop_reason(self, node: Node) -> str | None:
         """Return the reason to stop the run, or None to continue."""
-        replica = node.replica
+        replica = node.context.replica
         if isinstance(replica, Voter) and replica.disk_is_full:
             self._fail(self._write_error(OSError(ENOSPC, os.strerror(ENOSPC))))
         if failure := node.worker.describe_failing_kind("selfplay"):
@@ -248,10 +248,12 @@ class LearningRun:
     async def _sync_journal(self, node: Node, *, last: bool = False) -> None:
         """Append all pending events to the journal."""
         self._update_elapsed()
-        if any(model.imported is not UNSET for model in node.replica.state.models.rows.values()):
+        if any(
+            model.imported is not UNSET for model in node.context.replica.state.models.rows.values()
+        ):
             self._fail(LearnError(_IMPORTED_MODELS_MESSAGE.format(self.directory)))
             return
-        events = find_missing_events(node.replica.state, self.progress, self.at_s)
+        events = find_missing_events(node.context.replica.state, self.progress, self.at_s)
         while self._pending_events:
             events.append(self._pending_events.popleft())
         if last or self.at_s - self._cpu_recorded_at_s >= CPU_TIME_RECORD_INTERVAL_S:
@@ -260,10 +262,10 @@ class LearningRun:
             events += [CpuTimeUsed(stage, seconds, self.at_s) for stage, seconds in spent.items()]
         try:
             for event in events:
-                await node.base.blocking(partial(self.journal.append, event))
+                await node.context.blocking(partial(self.journal.append, event))
                 self._apply_event(event)
                 if isinstance(event, TrainingFinished):
-                    await node.base.blocking(partial(self._export_model, node, event.sha256))
+                    await node.context.blocking(partial(self._export_model, node, event.sha256))
         except OSError as error:
             self._fail(self._write_error(error))
         self.on_change(None)
@@ -287,7 +289,7 @@ class LearningRun:
         models.mkdir(exist_ok=True)
         path = models / f"{sha256}.safetensors"
         if not path.exists():
-            weights = node.workplace.blobs.path(sha256).read_bytes()
+            weights = node.context.blobs.path(sha256).read_bytes()
             write_file(path, lambda file: file.write(weights))
 
     def _write_error(self, error: OSError) -> LearnError:

@@ -75,11 +75,11 @@ async def run(options: Options) -> int:
     with ExitStack() as stack:
         node = Node(await bootstrap(options, stack, SystemClock()))
         watchers = [
-            partial(_stop_on_signal, node.exit),
-            partial(release_free_memory_periodically, node.clock, node.base.blocking),
+            partial(_stop_on_signal, node.context.exit),
+            partial(release_free_memory_periodically, node.context.clock, node.context.blocking),
         ]
         if options.end_with_stdin:
-            watchers.append(partial(_stop_on_stdin_eof, node.exit))
+            watchers.append(partial(_stop_on_stdin_eof, node.context.exit))
         try:
             await node.run(*watchers)
         except ExceptionGroup as errors:
@@ -88,7 +88,7 @@ async def run(options: Options) -> int:
             code, reason = explained
             log.error("the node cannot continue", reason=reason)
         else:
-            code, reason = node.exit.code, node.exit.reason
+            code, reason = node.context.exit.code, node.context.exit.reason
             if code != EXIT_REFUSED:
                 return code
     return _report(code, reason)
@@ -96,15 +96,15 @@ async def run(options: Options) -> int:
 
 async def _explain_failure(node: Node, errors: ExceptionGroup[Exception]) -> tuple[int, str] | None:
     """Return the exit code and message for a failure with a known cause, or None for a defect."""
-    if node.exit.code == EXIT_REFUSED:  # Other loops fail once the replica has stopped.
-        return EXIT_REFUSED, node.exit.reason
+    if node.context.exit.code == EXIT_REFUSED:  # Other loops fail once the replica has stopped.
+        return EXIT_REFUSED, node.context.exit.reason
     fault = await node.environment.storage.check()
     if fault is None:
         unreadable = _find_command_error(errors)
         return None if unreadable is None else (EXIT_REFUSED, _describe_unreadable_log(unreadable))
     if fault.code != "log_lost":
         return EXIT_REFUSED, str(fault)
-    return await node.base.blocking(partial(rescue_state, node.base, fault))
+    return await node.context.blocking(partial(rescue_state, node.context, fault))
 
 
 def _find_command_error(error: BaseException | None) -> CommandError | None:

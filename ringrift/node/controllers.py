@@ -80,6 +80,7 @@ class Controller:
     """A controller that runs every `interval_s`, and after each state change if `reactive`."""
 
     name: str
+    display_name: str
     interval_s: float
     decide: Callable[[ControlContext], Sequence[Command]]
     reactive: bool = True
@@ -162,33 +163,65 @@ def build_controllers(
 
     return [
         Controller(
-            shared.NAME, slow, lambda ctx: shared.share_leader_profile(ctx.state, ctx.profile)
+            shared.NAME,
+            "settings sharing",
+            slow,
+            lambda ctx: shared.share_leader_profile(ctx.state, ctx.profile),
         ),
-        Controller("populator", fast, queue_selfplay),
-        Controller(seeding.NAME, fast, queue_transfers),
-        Controller("training-trigger", fast, queue_training),
-        Controller("retirement", fast, retire_data, reactive=False),
-        Controller("evaluation", fast, lambda ctx: observe_candidates(ctx).schedule_matches()),
-        Controller("promotion", fast, lambda ctx: observe_candidates(ctx).record_verdicts()),
-        Controller(panels.NAME, fast, lambda ctx: observe_candidates(ctx).lead_panels()),
-        Controller(tournament.NAME, fast, queue_rating_matches, reactive=False),
+        Controller("populator", "self-play scheduling", fast, queue_selfplay),
+        Controller(seeding.NAME, "model transfer scheduling", fast, queue_transfers),
+        Controller("training-trigger", "training scheduling", fast, queue_training),
+        Controller("retirement", "data retirement", fast, retire_data, reactive=False),
         Controller(
-            "generator", fast, lambda ctx: choose_selfplay_models(ctx.state, ctx.unreachable())
+            "evaluation",
+            "evaluation scheduling",
+            fast,
+            lambda ctx: observe_candidates(ctx).schedule_matches(),
         ),
-        Controller("lost-champions", slow, replace_champions),
+        Controller(
+            "promotion",
+            "model promotion",
+            fast,
+            lambda ctx: observe_candidates(ctx).record_verdicts(),
+        ),
+        Controller(
+            panels.NAME,
+            "evaluation panels",
+            fast,
+            lambda ctx: observe_candidates(ctx).lead_panels(),
+        ),
+        Controller(
+            tournament.NAME, "rating match scheduling", fast, queue_rating_matches, reactive=False
+        ),
+        Controller(
+            "generator",
+            "self-play model selection",
+            fast,
+            lambda ctx: choose_selfplay_models(ctx.state, ctx.unreachable()),
+        ),
+        Controller("lost-champions", "lost champion replacement", slow, replace_champions),
         # These two visit many claims, and act on timeouts rather than on state changes.
-        Controller("claim-expiry", fast, expire_claims, reactive=False),
-        Controller("reaper", fast, reap_claims, reactive=False),
-        Controller("releaser", slow, release_work),
+        Controller("claim-expiry", "claim expiry", fast, expire_claims, reactive=False),
+        Controller("reaper", "job timeouts", fast, reap_claims, reactive=False),
+        Controller("releaser", "unclaimed work release", slow, release_work),
         Controller(
-            "session-expiry", slow, lambda ctx: leases.expire_sessions(ctx.term, ctx.state, ctx.now)
+            "session-expiry",
+            "session expiry",
+            slow,
+            lambda ctx: leases.expire_sessions(ctx.term, ctx.state, ctx.now),
         ),
-        Controller(expiry.NAME, slow, lambda ctx: expiry.expire_tokens(ctx.state, ctx.now_ms)),
-        Controller(departures.NAME, fast, expire_members),
+        Controller(
+            expiry.NAME,
+            "token expiry",
+            slow,
+            lambda ctx: expiry.expire_tokens(ctx.state, ctx.now_ms),
+        ),
+        Controller(departures.NAME, "member expiry", fast, expire_members),
         Controller(
             autopilot.NAME,
+            "state format upgrade",
             slow,
             lambda ctx: autopilot.plan_format_upgrade(ctx.state, ctx.unreachable()),
         ),
-        Controller("eviction", slow, archive_work),
+        Controller("eviction", "finished work cleanup", slow, archive_work),
     ]

@@ -5,10 +5,10 @@ import re
 import pytest
 
 from ringrift.cli.main import build_parser
-from ringrift.node.api.exposure import EXPOSED_PATHS
 from ringrift.node.runtime.legacy_variables import REPLACEMENTS
 from ringrift.node.runtime.variables import PUBLIC, SETTINGS, variable_name
 from tests.support.manual import PACKAGE, ROOT, read_source
+from tests.support.node.api.exposure import EXPOSED_PATHS
 
 GUIDE = (ROOT / "docs/guides/migration.md").read_text()
 ROWS = re.findall(r"^\| .* \| (.*) \|$", GUIDE, re.MULTILINE)
@@ -49,7 +49,7 @@ def test_variables_and_settings_exist():
 
 
 def test_routes_exist():
-    paths = re.findall(r'Route\("(.*?)"', read_source(PACKAGE / "node"))
+    paths = re.findall(r'ApiRoute\(\s*"GET",\s*"(.*?)"', read_source(PACKAGE / "node"))
     assert find_references("GET .*") <= {f"GET {path}" for path in paths}
 
 

@@ -65,14 +65,13 @@ def test_every_command_has_an_example_and_describes_its_flags():
 
 
 def test_every_route_is_documented():
-    pattern = r'\bRoute\(\s*("[^"]+"|\w+),\s*[\w.]+(?:,\s*methods=\["(\w+)"\])?'
     source = read_source(PACKAGE / "node")
-    declared = re.findall(pattern, source)
-    assert len(declared) == len(re.findall(r"\bRoute\(", source))
+    declared = re.findall(r'\bApiRoute\(\s*"(\w+)",\s*("[^"]+"|\w+)', source)
+    assert len(declared) == len(re.findall(r"(?<!class )\bApiRoute\(", source))
     routes = {
-        (method or "GET", getattr(access, path, path).strip('"').replace(":path", ""))
-        for path, method in declared
-    }
+        (method, getattr(access, path, path).strip('"').replace(":path", ""))
+        for method, path in declared
+    } | {("PUT", "/blobs/{sha256}")}  # Uploads bypass the router.
     titles = (title for title in read_sections("http-api.md") if " /" in title)
     assert {tuple(title.split()[:2]) for title in titles} == routes
 

@@ -8,12 +8,12 @@ import trio
 from trio.testing import MockClock
 
 from ringrift.node.data.history import History, Recorder
-from ringrift.node.leader import ControllerDriver
 from ringrift.node.lifecycle.member import MembershipError
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import Wakeup
 from ringrift.node.runtime.reporting import EventBus
+from ringrift.node.services.leader import ControllerDriver
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import (
     Command,

@@ -13,7 +13,6 @@ from unittest.mock import Mock
 import httpx
 import pytest
 import trio
-from cluster_support import Ledger, join_command
 from msgspec.structs import replace
 from starlette.responses import Response
 from starlette.routing import Route
@@ -22,13 +21,16 @@ from starlette.types import ASGIApp
 from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
 from ringrift.node.lifecycle.create import create_cluster
 from ringrift.node.lifecycle.options import Options
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.net.certificates import Subject
 from ringrift.node.node import Node
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, write_identity
 from ringrift.node.runtime.settings import Settings
+from ringrift.node.service import Service
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
+from tests.support.node.state.cluster import Ledger, join_command
 
 KINDS = ("standalone", "voter", "non-voter", "embedded")
 ALL = set(KINDS)
@@ -171,7 +173,7 @@ async def capture_apps(node: Node, monkeypatch: pytest.MonkeyPatch) -> dict[str,
 
     monkeypatch.setattr("ringrift.node.net.server.serve", serve)
     monkeypatch.setattr("ringrift.node.net.peers.PeerPort", open_peer_port)
-    for loop in node.supervisor._loops:
+    for loop in node.context.supervisor._loops:
         if loop.name in ("probes", "http", "http-exposed", "operators", "door"):
             with pytest.raises(ExceptionGroup) as raised:
                 await loop.body(Mock())
@@ -204,7 +206,9 @@ def list_callers(apps: dict[str, ASGIApp]) -> dict[str, ASGIApp]:
 @pytest.mark.parametrize("kind", KINDS)
 async def test_loops_start_in_order(kind: str, tmp_path: Path) -> None:
     async with build_node(kind, tmp_path) as node:
-        names = [view.name for view in node.supervisor.views()]
+        loops = node.context.supervisor.views()
+    assert len({loop.display_name for loop in loops} - {None, ""}) == len(loops)
+    names = [loop.name for loop in loops]
     assert names == [name for row, kinds in LOOPS if kind in kinds for name in row.split()]
 
 
@@ -224,7 +228,7 @@ async def test_each_route_is_served_to_exactly_its_callers(
     served: dict[str, set[str]] = {}
     async with build_node(kind, tmp_path) as node:
         callers = list_callers(await capture_apps(node, monkeypatch))
-        monkeypatch.setattr(type(node.replica), "state", build_state())
+        monkeypatch.setattr(type(node.context.replica), "state", build_state())
         for method, path in declared:
             for caller, app in callers.items():
                 response = await request(app, caller, method, path.replace("{", "").rstrip("}"))
@@ -239,7 +243,27 @@ async def test_access_route_reports_the_permissions_of_each_listener(
 ) -> None:
     async with build_node("voter", tmp_path) as node:
         callers = list_callers(await capture_apps(node, monkeypatch))
-        monkeypatch.setattr(type(node.replica), "state", build_state())
+        monkeypatch.setattr(type(node.context.replica), "state", build_state())
         for caller in READERS:
             view = (await request(callers[caller], caller, "GET", "/access")).json()
             assert view["actions"] == view["logs"] == (caller in OPERATORS), caller
+
+
+async def test_new_operator_route_is_refused_to_other_members(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    route = ApiRoute("GET", "/secrets/{name}", Response(), Access.OPERATOR)
+    async with build_node("voter", tmp_path) as node:
+        node.context.services.append(Service(routes=[route]))
+        callers = list_callers(await capture_apps(node, monkeypatch))
+        monkeypatch.setattr(type(node.context.replica), "state", build_state())
+        for method in ("GET", "HEAD"):
+            for caller, app in callers.items():
+                response = await request(app, caller, method, "/secrets/x")
+                assert response.is_success == (caller in OPERATORS), caller
+
+
+@pytest.mark.parametrize("access", [it for it in Access if it < Access.OPERATOR])
+def test_route_that_modifies_cannot_be_open_to_readers(access: Access) -> None:
+    with pytest.raises(ValueError, match="must be restricted to operators"):
+        ApiRoute("POST", "/reset", Response(), access)

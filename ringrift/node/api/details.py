@@ -6,7 +6,6 @@ import trio
 from msgspec.structs import asdict, replace
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.api.listing import MAX_PAGE_ITEMS, build_list_response, parse_limit
@@ -16,6 +15,8 @@ from ringrift.node.health.observed import Observation
 from ringrift.node.health.running import RunningWork
 from ringrift.node.health.waiting import QueueExplainer
 from ringrift.node.net.access import (
+    Access,
+    ApiRoute,
     RequestError,
     describe_access,
     json_response,
@@ -38,30 +39,27 @@ AttemptQuery = Callable[[int], Awaitable[Sequence[AttemptView]]]
 
 def build_detail_routes(
     views: ViewCache, queries: NodeQueries, list_attempts: AttemptQuery
-) -> list[Route]:
+) -> list[ApiRoute]:
     """Build the read-only routes for work items and nodes."""
     endpoints = _DetailEndpoints(views, queries, list_attempts)
     return [
-        Route("/work", endpoints.work, methods=["GET"]),
-        Route("/work/{id}", endpoints.work_item, methods=["GET"]),
-        Route("/nodes/{id}", endpoints.node, methods=["GET"]),
+        ApiRoute("GET", "/work", endpoints.work, Access.LOOPBACK),
+        ApiRoute("GET", "/work/{id}", endpoints.work_item, Access.LOOPBACK),
+        ApiRoute("GET", "/nodes/{id}", endpoints.node, Access.LOOPBACK),
     ]
 
 
-def build_access_route(state: Callable[[], ClusterState], *, privileged: bool) -> Route:
-    """Build the route for `GET /access`.
-
-    Args:
-        state: Returns the cluster state.
-        privileged: Whether the listener also serves actions and logs, unlike the loopback port.
-    """
+def build_access_route(state: Callable[[], ClusterState]) -> ApiRoute:
+    """Build the route for `GET /access`."""
 
     async def access(request: Request) -> Response:
         """Return the caller's role and permissions on this connection as an `AccessView`."""
         subject: Subject | None = getattr(request.state, "subject", None)
+        served: Sequence[ApiRoute] = request.app.routes
+        privileged = any(route.access is Access.OPERATOR for route in served)
         return json_response(describe_access(state(), subject, privileged=privileged))
 
-    return Route("/access", access, methods=["GET"])
+    return ApiRoute("GET", "/access", access, Access.LOOPBACK)
 
 
 class _DetailEndpoints:

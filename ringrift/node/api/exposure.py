@@ -1,48 +1,29 @@
 """Serve the monitoring routes to other machines, without authentication, on `http.listen`.
 
 A connection's local address decides what it may read. Connections to loopback get the whole
-read-only API, even if they arrive on a wildcard socket. All others get only `EXPOSED_PATHS`.
+read-only API, even if they arrive on a wildcard socket. All others get only the
+routes with `Access.EXPOSED` or `Access.PROBE`.
 """
 
 from collections.abc import Collection, Sequence
-from functools import partial
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers
-from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ringrift.node.api.routes import build_app
-from ringrift.node.net.access import error_response
-from ringrift.node.net.server import bind, build_server_loop
-from ringrift.node.runtime.listen import is_local_address, list_listen_addresses
-from ringrift.node.runtime.loops import Loop
+from ringrift.node.net.access import Access, ApiRoute, error_response, select_routes
+from ringrift.node.runtime.listen import is_local_address
 from ringrift.node.runtime.settings import HttpSettings
-
-EXPOSED_PATHS = frozenset({"/status", "/health", "/live", "/ready", "/metrics", "/models"})
-"""An allowlist, so that a new read-only route is not exposed by accident."""
-
-
-def build_http_loops(routes: Sequence[Route], http: HttpSettings, port_offset: int) -> list[Loop]:
-    """Return a background loop for each socket of the read-only port."""
-    app = ReadOnlyApp(routes, http)
-    addresses = list_listen_addresses(http.listen)
-    return [
-        Loop(
-            name,
-            build_server_loop(app, partial(bind, host, http.port + port_offset), http.keep_alive_s),
-        )
-        for name, host in zip(("http", "http-exposed"), addresses, strict=False)
-    ]
 
 
 class ReadOnlyApp:
-    """Serves all of `routes` on loopback, and only the exposed routes on other addresses."""
+    """Serves the read-only routes on loopback, and only the exposed routes on other addresses."""
 
-    def __init__(self, routes: Sequence[Route], http: HttpSettings) -> None:
-        exposed = [route for route in routes if route.path in EXPOSED_PATHS]
-        self._local = build_app(routes, http.max_body_bytes)
+    def __init__(self, routes: Sequence[ApiRoute], http: HttpSettings) -> None:
+        exposed = select_routes(routes, Access.EXPOSED)
+        self._local = build_app(select_routes(routes, Access.LOOPBACK), http.max_body_bytes)
         self._exposed = build_app(exposed, http.max_body_bytes, local=False)
         self._allowed_hosts = {name.lower().removesuffix(".") for name in http.allowed_hosts}
 

@@ -3,9 +3,8 @@
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
-from ringrift.node.net.access import RequestError, decode_body
+from ringrift.node.net.access import Access, ApiRoute, RequestError, decode_body
 from ringrift.node.runtime.clock import Clock
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.fleet import FleetReport
@@ -48,8 +47,8 @@ class FleetInbox:
             )
         self._received[report.source] = report, self._clock.now()
 
-    def build_route(self) -> Route:
-        """Build the route for `POST /fleet`. The caller must restrict access to it."""
+    def build_route(self) -> ApiRoute:
+        """Build the route for `POST /fleet`."""
 
         async def fleet(request: Request) -> Response:
             """Publish a `FleetReport` with the instances and problems that a provider check found.
@@ -60,4 +59,4 @@ class FleetInbox:
             self.store(decode_body(json_decoder(FleetReport), await request.body(), "fleet report"))
             return Response(status_code=204)
 
-        return Route("/fleet", fleet, methods=["POST"])
+        return ApiRoute("POST", "/fleet", fleet, Access.OPERATOR)

@@ -3,16 +3,18 @@
 Responses contain only a fixed reason code, so these routes can be served without authentication.
 """
 
+from collections.abc import Sequence
+
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route, Router
+from starlette.routing import Router
 from starlette.types import ASGIApp
 
 from ringrift.node.api.cache import ViewCache
-from ringrift.node.net.access import RequestGuard, json_response
+from ringrift.node.net.access import Access, ApiRoute, RequestGuard, json_response, select_routes
 
 
-def build_probe_routes(views: ViewCache) -> list[Route]:
+def build_probe_routes(views: ViewCache) -> list[ApiRoute]:
     """Build the `/live` and `/ready` routes, which respond with 200 or 503."""
 
     async def live(request: Request) -> Response:
@@ -31,12 +33,16 @@ def build_probe_routes(views: ViewCache) -> list[Route]:
         reason = None if views.status is None else views.status.readiness
         return build_probe_response("ready", "stalled" if views.is_stale else reason or "starting")
 
-    return [Route("/live", live, methods=["GET"]), Route("/ready", ready, methods=["GET"])]
+    return [
+        ApiRoute("GET", "/live", live, Access.PROBE),
+        ApiRoute("GET", "/ready", ready, Access.PROBE),
+    ]
 
 
-def build_probe_app(views: ViewCache) -> ASGIApp:
-    """Return an app that serves only the probes, under any host name."""
-    return RequestGuard(Router(build_probe_routes(views), redirect_slashes=False), 0, local=False)
+def build_probe_app(routes: Sequence[ApiRoute]) -> ASGIApp:
+    """Return an app that serves only the probes among `routes`, under any host name."""
+    probes = Router(select_routes(routes, Access.PROBE), redirect_slashes=False)
+    return RequestGuard(probes, 0, local=False)
 
 
 def build_probe_response(probe: str, reason: str) -> Response:

@@ -24,6 +24,8 @@ from ringrift.node.api.model_listing import build_models_response, parse_model_q
 from ringrift.node.net.access import (
     FILES_PREFIX,
     LOGS_PATH,
+    Access,
+    ApiRoute,
     RequestError,
     RequestGuard,
     decode_body,
@@ -56,14 +58,14 @@ MAX_EVENT_NAMES = 60
 MAX_STORED_SETTINGS_CHARS = 200
 
 
-def build_snapshot_route(state: Callable[[], Iterator[bytes]]) -> Route:
+def build_snapshot_route(state: Callable[[], Iterator[bytes]]) -> ApiRoute:
     """Build the route for `GET /snapshot`. `state()` must encode its chunks lazily."""
 
     async def snapshot(request: Request) -> Response:
         """Download the cluster state as a binary snapshot file, without game or model files."""
         return StreamingResponse(frame_chunks(state()), media_type="application/octet-stream")
 
-    return Route("/snapshot", snapshot, methods=["GET"])
+    return ApiRoute("GET", "/snapshot", snapshot, Access.SOCKET)
 
 
 async def frame_chunks(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
@@ -84,16 +86,16 @@ ActionCallback = Callable[[ActionRequest, str | None], Awaitable[ActionReply]]
 
 def build_monitoring_routes(
     views: ViewCache, events: EventBus[EventView], recent: EventQuery
-) -> list[Route]:
+) -> list[ApiRoute]:
     """Build the read-only routes for status, health, models, events and metrics."""
     endpoints = _MonitoringEndpoints(views, events, recent)
     return [
-        Route("/status", endpoints.status, methods=["GET"]),
-        Route("/health", endpoints.health, methods=["GET"]),
-        Route("/models", endpoints.models, methods=["GET"]),
-        Route("/events", endpoints.stream, methods=["GET"]),
-        Route("/events/recent", endpoints.recent, methods=["GET"]),
-        Route("/metrics", endpoints.metrics, methods=["GET"]),
+        ApiRoute("GET", "/status", endpoints.status, Access.EXPOSED),
+        ApiRoute("GET", "/health", endpoints.health, Access.EXPOSED),
+        ApiRoute("GET", "/models", endpoints.models, Access.EXPOSED),
+        ApiRoute("GET", "/events", endpoints.stream, Access.LOOPBACK),
+        ApiRoute("GET", "/events/recent", endpoints.recent, Access.LOOPBACK),
+        ApiRoute("GET", "/metrics", endpoints.metrics, Access.EXPOSED),
     ]
 
 
@@ -108,7 +110,7 @@ def mark_truncation(result: str) -> str:
     return f"{result.rsplit(' ', 1)[0]} …" if len(result) >= MAX_TEXT else result
 
 
-def build_audit_route(state: Callable[[], ClusterState]) -> Route:
+def build_audit_route(state: Callable[[], ClusterState]) -> ApiRoute:
     """Build the route for `GET /audit`."""
 
     async def audit(request: Request) -> Response:
@@ -133,21 +135,21 @@ def build_audit_route(state: Callable[[], ClusterState]) -> Route:
         ]
         return json_response(AuditView(lines=tuple(lines)))
 
-    return Route("/audit", audit, methods=["GET"])
+    return ApiRoute("GET", "/audit", audit, Access.LOOPBACK)
 
 
-def build_settings_route(view: Callable[[], SettingsView]) -> Route:
+def build_settings_route(view: Callable[[], SettingsView]) -> ApiRoute:
     """Build the route for `GET /settings`."""
 
     async def settings(request: Request) -> Response:
         """Return the effective cluster settings and their history as a `SettingsView`."""
         return json_response(view())
 
-    return Route("/settings", settings, methods=["GET"])
+    return ApiRoute("GET", "/settings", settings, Access.LOOPBACK)
 
 
-def build_actions_route(act: ActionCallback) -> Route:
-    """Build the route for `POST /actions`. The caller must restrict access to it."""
+def build_actions_route(act: ActionCallback) -> ApiRoute:
+    """Build the route for `POST /actions`."""
 
     async def actions(request: Request) -> Response:
         """Commit an operator action and return an `ActionReply`.
@@ -162,7 +164,7 @@ def build_actions_route(act: ActionCallback) -> Route:
         subject: Subject | None = getattr(request.state, "subject", None)
         return json_response(await act(action, None if subject is None else subject.node))
 
-    return Route("/actions", actions, methods=["POST"])
+    return ApiRoute("POST", "/actions", actions, Access.OPERATOR)
 
 
 def build_app(routes: Sequence[BaseRoute], max_body_bytes: int, *, local: bool = True) -> ASGIApp:

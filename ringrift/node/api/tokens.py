@@ -4,9 +4,8 @@ from collections.abc import Callable
 
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
-from ringrift.node.net.access import json_response
+from ringrift.node.net.access import Access, ApiRoute, json_response
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.tokens import TOKEN_ID_LENGTH, TokensView, TokenView
@@ -30,11 +29,11 @@ def build_tokens_view(state: ClusterState, now_ms: int) -> TokensView:
     return TokensView(tokens=tuple(sorted(views, key=lambda view: view.created_at)))
 
 
-def build_tokens_route(state: Callable[[], ClusterState], clock: Clock) -> Route:
+def build_tokens_route(state: Callable[[], ClusterState], clock: Clock) -> ApiRoute:
     """Return the route for `GET /tokens`."""
 
     async def tokens(request: Request) -> Response:
         """Return the unexpired join tokens as a `TokensView`, without their secrets."""
         return json_response(build_tokens_view(state(), clock.wall_ms()))
 
-    return Route("/tokens", tokens, methods=["GET"])
+    return ApiRoute("GET", "/tokens", tokens, Access.MEMBER)

@@ -22,6 +22,8 @@ from ringrift.node.data.placement import (
 )
 from ringrift.node.data.stranded import FILE_KIND_LABELS
 from ringrift.node.data.transfer import locate_blob
+from ringrift.node.membership.liveness import REPLICATION_TIMEOUT_S, find_down_nodes
+from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
@@ -43,8 +45,6 @@ REMOUNT_TIMEOUT_S = 600.0
 """Delay before reporting that most local files are missing, in case a disk is remounted."""
 FETCH_OVERDUE_S = 20.0
 """A sole copy that no peer has fetched within this time is uploaded instead."""
-CONTACT_TIMEOUT_S = 30.0
-"""A node without any contact for this long after startup no longer counts as a replica."""
 FILES_MISSING = Advice(
     kind="files_missing",
     what="most game and model files are missing",
@@ -63,7 +63,7 @@ class Replication:
         fetch: Downloads a file.
         publish: Uploads a file and returns whether it succeeded.
         bytes_per_s: The limit on the average transfer rate.
-        unconfirmed: Returns the nodes of unknown liveness, with the seconds it has been unknown.
+        statuses: Returns each peer's liveness according to gossip.
         needed: The files that work may read. Each scan updates this and the attributes below.
         obsolete: Optimizer states that no training job will resume from.
         sole_copies: The number of files for which each node has the only copy.
@@ -83,7 +83,7 @@ class Replication:
     blocking: BlockingRunner
     bytes_per_s: float
     wakeup: Wakeup
-    unconfirmed: Callable[[], Mapping[str, float]] = dict[str, float]
+    statuses: Callable[[], Mapping[str, MemberStatus]] = dict[str, MemberStatus]
     needed: AbstractSet[str] = frozenset()
     obsolete: frozenset[str] = frozenset()
     sole_copies: dict[str, int] = field(default_factory=dict[str, int])
@@ -128,8 +128,8 @@ class Replication:
                 await self.wakeup.wait(MAX_SCAN_INTERVAL_S)
 
     async def _scan(self) -> ReplicaScan:
-        silent = {node for node, age_s in self.unconfirmed().items() if age_s >= CONTACT_TIMEOUT_S}
-        state, unreachable = self.state(), self.unreachable() | silent
+        state = self.state()
+        unreachable = self.unreachable() | find_down_nodes(self.statuses(), REPLICATION_TIMEOUT_S)
         idle = [
             row.id
             for row in state.members.nodes()
@@ -232,7 +232,8 @@ class Replication:
         return [] if awaiting_remount else missing
 
     def _list_unconfirmed_nodes(self, scan: ReplicaScan) -> list[str]:
-        return sorted(scan.placement.eligible.keys() & self.unconfirmed().keys())
+        unknown = {node for node, seen in self.statuses().items() if seen.status == "unknown"}
+        return sorted(scan.placement.eligible.keys() & unknown)
 
     def _collect_metrics(self, scan: ReplicaScan) -> dict[str, MetricValue]:
         metrics: dict[str, MetricValue] = {"copied": self._copied, "to_copy": len(scan.fetch)}

@@ -24,7 +24,14 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ringrift.node.data.blobs import BlobStore, BlobWriter, ContentMismatchError, is_sha256
-from ringrift.node.net.access import RequestError, error_response, json_response, parse_unsigned
+from ringrift.node.net.access import (
+    Access,
+    ApiRoute,
+    RequestError,
+    error_response,
+    json_response,
+    parse_unsigned,
+)
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 
 MAX_DOWNLOADS = 8
@@ -160,8 +167,8 @@ def parse_range_start(header: str | None) -> int | None:
     return parse_unsigned(digits) if unit == "bytes" and dash and not end else None
 
 
-def build_blob_route(server: BlobServer) -> Route:
-    return Route("/blobs/{sha256:path}", server, methods=["GET"])
+def build_blob_route(server: BlobServer) -> ApiRoute:
+    return ApiRoute("GET", "/blobs/{sha256:path}", server, Access.PEER)
 
 
 @dataclass(slots=True)

@@ -34,7 +34,7 @@ def build_settings_check_loop(
                 reporter.report(reason="no conflicts")
             await clock.sleep(CHECK_INTERVAL_S)
 
-    return Loop("settings-check", run, CHECK_INTERVAL_S)
+    return Loop("settings-check", "settings check", run, CHECK_INTERVAL_S)
 
 
 def _is_shared(conflict: Conflict) -> bool:

@@ -67,10 +67,14 @@ class Discovery:
     def loops(self) -> list[Loop]:
         """Return a background loop for each enabled discovery source."""
         sources = (
-            (self._settings.mdns, "mdns", self.run_mdns),
-            (self._settings.tailscale, "tailscale", self.run_tailscale),
+            (self._settings.mdns, "mdns", "mDNS discovery", self.run_mdns),
+            (self._settings.tailscale, "tailscale", "Tailscale discovery", self.run_tailscale),
         )
-        return [Loop(name, body, POLL_INTERVAL_S) for enabled, name, body in sources if enabled]
+        return [
+            Loop(name, shown, body, POLL_INTERVAL_S)
+            for enabled, name, shown, body in sources
+            if enabled
+        ]
 
     async def run_tailscale(self, pulse: LoopReporter) -> None:
         """Poll Tailscale for online machines until cancelled."""

@@ -18,14 +18,17 @@ from a remote operator under that operator's ID. A compromised node could forge 
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable
-from typing import TypeVar
+from collections.abc import Callable, Iterable, Sequence
+from enum import IntEnum, auto
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
 import trio
 from starlette.datastructures import Headers
+from starlette.middleware import Middleware
 from starlette.responses import Response
+from starlette.routing import Match, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ringrift.node.net.certificates import Subject
@@ -47,6 +50,47 @@ MAX_REQUESTS_PER_MEMBER = 32
 RECHECK_INTERVAL_S = 1.0
 BODY_TIMEOUT_S = 10.0
 """The time allowed for receiving a complete request body."""
+
+
+class Access(IntEnum):
+    """Who may call a route. Up to `SOCKET`, each level has fewer callers than the previous one."""
+
+    PROBE = auto()
+    """Anyone who can reach a listener, including the probe port."""
+    EXPOSED = auto()
+    """Anyone who can reach the read-only port, even from another machine (`http.listen`)."""
+    LOOPBACK = auto()
+    """Any user of this machine, without authentication, and any member on the peer port."""
+    MEMBER = auto()
+    """The owner of the Unix socket, and any member on the peer port."""
+    OPERATOR = auto()
+    """The owner of the Unix socket, and operators on the peer port."""
+    SOCKET = auto()
+    """Only the owner of the Unix socket."""
+    PEER = auto()
+    """Only callers on the peer port, as `authorize_request` allows. For protocols between nodes."""
+
+
+class ApiRoute(Route):
+    """A route with an access level. Raises `ValueError` if a mere reader could modify something."""
+
+    def __init__(
+        self,
+        method: str,
+        path: str,
+        endpoint: Callable[..., Any],
+        access: Access,
+        middleware: Sequence[Middleware] = (),
+    ) -> None:
+        if method not in READ_METHODS and access < Access.OPERATOR:
+            raise ValueError(f"{method} {path} must be restricted to operators, not {access.name}")
+        super().__init__(path, endpoint, methods=[method], middleware=middleware)
+        self.access = access
+
+
+def select_routes(routes: Iterable[ApiRoute], level: Access) -> list[ApiRoute]:
+    """Return the routes that a local listener serves if all of its callers have `level`."""
+    return [route for route in routes if route.access <= level]
 
 
 class RequestError(Exception):
@@ -192,9 +236,17 @@ def check_membership(state: ClusterState, subject: Subject) -> str | None:
 
 
 def authorize_request(
-    state: ClusterState, subject: Subject | None, method: str, path: str
+    state: ClusterState,
+    subject: Subject | None,
+    method: str,
+    path: str,
+    *,
+    needs_operator: bool = False,
 ) -> RequestError | None:
-    """Return the error for an unauthorized request, or None if the request is allowed."""
+    """Return the error for an unauthorized request, or None if the request is allowed.
+
+    `needs_operator` restricts a request that the rules for its method and path would allow.
+    """
     if (invalid := find_path_error(path)) is not None:
         return invalid  # Blob uploads do not pass through `RequestGuard`.
     if path == JOIN_PATH:
@@ -221,7 +273,9 @@ def authorize_request(
             f"{activity} requires the operator role; {subject.node} is a {role}. Use an "
             "operator's credentials, or run the command on a node without --url",
         )
-    if method in READ_METHODS or path == RENEW_PATH or role == "operator":
+    if role == "operator" or (
+        not needs_operator and (method in READ_METHODS or path == RENEW_PATH)
+    ):
         return None
     return RequestError(403, f"This request requires the operator role; {subject.node} is a {role}")
 
@@ -251,7 +305,14 @@ class AccessControl:
     It requires the `subject` and `hang_up` values that `PeerPort` adds to the ASGI state.
     """
 
-    def __init__(self, app: ASGIApp, state: Callable[[], ClusterState], clock: Clock) -> None:
+    def __init__(
+        self,
+        app: ASGIApp,
+        routes: Iterable[ApiRoute],
+        state: Callable[[], ClusterState],
+        clock: Clock,
+    ) -> None:
+        self._operator_routes = [route for route in routes if route.access is Access.OPERATOR]
         self.active_requests: Counter[str] = Counter()
         self._app, self._state, self._clock = app, state, clock
 
@@ -285,7 +346,10 @@ class AccessControl:
 
     def _authorize(self, scope: Scope) -> RequestError | None:
         subject: Subject | None = scope["state"]["subject"]
-        return authorize_request(self._state(), subject, scope["method"], scope["path"])
+        needs_operator = any(it.matches(scope)[0] is Match.FULL for it in self._operator_routes)
+        return authorize_request(
+            self._state(), subject, scope["method"], scope["path"], needs_operator=needs_operator
+        )
 
     async def _disconnect_when_revoked(self, scope: Scope) -> None:
         while self._authorize(scope) is None:

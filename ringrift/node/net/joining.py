@@ -14,12 +14,13 @@ import structlog
 from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
 from ringrift.node.net import certificates
 from ringrift.node.net.access import (
     JOIN_PATH,
     RENEW_PATH,
+    Access,
+    ApiRoute,
     RequestError,
     RequestGuard,
     check_membership,
@@ -151,7 +152,7 @@ class JoinRateLimiter:
         return self._count <= MAX_JOINS_PER_MINUTE
 
 
-def build_join_route(handler: JoinHandler, now: Callable[[], float]) -> Route:
+def build_join_route(handler: JoinHandler, now: Callable[[], float]) -> ApiRoute:
     """Build the rate-limited route for clients without a certificate."""
     usable, unusable = JoinRateLimiter(now), JoinRateLimiter(now)
     busy = "too many join requests; try again in a minute"
@@ -176,14 +177,14 @@ def build_join_route(handler: JoinHandler, now: Callable[[], float]) -> Route:
             in_flight -= 1
 
     size_limit = Middleware(RequestGuard, max_body_bytes=MAX_JOIN_BYTES, local=False)
-    return Route(JOIN_PATH, join, methods=["POST"], middleware=[size_limit])
+    return ApiRoute("POST", JOIN_PATH, join, Access.PEER, middleware=[size_limit])
 
 
 _renew_decoder = json_decoder(RenewRequest)
 credentials_log: structlog.stdlib.BoundLogger = structlog.get_logger("credentials")
 
 
-def build_renew_route(signing: CertificateIssuer, state: Callable[[], ClusterState]) -> Route:
+def build_renew_route(signing: CertificateIssuer, state: Callable[[], ClusterState]) -> ApiRoute:
     """Build the renewal route. It must run behind `AccessControl`, which requires a subject."""
 
     async def renew(request: Request) -> Response:
@@ -205,4 +206,4 @@ def build_renew_route(signing: CertificateIssuer, state: Callable[[], ClusterSta
         credentials_log.info("member certificate renewed", member=subject.node)
         return json_response(RenewReply(chain))
 
-    return Route(RENEW_PATH, renew, methods=["POST"])
+    return ApiRoute("POST", RENEW_PATH, renew, Access.PEER)

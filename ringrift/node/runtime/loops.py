@@ -52,13 +52,15 @@ class Loop:
     """A supervised background loop.
 
     Attributes:
-        name: The name shown in `/status`.
+        name: The stable name in `/status` and in metrics.
+        display_name: The name shown to operators: a short noun phrase that fits into a sentence.
         body: The async function to run.
         interval_s: The maximum time between iterations, or None for an event-driven loop.
         essential: Whether a failure exits the process, which the sentinel then restarts.
     """
 
     name: str
+    display_name: str
     body: Body
     interval_s: float | None = None
     essential: bool = False
@@ -193,6 +195,7 @@ def build_loop_view(loop: Loop, record: LoopRecord, now: float) -> LoopView:
             for name, value in record.metrics.items()
         },
         advice=record.advice,
+        display_name=loop.display_name,
     )
 
 
@@ -262,22 +265,27 @@ class Supervisor:
 
     def __init__(
         self,
-        loops: Sequence[Loop],
         *,
         clock: Clock,
         rng: random.Random,
         policy: RestartPolicy,
         on_failure: Callable[[str, str], None],
     ) -> None:
-        self._loops = tuple(loops)
+        self._loops: list[Loop] = []
         self._clock = clock
         self._rng = rng
         self._policy = policy
         self._on_failure = on_failure
-        self._records = {loop.name: LoopRecord() for loop in self._loops}
-        assert len(self._records) == len(self._loops), "two loops have the same name"
+        self._records: dict[str, LoopRecord] = {}
         self._health_since = dict[str, tuple[bool | None, float]]()
         self._retry_requested = trio.Event()
+
+    def add(self, loops: Sequence[Loop]) -> None:
+        """Append loops to the start order. Call it before `run`."""
+        for loop in loops:
+            assert loop.name not in self._records, f"two loops have the same name: {loop.name}"
+            self._loops.append(loop)
+            self._records[loop.name] = LoopRecord()
 
     def views(self) -> tuple[LoopView, ...]:
         """Return the status of every loop, in startup order."""

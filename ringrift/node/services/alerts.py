@@ -8,21 +8,20 @@ import msgspec
 import structlog
 import trio
 from msgspec.structs import replace
-from starlette.routing import Route
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import write_private_file
 from ringrift.node.api.cache import ViewCache
+from ringrift.node.context import NodeContext
 from ringrift.node.health.alert_ledger import MAX_ALERTS, Alert
 from ringrift.node.health.alert_message import encode_notification
 from ringrift.node.health.alert_notifier import MAX_FAILURES, AlertNotifier, Candidacy
-from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import TOO_OLD, NodeQueries
 from ringrift.node.net.webhook import Webhook, WebhookError
 from ringrift.node.runtime.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.node.runtime.loops import Loop, LoopReporter
-from ringrift.node.services.peers import ClusterServices, StandaloneServices
+from ringrift.node.service import Service
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.views import Advice, FixStep, StatusView
@@ -30,7 +29,8 @@ from ringrift.wire.views import Advice, FixStep, StatusView
 TOPIC = "alerts"
 LEDGER_FILE = "alerts.json"
 UPDATE_INTERVAL_S = 1.0
-POLL_INTERVAL_S, POLL_TIMEOUT_S = 1.0, 3.0
+POLL_INTERVAL_S = 1.0
+POLL_TIMEOUT_S = 3.0
 NON_VOTER_POLL_INTERVAL_S = 60.0
 """A non-voter polls only to warn if no voter has a webhook."""
 
@@ -50,32 +50,27 @@ NO_SENDER = Advice(
 log: structlog.stdlib.BoundLogger = structlog.get_logger("alerts")
 
 
-class Monitoring:
-    """The routes and background loops for monitoring by other systems."""
+async def _decline_candidacy(body: bytes) -> bytes:
+    return msgspec.msgpack.encode(Candidacy())
 
-    def __init__(
-        self,
-        base: Bootstrap,
-        cluster: StandaloneServices | ClusterServices,
-        views: ViewCache,
-    ) -> None:
-        self.routes: list[Route] = []
-        self.loops: list[Loop] = []
-        settings, clock = base.settings.alerts, base.clock
-        if not settings.webhook_url:
-            cluster.queries.register(TOPIC, _decline_candidacy)
-            return
-        proxy = parse_proxy(base.settings.peers.proxy)
-        driver = AlertDriver(
-            notifier=AlertNotifier(base.identity.node_id, settings.min_severity, clock.wall_ms()),
-            views=views,
-            queries=cluster.queries,
-            post=Webhook(settings.webhook_url, proxy, clock, base.blocking).post,
-            path=base.paths.data / LEDGER_FILE,
-            clock=clock,
-            blocking=ThreadRunner(1),
-        )
-        self.loops.append(Loop("alerts", driver.run, UPDATE_INTERVAL_S))
+
+def build_alert_service(node: NodeContext, views: ViewCache) -> Service:
+    """Return the service that sends alerts, which has no loop unless a webhook is configured."""
+    settings = node.settings.alerts
+    if not settings.webhook_url:
+        node.queries.register(TOPIC, _decline_candidacy)
+        return Service()
+    proxy = parse_proxy(node.settings.peers.proxy)
+    driver = AlertDriver(
+        notifier=AlertNotifier(node.me, settings.min_severity, node.clock.wall_ms()),
+        views=views,
+        queries=node.queries,
+        post=Webhook(settings.webhook_url, proxy, node.clock, node.blocking).post,
+        path=node.paths.data / LEDGER_FILE,
+        clock=node.clock,
+        blocking=ThreadRunner(1),
+    )
+    return Service([Loop("alerts", "webhook alerts", driver.run, UPDATE_INTERVAL_S)])
 
 
 async def _decline_candidacy(body: bytes) -> bytes:

@@ -1,12 +1,15 @@
 """Stop an ephemeral worker that costs money without doing useful work."""
 
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from ringrift.base.format import format_duration
-from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import LoopReporter
+from ringrift.node.context import NodeContext
+from ringrift.node.lifecycle.restarts import EXIT_STOPPED
+from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.runtime.settings import WorkerSettings
+from ringrift.node.service import Service
+from ringrift.node.services.replication import ReplicationService
+from ringrift.node.worker.worker import Worker
 
 POLL_INTERVAL_S = 1.0
 
@@ -33,11 +36,7 @@ class SpendingBackstop:
 
     def __init__(self, settings: WorkerSettings, now: float) -> None:
         self._settings = settings
-        self._busy_at = self._leader_at = now
-
-    @property
-    def is_enabled(self) -> bool:
-        return bool(self._settings.exit_when_idle_s or self._settings.exit_without_leader_s)
+        self.busy_at = self._leader_at = now
 
     def find_exit_reason(self, activity: WorkerActivity, now: float) -> str | None:
         """Record an observation, and return why the node should exit, if it should.
@@ -46,30 +45,53 @@ class SpendingBackstop:
         relies on the uploads that every graceful stop attempts.
         """
         if activity.has_jobs or not activity.has_leader:  # No work can be claimed without a leader.
-            self._busy_at = now
+            self.busy_at = now
         if activity.has_leader:
             self._leader_at = now
         if not activity.is_ephemeral:
             return None
-        idle_s, leaderless_s = self._settings.exit_when_idle_s, self._settings.exit_without_leader_s
+        idle_s = self._settings.exit_when_idle_s
+        leaderless_s = self._settings.exit_without_leader_s
         if 0 < leaderless_s <= now - self._leader_at:
             return f"no leader for {format_duration(leaderless_s)} (worker.exit_without_leader_s)"
-        if 0 < idle_s <= now - self._busy_at and not activity.has_sole_replicas:
+        if 0 < idle_s <= now - self.busy_at and not activity.has_sole_replicas:
             return f"idle for {format_duration(idle_s)} (worker.exit_when_idle_s)"
         return None
 
-    async def run(
-        self,
-        observe: Callable[[], WorkerActivity],
-        stop: Callable[[str], None],
-        clock: Clock,
-        reporter: LoopReporter,
-    ) -> None:
-        """Watch the node until cancelled, and call `stop` with the reason when it should exit."""
+
+class BackstopService(Service):
+    """Stops the node when `SpendingBackstop` finds a reason. Both of its limits are optional."""
+
+    def __init__(self, node: NodeContext, worker: Worker, replication: ReplicationService) -> None:
+        self._node = node
+        self._worker = worker
+        self._replication = replication
+        settings = node.settings.worker
+        self._backstop = SpendingBackstop(settings, node.awake_clock.now())
+        loop = Loop("backstop", "idle shutdown", self._run, POLL_INTERVAL_S)
+        super().__init__(
+            [loop] if settings.exit_when_idle_s or settings.exit_without_leader_s else []
+        )
+
+    async def _run(self, reporter: LoopReporter) -> None:
+        clock = self._node.awake_clock
         while True:
-            activity = observe()
-            if (reason := self.find_exit_reason(activity, clock.now())) is not None:
-                stop(reason)
+            activity = self._observe()
+            if (reason := self._backstop.find_exit_reason(activity, clock.now())) is not None:
+                self._node.exit.request(EXIT_STOPPED, reason)
             state = "watching" if activity.is_ephemeral else "inactive: not an ephemeral non-voter"
-            reporter.report({"idle_s": round(clock.now() - self._busy_at)}, reason or state)
+            reporter.report(
+                {"idle_s": round(clock.now() - self._backstop.busy_at)}, reason or state
+            )
             await clock.sleep(POLL_INTERVAL_S)
+
+    def _observe(self) -> WorkerActivity:
+        node = self._node
+        row = node.state().members.rows.get(node.me)
+        is_ephemeral = node.settings.node.ephemeral or (row is not None and row.ephemeral)
+        return WorkerActivity(
+            is_ephemeral=is_ephemeral and not node.identity.votes,
+            has_leader=node.replica.leader_id is not None,
+            has_jobs=bool(self._worker.claims()),
+            has_sole_replicas=bool(self._replication.scanner.sole_copies.get(node.me)),
+        )

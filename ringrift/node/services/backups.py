@@ -6,107 +6,96 @@ from functools import partial
 from typing import TypeVar
 
 import trio
+from msgspec.structs import replace
 
+from ringrift.node.context import NodeContext
 from ringrift.node.data.backup import fallback
 from ringrift.node.data.backup.location import open_destination
 from ringrift.node.data.backup.service import BackupService, build_request_route, build_status_route
 from ringrift.node.data.backup.writer import BackupWriter
-from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.runtime.loops import Loop
-from ringrift.node.services.peers import ClusterServices, StandaloneServices
-from ringrift.node.worker.worker import Propose
+from ringrift.node.service import Service
+from ringrift.node.services.transfers import Transfers
 from ringrift.node.worker.workspace import Fetch
 from ringrift.wire.proxy import parse_proxy
-from ringrift.wire.reports import BackupReport
+from ringrift.wire.reports import BackupReport, NodeReport
 
 MAX_THREADS = 4
 
 T = TypeVar("T")
 
 
-class Backups:
+class Backups(Service):
     """A node's backup components. `fetch` downloads from peers, falling back to the backup."""
 
-    def __init__(
-        self,
-        base: Bootstrap,
-        cluster: StandaloneServices | ClusterServices,
-        propose: Propose,
-        full_disks: Callable[[], set[str]],
-    ) -> None:
-        self._cluster, self._clock = cluster, base.clock
-        self._interval_s = base.settings.backup.interval_s
+    def __init__(self, node: NodeContext, transfers: Transfers) -> None:
+        super().__init__()
+        self._node = node
         self._threads = trio.CapacityLimiter(MAX_THREADS)
         self._fallback: fallback.BackupFallback | None = None
-        self.fetch: Fetch = cluster.fetch
-        self.loops: list[Loop] = []
-        enabled = base.settings.backup.to and not base.options.embedded
-        service = self._service = self._enable(base, propose, full_disks) if enabled else None
-        self.status_route, self.request_route = (
-            build_status_route(service),
-            build_request_route(service),
-        )
+        self.fetch: Fetch = transfers.fetch
+        is_enabled = node.settings.backup.to and not node.options.embedded
+        self._service = self._enable() if is_enabled else None
+        self.routes = [build_status_route(self._service), build_request_route(self._service)]
 
-    def build_report(self) -> BackupReport | None:
-        """Return the age of the last complete backup, or None if backups are not configured."""
+    def add_to_report(self, report: NodeReport) -> NodeReport:
         if self._service is None:
-            return None
+            return report
         at = self._service.view().last_success_at
-        age_s = None if at is None else max(0.0, self._clock.wall_ms() / 1000 - at)
-        return BackupReport(age_s, self._interval_s)
+        age_s = None if at is None else max(0.0, self._node.clock.wall_ms() / 1000 - at)
+        return replace(report, backup=BackupReport(age_s, self._node.settings.backup.interval_s))
 
     def recovery_is_pending(self) -> bool:
         """Return whether any live node may still recover a lost file from its backup."""
         if self._fallback is not None and self._fallback.pending:
             return True
-        dead = self._cluster.dead_nodes()
+        dead = self._node.dead_nodes()
         return any(
-            node not in dead and fallback.LOOP_NAME in (kept.state.sick_loops or ())
-            for node, kept in self._cluster.soft_states().items()
+            peer not in dead and fallback.LOOP_NAME in (kept.state.sick_loops or ())
+            for peer, kept in self._node.gossip.soft_states().items()
         )
 
-    def _enable(
-        self, base: Bootstrap, propose: Propose, full_disks: Callable[[], set[str]]
-    ) -> BackupService:
-        settings, identity, cluster = base.settings.backup, base.identity, self._cluster
-        proxy = parse_proxy(base.settings.peers.proxy)
+    def _enable(self) -> BackupService:
+        node = self._node
+        settings = node.settings.backup
+        proxy = parse_proxy(node.settings.peers.proxy)
         open_repository = partial(open_destination, settings, os.environ, proxy)
         recovery = self._fallback = fallback.BackupFallback(
             open=open_repository,
-            data=base.paths.data,
-            cluster=identity.incarnation,
-            node=identity.node_id,
-            state=lambda: base.replica.state,
-            blobs=base.blobs,
-            fetch_from_peers=cluster.fetch,
-            unreachable=cluster.dead_nodes,
-            disk_is_full=lambda: identity.node_id in full_disks(),
-            propose=propose,
-            clock=base.clock,
+            data=node.paths.data,
+            cluster=node.identity.incarnation,
+            node=node.me,
+            state=node.state,
+            blobs=node.blobs,
+            fetch_from_peers=self.fetch,
+            unreachable=node.dead_nodes,
+            disk_is_full=lambda: node.me in node.find_full_disks(),
+            propose=node.propose,
+            clock=node.clock,
             blocking=self._run_in_thread,
         )
         writer = BackupWriter(
             open=open_repository,
             settings=settings,
-            data=base.paths.data,
-            cluster=identity.incarnation,
-            state=lambda: base.replica.state,
-            blobs=base.blobs,
+            data=node.paths.data,
+            cluster=node.identity.incarnation,
+            state=node.state,
+            blobs=node.blobs,
             fetch=recovery.fetch,
-            clock=base.clock,
+            clock=node.clock,
             blocking=self._run_in_thread,
         )
         service = BackupService(
             writer,
-            identity.boot,
-            lambda: cluster.divergence,
+            node.identity.boot,
+            lambda: node.divergence.reason,
             lambda: recovery.recovered,
-            base.circuits,
+            node.circuits,
         )
         self.fetch = recovery.fetch
         self.loops = [
-            Loop(fallback.LOOP_NAME, recovery.run),
-            Loop("backup", service.run, settings.interval_s),
+            Loop(fallback.LOOP_NAME, "file recovery from backup", recovery.run),
+            Loop("backup", "backup", service.run, settings.interval_s),
         ]
         return service
 

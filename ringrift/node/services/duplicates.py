@@ -6,9 +6,7 @@ of this node in the cluster state, or a peer that is in contact with the origina
 """
 
 import socket
-from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -17,16 +15,17 @@ import msgspec
 import structlog
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
+from ringrift.node.context import NodeContext
 from ringrift.node.health.readiness import DUPLICATE_NODE
-from ringrift.node.membership.addresses import Address
-from ringrift.node.net.access import json_response
-from ringrift.node.net.credentials import PeerRequester, RenewalError
-from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.net.access import Access, ApiRoute, json_response
+from ringrift.node.net.credentials import RenewalError, send_peer_request
+from ringrift.node.net.peers import Peers
+from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.node.runtime.disk import RealDisk, write_atomically
-from ringrift.node.runtime.loops import LoopReporter
+from ringrift.node.runtime.loops import Loop, LoopReporter
+from ringrift.node.service import Service
 from ringrift.node.state.members import Boot
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import json_decoder
@@ -82,26 +81,14 @@ class Contact(msgspec.Struct, frozen=True):
     heard_s: float | None
 
 
-def build_contact_route(heard_s: Callable[[], Mapping[str, float]]) -> Route:
-    """Return the `/contact` route of the peer port."""
-
-    async def contact(request: Request) -> Response:
-        return json_response(Contact(heard_s().get(request.state.subject.node)))
-
-    return Route("/contact", contact, methods=["GET"])
-
-
-async def find_witness(
-    peers: Callable[[], Mapping[str, Sequence[Address]]],
-    ask: PeerRequester,
-    clock: Clock,
-    within_s: float,
-) -> str | None:
+async def find_witness(peers: Peers, clock: Clock, within_s: float) -> str | None:
     """Return a peer that received gossip from this node ID in the last `within_s` seconds."""
-    for peer, addresses in list(islice(peers().items(), MAX_PEERS_ASKED)):
+    for peer, addresses in list(islice(peers.dial_targets().items(), MAX_PEERS_ASKED)):
         # Older peers have no such route.
         with clock.move_on_after(REQUEST_TIMEOUT_S), suppress(RenewalError, msgspec.DecodeError):
-            body = await ask(peer, addresses[0], "GET", "/contact", b"")
+            body = await send_peer_request(
+                peers, peer, addresses[0], "GET", "/contact", b"", peers.address.proxy
+            )
             heard_s = json_decoder(Contact).decode(body).heard_s
             if heard_s is not None and heard_s < within_s:
                 return peer
@@ -114,54 +101,61 @@ def has_joined(state: ClusterState, node: str, boot: Boot) -> bool:
     return row is not None and row.life is not None and row.life.nonce == boot.nonce
 
 
-@dataclass(slots=True)
-class DuplicateCheck:
-    """The background loop that detects and reports a copied data directory.
+class DuplicateCheck(Service):
+    """The background loop that detects and reports a copied data directory."""
 
-    `witness` finds a peer that is in contact with the original node. It is None on a standalone
-    node.
-    """
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
 
-    node: str
-    boot: Boot
-    data: Path
-    state: Callable[[], ClusterState]
-    heard_s: Callable[[], Mapping[str, float]]
-    witness: Callable[[float], Awaitable[str | None]] | None
-    clock: Clock
-    blocking: BlockingRunner
+        async def contact(request: Request) -> Response:
+            ages = node.gossip.last_contact_ages()
+            return json_response(Contact(ages.get(request.state.subject.node)))
+
+        super().__init__(
+            [Loop("identity", "duplicate node check", self.run)],
+            [ApiRoute("GET", "/contact", contact, Access.PEER)],
+        )
 
     async def run(self, reporter: LoopReporter) -> None:
         """Check for duplicate node identities until cancelled."""
-        started_at = self.clock.now()
-        here, saved = await self.blocking(self._read_locations)
+        started_at = self._node.clock.now()
+        here, saved = await self._node.blocking(self._read_locations)
         source = saved if saved is not None and here.is_copy_of(saved) else None
         if source is not None:
             log.warning("the data directory is a copy", host=source.host, path=source.path)
         witness = None
         while True:
-            joined = has_joined(self.state(), self.node, self.boot)
+            joined = has_joined(self._node.state(), self._node.me, self._node.boot)
             reason, advice = await self._diagnose(source, witness, joined=joined)
             reporter.report(reason=reason, healthy=advice is None, advice=advice)
             if joined and advice is not DUPLICATE and saved != here:
-                await self.blocking(partial(self._save, here))
+                await self._node.blocking(partial(self._save, here))
                 saved = here
-            if self.witness is not None and not self.heard_s():
-                witness = await self.witness(min(RECENT_CONTACT_S, self.clock.now() - started_at))
-            await self.clock.sleep(CHECK_INTERVAL_S)
+            if self._node.peers is not None and not self._node.gossip.last_contact_ages():
+                within_s = min(RECENT_CONTACT_S, self._node.clock.now() - started_at)
+                witness = await find_witness(self._node.peers, self._node.clock, within_s)
+            await self._node.clock.sleep(CHECK_INTERVAL_S)
 
     async def _diagnose(
         self, source: Location | None, witness: str | None, *, joined: bool
     ) -> tuple[str, Advice | None]:
-        row = self.state().members.rows.get(self.node)
-        if not joined and row is not None and row.boot >= self.boot.boot:
-            return f"{self.node} has since started from another copy of this directory", DUPLICATE
-        if witness is not None and not self.heard_s():
-            return f"another copy of {self.node} is running and connected to {witness}", DUPLICATE
+        row = self._node.state().members.rows.get(self._node.me)
+        if not joined and row is not None and row.boot >= self._node.boot.boot:
+            return (
+                f"{self._node.me} has since started from another copy of this directory",
+                DUPLICATE,
+            )
+        if witness is not None and not self._node.gossip.last_contact_ages():
+            return (
+                f"another copy of {self._node.me} is running and connected to {witness}",
+                DUPLICATE,
+            )
         if source is not None:
             reason = f"this directory is a copy of {source.path} on {source.host}"
-            exists, is_running = await self.blocking(partial(self._inspect, Path(source.path)))
-            if is_running and self.witness is not None:
+            exists, is_running = await self._node.blocking(
+                partial(self._inspect, Path(source.path))
+            )
+            if is_running and self._node.peers is not None:
                 return f"{reason}, whose node is still running", DUPLICATE
             if exists or not joined:
                 return reason, COPIED
@@ -169,15 +163,15 @@ class DuplicateCheck:
 
     def _read_locations(self) -> tuple[Location, Location | None]:
         """Return the current and recorded locations of the data directory."""
-        path = self.data.resolve()
-        here = Location(self.node, socket.gethostname(), str(path), path.stat().st_ino)
+        path = self._node.paths.data.resolve()
+        here = Location(self._node.me, socket.gethostname(), str(path), path.stat().st_ino)
         try:
             return here, json_decoder(Location).decode((path / LOCATION_FILE).read_bytes())
         except (OSError, ValueError, msgspec.DecodeError):
             return here, None
 
     def _save(self, location: Location) -> None:
-        with closing(RealDisk(self.data)) as disk:
+        with closing(RealDisk(self._node.paths.data)) as disk:
             write_atomically(disk, LOCATION_FILE, [msgspec.json.encode(location)])
 
     def _inspect(self, original: Path) -> tuple[bool, bool]:
@@ -185,7 +179,11 @@ class DuplicateCheck:
         paths = NodePaths(original)
         try:
             identity = read_identity(paths)
-            if identity is None or identity.node_id != self.node or original.samefile(self.data):
+            if (
+                identity is None
+                or identity.node_id != self._node.me
+                or original.samefile(self._node.paths.data)
+            ):
                 return False, False
             with socket.socket(socket.AF_UNIX) as connection:
                 connection.settimeout(REQUEST_TIMEOUT_S)

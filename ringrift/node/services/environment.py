@@ -2,67 +2,68 @@
 
 import os
 from collections.abc import Callable
-from collections.abc import Set as AbstractSet
 
 from ringrift.node.api.routes import ActionCallback
+from ringrift.node.context import NodeContext
 from ringrift.node.health.codes import RESTART_LOOP
-from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.environment import installation, profile, storage
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
+from ringrift.node.lifecycle.restarts import EXIT_RESTART
 from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.clock import ThreadRunner
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.runtime.profile import absolute_profile
+from ringrift.node.service import Service
 from ringrift.wire.actions import ActionReply, ActionRequest, RestartNode
 from ringrift.wire.views import Advice, FixStep
 
 POLL_INTERVAL_S = 1.0
 
 
-class EnvironmentMonitor:
+class EnvironmentMonitor(Service):
     """Pause jobs while the environment is broken, and restart only if the node can start again.
 
+    An embedded node, which has no profile, is not monitored.
+
     Args:
-        base: The node's resources. An embedded node, which has no profile, is not monitored.
-        linked: Returns the connected peers.
         is_idle: Returns whether no job is running.
-        restart: Exits the process for a restart, given the reason.
     """
 
-    def __init__(
-        self,
-        base: Bootstrap,
-        linked: Callable[[], AbstractSet[str]],
-        is_idle: Callable[[], bool],
-        restart: Callable[[str], None],
-    ) -> None:
-        self._base, self._linked, self._is_idle, self._restart = base, linked, is_idle, restart
-        self._embedded = base.options.profile is None
-        name = absolute_profile(base.options.profile or "")
-        self.storage = storage.StorageMonitor(base.paths, base.lock, base.log_disk, base.clock)
-        self._profile = profile.ProfileMonitor(name, base.settings, os.environ, base.clock)
+    def __init__(self, node: NodeContext, is_idle: Callable[[], bool]) -> None:
+        self._node = node
+        self._is_idle = is_idle
+        self._embedded = node.options.profile is None
+        name = absolute_profile(node.options.profile or "")
+        self.storage = storage.StorageMonitor(node.paths, node.lock, node.log_disk, node.clock)
+        self._profile = profile.ProfileMonitor(name, node.settings, os.environ, node.clock)
         self._installation = installation.InstallationMonitor(
             installation.Fingerprint.from_current_process(),
-            lambda: installation.run_self_test(name, base.replica.state.charter.current.format),
+            lambda: installation.run_self_test(name, node.state().charter.current.format),
             lambda: self._reason_to_wait() or "the node is about to restart",
             ThreadRunner(1),
-            base.clock,
+            node.clock,
         )
         self._restart_reason: str | None = None
         self._wakeup = Wakeup()
-
-    def loops(self) -> list[Loop]:
-        """Return the background loops to supervise."""
-        restarts = Loop(RESTART_LOOP, self._run_restarts, POLL_INTERVAL_S)
-        if self._embedded:
-            return [restarts]
-        return [
-            Loop("data-directory", self.storage.run, storage.POLL_INTERVAL_S, essential=True),
-            Loop("installation", self._installation.run, installation.POLL_INTERVAL_S),
-            Loop("profile", self._profile.run, profile.POLL_INTERVAL_S),
-            restarts,
+        checks = [
+            Loop(
+                "data-directory",
+                "data directory check",
+                self.storage.run,
+                storage.POLL_INTERVAL_S,
+                essential=True,
+            ),
+            Loop(
+                "installation",
+                "installation check",
+                self._installation.run,
+                installation.POLL_INTERVAL_S,
+            ),
+            Loop("profile", "profile check", self._profile.run, profile.POLL_INTERVAL_S),
         ]
+        restarts = Loop(RESTART_LOOP, "node restarts", self._run_restarts, POLL_INTERVAL_S)
+        super().__init__([restarts] if self._embedded else [*checks, restarts])
 
     @property
     def work_blocker(self) -> str | None:
@@ -87,9 +88,7 @@ class EnvironmentMonitor:
         """Wrap an action handler to reject restart requests while a fault would prevent startup."""
 
         async def guarded(request: ActionRequest, member: str | None) -> ActionReply:
-            is_own = (
-                isinstance(request, RestartNode) and request.node == self._base.identity.node_id
-            )
+            is_own = isinstance(request, RestartNode) and request.node == self._node.me
             if is_own and (fault := await self._find_restart_blocker()) is not None:
                 raise RequestError(409, f"Not restarting, because {fault}")
             return await act(request, member)
@@ -128,19 +127,19 @@ class EnvironmentMonitor:
         elif self._installation.fault is not None and not self._installation.upgrade_ready:
             reporter.report(reason="restart postponed: testing the new installation")
         else:
-            self._restart(reason)
+            self._node.exit.request(EXIT_RESTART, reason)
             reporter.report(reason="restarting")
 
     def _reason_to_wait(self) -> str | None:
-        base = self._base
-        if not base.options.end_with_stdin:
+        node = self._node
+        if not node.options.end_with_stdin:
             return "the node has no sentinel to restart it"
         if not self._is_idle():
             return "the node will restart after its jobs have saved their results"
         return reason_to_wait(
-            base.identity.node_id,
-            base.replica.state.voters,
-            self._linked(),
-            base.replica.leader_id,
-            base.clock.wall_ms(),
+            node.me,
+            node.replica.state.voters,
+            node.connected_peers(),
+            node.replica.leader_id,
+            node.clock.wall_ms(),
         )

@@ -1,27 +1,24 @@
 """The background loops that endorse certified promotions and write evidence files."""
 
-from collections.abc import Callable
-from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from ringrift.node.data.blobs import BlobError, BlobStore, BlobWriter
+from ringrift.node.context import NodeContext
+from ringrift.node.data.blobs import BlobError, BlobWriter
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.certificates import root_fingerprint
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.endorsements import sign_endorsement
+from ringrift.node.net.peers import Peers
 from ringrift.node.pipeline.evaluation.evidence import (
     PlannedFile,
     iter_unendorsed,
     plan_evidence_file,
 )
-from ringrift.node.runtime.clock import BlockingRunner, Clock
-from ringrift.node.runtime.loops import LoopReporter, Wakeup
+from ringrift.node.runtime.loops import Loop, LoopReporter
+from ringrift.node.service import Service
 from ringrift.node.state.commands import EndorsePromotion
 from ringrift.node.state.results import Done
-from ringrift.node.state.state import ClusterState
-from ringrift.node.worker.attempt import Propose
 
 MIN_ENDORSE_INTERVAL_S: Final = 0.5
 """Limits the scans on a busy cluster, and is short enough for an export to wait for."""
@@ -30,19 +27,20 @@ MAX_ENDORSE_INTERVAL_S: Final = 30.0
 WRITE_INTERVAL_S: Final = 10.0
 
 
-@dataclass(slots=True, kw_only=True)
-class Endorser:
+class Endorser(Service):
     """Endorses certified promotions on every voter that can sign, because the leader may not.
 
     Two voters may endorse the same promotion concurrently. Either endorsement is valid.
     """
 
-    issuer: CertificateIssuer
-    state: Callable[[], ClusterState]
-    propose: Propose
-    wakeup: Wakeup
-    clock: Clock
-    _endorsed: int = 0
+    def __init__(self, node: NodeContext, peers: Peers) -> None:
+        self._node = node
+        self._issuer = CertificateIssuer(
+            node.me, lambda: peers.credentials, node.utc_now, peers.clocks
+        )
+        self._wakeup = node.watch_state()
+        self._endorsed = 0
+        super().__init__([Loop("endorsements", "promotion endorsement", self.run)])
 
     async def run(self, reporter: LoopReporter) -> None:
         """Follow the replicated state until cancelled."""
@@ -55,8 +53,8 @@ class Endorser:
             except RequestError as error:
                 reason = str(error)  # The credentials loop reports this as a problem.
             reporter.report({"endorsed": self._endorsed}, reason)
-            await self.clock.sleep(MIN_ENDORSE_INTERVAL_S)
-            await self.wakeup.wait(MAX_ENDORSE_INTERVAL_S)
+            await self._node.clock.sleep(MIN_ENDORSE_INTERVAL_S)
+            await self._wakeup.wait(MAX_ENDORSE_INTERVAL_S)
 
     async def endorse_next(self) -> bool:
         """Endorse one promotion, and return whether that succeeded.
@@ -64,40 +62,34 @@ class Endorser:
         Raises:
             RequestError: The signing certificate has expired, or the clock is wrong.
         """
-        state = self.state()
-        credentials = self.issuer.credentials()
-        row = state.members.rows.get(self.issuer.node)
+        state = self._node.state()
+        credentials = self._issuer.credentials()
+        row = state.members.rows.get(self._issuer.node)
         if credentials.signer is None or row is None or row.role != "voter" or not row.is_node:
             return False
         evidence = next(iter_unendorsed(state, root_fingerprint(credentials.root)), None)
         if evidence is None:
             return False
-        signer = self.issuer.require_signer()
-        endorsement = sign_endorsement(evidence, signer, credentials.root, self.issuer.now())
+        signer = self._issuer.require_signer()
+        endorsement = sign_endorsement(evidence, signer, credentials.root, self._issuer.now())
         command = EndorsePromotion(model=evidence.terms.candidate, endorsement=endorsement)
-        is_done = isinstance((await self.propose(command)).result, Done)
+        is_done = isinstance((await self._node.propose(command)).result, Done)
         self._endorsed += is_done
         # The local state may lag behind the commit, and would then select the same model again.
-        await self.clock.sleep(MIN_ENDORSE_INTERVAL_S)
+        await self._node.clock.sleep(MIN_ENDORSE_INTERVAL_S)
         return is_done
 
 
-@dataclass(slots=True, kw_only=True)
-class EvidenceWriter:
+class EvidenceWriter(Service):
     """Copies the verdicts of old models to files while this node is the leader.
 
     Replication then copies each file, and the retirement controller compacts its models.
     """
 
-    me: str
-    state: Callable[[], ClusterState]
-    is_leader: Callable[[], bool]
-    unreachable: Callable[[], AbstractSet[str]]
-    propose: Propose
-    blobs: BlobStore
-    clock: Clock
-    blocking: BlockingRunner
-    _written: int = 0
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._written = 0
+        super().__init__([Loop("evidence-files", "evidence archiving", self.run)])
 
     async def run(self, reporter: LoopReporter) -> None:
         """Write files until cancelled."""
@@ -109,18 +101,19 @@ class EvidenceWriter:
             except (BlobError, OSError) as error:
                 failure = f"cannot write an evidence file: {error}"
             reporter.report({"written": self._written}, failure, healthy=not failure)
-            await self.clock.sleep(WRITE_INTERVAL_S)
+            await self._node.clock.sleep(WRITE_INTERVAL_S)
 
     async def write_next(self) -> None:
         """Store and register the next file, if one is due. Raises `BlobError` or `OSError`."""
-        if not self.is_leader():
+        node = self._node
+        if not node.is_leader():
             return
-        if (planned := plan_evidence_file(self.state(), self.me, self.unreachable())) is not None:
-            await self.blocking(partial(self._store, planned))
-            self._written += isinstance((await self.propose(planned.command)).result, Done)
+        if (planned := plan_evidence_file(node.state(), node.me, node.dead_nodes())) is not None:
+            await node.blocking(partial(self._store, planned))
+            self._written += isinstance((await node.propose(planned.command)).result, Done)
 
     def _store(self, planned: PlannedFile) -> None:
-        writer = BlobWriter(self.blobs, planned.command.file, len(planned.content))
+        writer = BlobWriter(self._node.blobs, planned.command.file, len(planned.content))
         try:
             writer.write(planned.content)
             writer.finish()

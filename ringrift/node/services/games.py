@@ -15,22 +15,21 @@ import trio
 from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
 from ringrift.base.bounded import open_bounded, read_bounded
 from ringrift.engine.config import CONFIGS
 from ringrift.node.api.cache import ViewCache
-from ringrift.node.lifecycle.bootstrap import Bootstrap
-from ringrift.node.net.access import RequestError, json_response
-from ringrift.node.runtime.loops import Loop
-from ringrift.node.services.peers import ClusterServices, StandaloneServices
+from ringrift.node.context import NodeContext
+from ringrift.node.net.access import Access, ApiRoute, RequestError, json_response
+from ringrift.node.service import Service
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.wire import game_files
 from ringrift.wire.game_files import MAX_GAMES_PER_CONFIG, GameFileError
 from ringrift.wire.games import GameSummaryView, GamesView
 from ringrift.wire.views import NodeView
 
-LIST_TOPIC, GET_TOPIC = "games.list", "games.get"
+LIST_TOPIC = "games.list"
+GET_TOPIC = "games.get"
 MAX_QUERIED_PEERS = 12
 LIST_TIMEOUT_S = 2.0
 LIST_TTL_S = 3.0
@@ -88,28 +87,19 @@ def parse_summary_lines(response: bytes) -> list[GameSummaryView]:
     return list(summaries.values())
 
 
-class GameService:
+class GameService(Service):
     """The routes and peer queries for recent games. A game's ID is `<node ID>:<file name>`."""
 
-    def __init__(
-        self,
-        base: Bootstrap,
-        cluster: StandaloneServices | ClusterServices,
-        views: ViewCache,
-    ) -> None:
-        self._me, self._replica, self._views = base.identity.node_id, base.replica, views
-        self._clock, self._blocking, self._queries = base.clock, base.blocking, cluster.queries
-        self._directory = base.paths.work / CACHE_DIRECTORY / game_files.DIRECTORY
-        self._list_lock, self._listed_at = trio.Lock(), -math.inf
+    def __init__(self, node: NodeContext, views: ViewCache) -> None:
+        self._node = node
+        self._views = views
+        self._directory = node.paths.work / CACHE_DIRECTORY / game_files.DIRECTORY
+        self._list_lock = trio.Lock()
+        self._listed_at = -math.inf
         self._listing = GamesView(())
         self._games: dict[str, bytes] = {}
-        self._queries.register(LIST_TOPIC, self._handle_list_query)
-        self._queries.register(GET_TOPIC, self._handle_get_query)
-        self.loops: list[Loop] = []
-
-    @property
-    def routes(self) -> list[Route]:
-        """The HTTP routes that serve games."""
+        node.queries.register(LIST_TOPIC, self._handle_list_query)
+        node.queries.register(GET_TOPIC, self._handle_get_query)
 
         async def games(request: Request) -> Response:
             """Return a sample of the cluster's recent self-play games as a `GamesView`."""
@@ -120,17 +110,19 @@ class GameService:
             body = await self.fetch_game(request.path_params["id"])
             return Response(body, media_type="application/json")
 
-        return [
-            Route("/games", games, methods=["GET"]),
-            Route("/games/{id}", game, methods=["GET"]),
-        ]
+        super().__init__(
+            routes=[
+                ApiRoute("GET", "/games", games, Access.LOOPBACK),
+                ApiRoute("GET", "/games/{id}", game, Access.LOOPBACK),
+            ]
+        )
 
     async def list_games(self) -> GamesView:
         """Return recent games from this node and some of its peers."""
         async with self._list_lock:  # Concurrent requests share one round of queries.
-            if self._clock.now() - self._listed_at >= LIST_TTL_S:
+            if self._node.clock.now() - self._listed_at >= LIST_TTL_S:
                 self._listing = await self._collect_summaries()
-                self._listed_at = self._clock.now()
+                self._listed_at = self._node.clock.now()
             return self._listing
 
     async def fetch_game(self, game_id: str) -> bytes:
@@ -146,11 +138,11 @@ class GameService:
         if not game_files.NAME_PATTERN.fullmatch(name):
             message = f"Invalid game ID {game_id[:100]!r}: expected an ID from GET /games"
             raise RequestError(400, message)
-        if node not in self._replica.state.members.rows:
+        if node not in self._node.state().members.rows:
             raise RequestError(404, f"Unknown node {node[:100]!r}; list games with GET /games")
-        content = await self._queries.request(node, GET_TOPIC, name.encode())
+        content = await self._node.queries.request(node, GET_TOPIC, name.encode())
         try:
-            game = await self._blocking(partial(game_files.decode_game, content))
+            game = await self._node.blocking(partial(game_files.decode_game, content))
             if game.summary.id != name:
                 raise GameFileError("it is not the requested game")
         except GameFileError as error:
@@ -163,17 +155,19 @@ class GameService:
 
     async def _collect_summaries(self) -> GamesView:
         status = self._views.status
-        peers = choose_peers(self._me, () if status is None else status.nodes, self._list_playing())
-        nodes = [self._me, *peers]
+        peers = choose_peers(
+            self._node.me, () if status is None else status.nodes, self._list_playing()
+        )
+        nodes = [self._node.me, *peers]
         found: dict[str, list[GameSummaryView]] = {}
 
         async def query(node: str) -> None:
             with suppress(RequestError):
-                response = await self._queries.request(node, LIST_TOPIC, b"")
-                summaries = await self._blocking(partial(parse_summary_lines, response))
+                response = await self._node.queries.request(node, LIST_TOPIC, b"")
+                summaries = await self._node.blocking(partial(parse_summary_lines, response))
                 found[node] = [self._complete(summary, node) for summary in summaries]
 
-        with self._clock.move_on_after(LIST_TIMEOUT_S):
+        with self._node.clock.move_on_after(LIST_TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 for node in nodes:
                     nursery.start_soon(query, node)
@@ -183,21 +177,21 @@ class GameService:
         )
 
     def _list_playing(self) -> set[tuple[str, str]]:
-        return {(config, node) for node, config in self._replica.state.work.selfplay_claims}
+        return {(config, node) for node, config in self._node.state().work.selfplay_claims}
 
     def _complete(self, summary: GameSummaryView, node: str) -> GameSummaryView:
         """Add the facts that a job does not know: its node and the model's generation."""
-        model = self._replica.state.models.rows.get(summary.model or "")
+        model = self._node.state().models.rows.get(summary.model or "")
         return replace(
             summary,
             id=f"{node}:{summary.id}",
             node=node,
-            at=min(summary.at, self._clock.wall_ms() / 1000),
+            at=min(summary.at, self._node.clock.wall_ms() / 1000),
             player=summary.player if model is None else f"generation {model.generation}",
         )
 
     async def _handle_list_query(self, body: bytes) -> bytes:
-        return await self._blocking(partial(read_summary_lines, self._directory))
+        return await self._node.blocking(partial(read_summary_lines, self._directory))
 
     async def _handle_get_query(self, body: bytes) -> bytes:
         name = body[:100].decode(errors="replace")
@@ -205,10 +199,10 @@ class GameService:
             raise RequestError(400, f"Invalid game name {name!r}")
         path = self._directory / name
         try:
-            return await self._blocking(partial(read_bounded, path, game_files.MAX_FILE_BYTES))
+            return await self._node.blocking(partial(read_bounded, path, game_files.MAX_FILE_BYTES))
         except FileNotFoundError:
-            message = f"Node {self._me} no longer has game {name}; list games with GET /games"
+            message = f"Node {self._node.me} no longer has game {name}; list games with GET /games"
             raise RequestError(404, message) from None
         except OSError as error:
-            message = f"Node {self._me} cannot read game {name}: {error.strerror}"
+            message = f"Node {self._node.me} cannot read game {name}: {error.strerror}"
             raise RequestError(500, message) from error

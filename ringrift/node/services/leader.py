@@ -1,22 +1,27 @@
-"""Run the controllers and the voter autopilot while this node is the leader."""
+"""Run the controllers while this node is the leader."""
 
+import random
 from collections import Counter
 from collections.abc import Callable, Sequence
-from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 
 import trio
 
-from ringrift.node.raft.autopilot import LeadershipTransfer, VoterChange, plan_voter_change
-from ringrift.node.raft.core import ChangeRefusedError
-from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
-from ringrift.node.raft.voter import Voter
+from ringrift.node.context import NodeContext
+from ringrift.node.controllers import ControlContext, Controller, build_controllers
+from ringrift.node.health.settings_check import build_settings_check_loop
+from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
+from ringrift.node.pipeline.shared import effective_settings
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import Body, LoopReporter, Wakeup
+from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
+from ringrift.node.service import Service
+from ringrift.node.services.backups import Backups
+from ringrift.node.services.views import ViewService
 from ringrift.node.state.commands import Command
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.worker import Propose
+from ringrift.wire.work_kinds import Kind
 
 MIN_INTERVAL_S = 0.1
 """Minimum time between runs, so that a busy log does not trigger one run per entry."""
@@ -89,46 +94,60 @@ class ControllerDriver:
             await self.wakeup.wait(self.interval_s)
 
     async def _submit(self, command: Command) -> bool:
-        result, name = (await self.propose(command)).result, type(command).__name__
+        result = (await self.propose(command)).result
+        name = type(command).__name__
         refused = isinstance(result, Refused)
         self._counts["refused" if refused else "commands"] += 1
         self._last = f"{name}: {result.reason}" if refused else name
         return not refused
 
 
-def build_autopilot_loop(
-    voter: Voter,
-    linked: Callable[[], AbstractSet[str]],
-    low_on_memory: Callable[[], AbstractSet[str]],
-    wakeup: Wakeup,
-    clock: Clock,
-    interval_s: float,
-) -> Body:
-    """Return the loop that applies the changes planned by `plan_voter_change`."""
+class ControllerService(Service):
+    """One background loop for each controller, and the check of the settings that they use."""
 
-    async def body(reporter: LoopReporter) -> None:
-        last = "nothing to change"
-        while True:
-            if voter.leader_id != voter.node_id:
-                reporter.report(reason="not the leader")
-            else:
-                me, term = voter.node_id, voter.term
-                change = plan_voter_change(voter.state, me, term, linked(), low_on_memory())
-                last = last if change is None else await _apply_change(voter, change)
-                reporter.report({"voters": len(voter.voters)}, last)
-            await clock.sleep(MIN_INTERVAL_S)
-            await wakeup.wait(interval_s)
+    def __init__(self, node: NodeContext, views: ViewService, backups: Backups) -> None:
+        self._node = node
+        self._views = views
+        self._backups = backups
+        controllers = build_controllers(node.settings, node.leases, random.SystemRandom())
+        check = build_settings_check_loop(
+            lambda: effective_settings(node.state(), node.settings), node.is_leader, node.clock
+        )
+        super().__init__([*map(self._build_loop, controllers), check])
 
-    return body
+    def _build_loop(self, controller: Controller) -> Loop:
+        node = self._node
+        driver = ControllerDriver(
+            name=controller.name,
+            decide=lambda: controller.decide(self._build_control_context()),
+            propose=node.propose,
+            is_leader=node.is_leader,
+            wakeup=node.watch_state(node.is_leader) if controller.reactive else Wakeup(),
+            clock=node.clock,
+            circuits=node.circuits,
+            interval_s=controller.interval_s,
+            turn=self._views.cache.turn,
+        )
+        return Loop(controller.name, controller.display_name, driver.run, controller.interval_s)
 
+    def _build_control_context(self) -> ControlContext:
+        node = self._node
+        return ControlContext(
+            state=node.state(),
+            profile=node.settings,
+            term=node.replica.term,
+            now=node.awake_clock.now(),
+            now_ms=node.clock.wall_ms(),
+            unreachable=node.dead_nodes,
+            blocked_nodes=self._find_blocked_nodes,
+            blocked_slots=lambda: count_blocked_slots(
+                node.state(), node.list_soft_states(), node.dead_nodes()
+            ),
+            shares=self._views.compute_shares,
+            models=self._views.cache.models,
+            is_recovering_files=self._backups.recovery_is_pending,
+        )
 
-async def _apply_change(voter: Voter, change: VoterChange | LeadershipTransfer) -> str:
-    """Apply a change and return a short description of the result."""
-    try:
-        if isinstance(change, LeadershipTransfer):
-            await voter.transfer_leadership(change.to)
-            return f"transferring leadership to {change.to}"
-        await voter.change_voters(change.voters)
-    except (ChangeRefusedError, NotLeaderError, OutcomeUnknownError) as error:
-        return str(error)
-    return f"the voters are {', '.join(change.voters)}"
+    def _find_blocked_nodes(self, kind: Kind) -> frozenset[str]:
+        soft_states = self._node.list_soft_states().items()
+        return frozenset(node for node, soft in soft_states if kind in dict(soft.hindered or ()))

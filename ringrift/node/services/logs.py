@@ -9,18 +9,22 @@ import msgspec
 import structlog
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
 from ringrift.node.api.references import resolve_member
-from ringrift.node.data.history import Recorder
-from ringrift.node.lifecycle.bootstrap import Bootstrap
-from ringrift.node.net.access import RequestError, decode_body, json_response, parse_int_parameter
+from ringrift.node.context import NodeContext
+from ringrift.node.net.access import (
+    Access,
+    ApiRoute,
+    RequestError,
+    decode_body,
+    json_response,
+    parse_int_parameter,
+)
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.log_reader import START, Position, format_cursor, parse_cursor, read_log
 from ringrift.node.runtime.log_records import MAX_SOURCE_CHARS, clip_line
 from ringrift.node.runtime.loops import Loop, LoopReporter
-from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.services.peers import ClusterServices, StandaloneServices
+from ringrift.node.service import Service
 from ringrift.node.worker.workspace import OFFLINE_ITEM, list_claim_directories
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.events import event_level
@@ -34,7 +38,6 @@ from ringrift.wire.logs import (
     LogsView,
 )
 from ringrift.wire.redaction import REDACTOR
-from ringrift.wire.views import EventView
 
 TOPIC: Final = "logs"
 
@@ -58,22 +61,17 @@ class LogReply(msgspec.Struct, frozen=True):
     is_complete: bool
 
 
-class LogService:
+class LogService(Service):
     """The `/logs` route, the query handler behind it, and the loop that logs events."""
 
-    def __init__(
-        self,
-        base: Bootstrap,
-        cluster: StandaloneServices | ClusterServices,
-        recorder: Recorder,
-        events: EventBus[EventView],
-    ) -> None:
-        self._base, self._queries = base, cluster.queries
-        self._recorder, self._events = recorder, events
-        self._me = base.identity.node_id
-        self._queries.register(TOPIC, self._handle_query)
-        self.routes = [Route("/logs", self.logs, methods=["GET"])]
-        self.loops = [Loop("event-log", self._log_events)]
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._me = node.me
+        node.queries.register(TOPIC, self._handle_query)
+        super().__init__(
+            [Loop("event-log", "event logging", self._log_events)],
+            [ApiRoute("GET", "/logs", self.logs, Access.OPERATOR)],
+        )
 
     async def logs(self, request: Request) -> Response:
         """Return lines of a node log or job log as a `LogsView`, oldest first.
@@ -85,11 +83,12 @@ class LogService:
         an unknown node or a job without a log, and with 501, 502 or 504 if the node is too old,
         unreachable or slow.
         """
-        query, positions = _parse_query(request), _parse_positions(request)
+        query = _parse_query(request)
+        positions = _parse_positions(request)
         # Check before reading, because a job's last lines are written before its item ends.
         has_ended = self._has_ended(query.job)
         if (given := request.query_params.get("node")) is not None:
-            node = given if given == self._me else resolve_member(self._base.replica.state, given)
+            node = given if given == self._me else resolve_member(self._node.state(), given)
         else:
             previous = next(reversed(positions), None)
             node = self._find_job_node(query.job) or previous or self._me
@@ -107,14 +106,14 @@ class LogService:
     def _has_ended(self, job: int | None) -> bool:
         if job is None or job == OFFLINE_ITEM:
             return False
-        state = self._base.replica.state
+        state = self._node.state()
         item = state.work.rows.get(job)
         # An ID is the log index that queued the item, which a starting node may not have applied.
         return job <= state.index if item is None else not item.live
 
     def _require_live_item(self, job: int, node: str) -> None:
         """Raise `RequestError` unless a work item that has no log on `node` may still get one."""
-        item = self._base.replica.state.work.rows.get(job)
+        item = self._node.state().work.rows.get(job)
         if item is None:
             raise RequestError(404, f"Unknown work item #{job}; see `ringrift work list`")
         if not item.live:
@@ -126,26 +125,26 @@ class LogService:
         """Return the node of a work item's latest attempt, or None if it is unknown."""
         if job is None or job == OFFLINE_ITEM:
             return None
-        item = self._base.replica.state.work.rows.get(job)
+        item = self._node.state().work.rows.get(job)
         if item is not None and item.claim is not None:
             return item.claim.node
         # The history of a node that joined later does not have the claim.
         last_failure = item.excluded[-1] if item is not None and item.excluded else None
-        return self._recorder.last_nodes.get(job, last_failure)
+        return self._node.recorder.last_nodes.get(job, last_failure)
 
     async def _query(self, node: str, query: LogQuery, after: Position | None) -> LogReply:
         query = msgspec.structs.replace(query, after=None if after is None else str(after))
         if node == self._me:
-            return await self._base.blocking(partial(self._read_files, query))
-        body = await self._queries.request(node, TOPIC, msgspec.json.encode(query))
-        return await self._base.blocking(partial(_decode_reply, node, body))
+            return await self._node.blocking(partial(self._read_files, query))
+        body = await self._node.queries.request(node, TOPIC, msgspec.json.encode(query))
+        return await self._node.blocking(partial(_decode_reply, node, body))
 
     async def _handle_query(self, body: bytes) -> bytes:
         query = decode_body(json_decoder(LogQuery), body, "log query")
-        return msgspec.json.encode(await self._base.blocking(partial(self._read_files, query)))
+        return msgspec.json.encode(await self._node.blocking(partial(self._read_files, query)))
 
     def _read_files(self, query: LogQuery) -> LogReply:
-        paths = self._base.paths
+        paths = self._node.paths
         path = paths.logs if query.job is None else JobLogFiles(paths.job_logs).path(query.job)
         try:
             after = None if query.after is None else Position.parse(query.after)
@@ -163,7 +162,7 @@ class LogService:
         return LogReply(tuple(page.lines), str(page.end), not is_running and not page.has_more)
 
     async def _log_events(self, reporter: LoopReporter) -> None:
-        with self._events.subscribe() as events:
+        with self._node.recorder.recorded.subscribe() as events:
             reporter.ready("waiting for events")
             async for event in events:
                 level = event_level(event.name, event.fields)

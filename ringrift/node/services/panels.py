@@ -4,8 +4,6 @@ Hashgraph requests travel as node queries, so relays carry them for members behi
 """
 
 from collections import Counter
-from collections.abc import Callable
-from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -13,24 +11,22 @@ from typing import Final
 import structlog
 import trio
 
+from ringrift.node.context import NodeContext
 from ringrift.node.hashgraph.driver import ConsensusSession
 from ringrift.node.hashgraph.participant import EMPTY_RESPONSE
 from ringrift.node.net.access import RequestError
-from ringrift.node.net.queries import NodeQueries
-from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import LoopReporter, Wakeup
+from ringrift.node.net.peers import Peers
+from ringrift.node.runtime.loops import Loop, LoopReporter
+from ringrift.node.service import Service
 from ringrift.node.state.commands import CastVote, Command, ConfirmStage, ReportFork
 from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.node.state.results import Refused
-from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Outcome
-from ringrift.node.worker.attempt import Propose
 from ringrift.train.stats.panel.promotion import vote_on_promotion
-from ringrift.wire.events import AnyEvent, GossipAncestryInvalid
+from ringrift.wire.events import GossipAncestryInvalid
 from ringrift.wire.hashgraph import GRAPH_ID_BYTES, InvalidEventError
 from ringrift.wire.panel_reports import decode_reports, encode_report
 from ringrift.wire.panels import TaskResult
-from ringrift.wire.signing import SigningKey
 
 TOPIC: Final = "hashgraph"
 POLL_INTERVAL_S: Final = 1.0
@@ -57,33 +53,21 @@ class _LocalStage:
     offenders: set[int] = field(default_factory=set[int])
 
 
-@dataclass(slots=True, kw_only=True)
-class PanelService:
+class PanelService(Service):
     """The background loop that acts for this node in every panel that includes it.
 
     Sessions belong to the service, not to the loop, so that restarting the loop cannot fork.
-
-    Attributes:
-        boot: This process's boot number.
-        unreachable: Returns the nodes that gossip considers dead.
     """
 
-    me: str
-    boot: int
-    key: SigningKey
-    state: Callable[[], ClusterState]
-    propose: Propose
-    queries: NodeQueries
-    unreachable: Callable[[], AbstractSet[str]]
-    publish: Callable[[AnyEvent], object]
-    wakeup: Wakeup
-    clock: Clock
-    _stages: dict[bytes, _LocalStage] = field(default_factory=dict[bytes, _LocalStage])
-    _newest_stage: int = 0
-    _counts: Counter[str] = field(default_factory=Counter[str])
-
-    def __post_init__(self) -> None:
-        self.queries.register(TOPIC, self._handle_request)
+    def __init__(self, node: NodeContext, peers: Peers) -> None:
+        self._node = node
+        self._key = peers.credentials.derive_signing_key()
+        self._wakeup = node.watch_state()
+        self._stages: dict[bytes, _LocalStage] = {}
+        self._newest_stage = 0
+        self._counts = Counter[str]()
+        node.queries.register(TOPIC, self._handle_request)
+        super().__init__([Loop("consensus", "panel voting", self.run)])
 
     def record_outcome(self, item: Item, outcome: Outcome) -> None:
         """Keep the result of a finished panel task until the stage's other tasks have ended."""
@@ -110,23 +94,23 @@ class PanelService:
                     len(it.session.participant.graph.vertices) for it in self._stages.values()
                 )
                 reporter.report({"stages": len(self._stages), "events": events, **self._counts})
-                await self.wakeup.wait(POLL_INTERVAL_S)
+                await self._wakeup.wait(POLL_INTERVAL_S)
 
     def _find_position(self, panel: Panel) -> int | None:
         """Return this node's position in a panel, or None if it has no say in it."""
-        member = panel.terms.find_position(self.me)
+        member = panel.terms.find_position(self._node.me)
         if member is None or member in panel.excluded:
             return None
-        return member if panel.terms.members[member].key == self.key.public_key else None
+        return member if panel.terms.members[member].key == self._key.public_key else None
 
     def _track_stages(self) -> None:
         """Join the stages that have started, and free the graphs of those that have ended."""
         current = {
             panel.compute_graph_id(panel.current): (panel, panel.current)
-            for panel in self.state().panels.iter_open()
+            for panel in self._node.state().panels.iter_open()
             if panel.current is not None
             and (member := self._find_position(panel)) is not None
-            and panel.current.boots[member] == self.boot
+            and panel.current.boots[member] == self._node.identity.boot
         }
         for graph_id in self._stages.keys() - current.keys():
             if (scope := self._stages.pop(graph_id).scope) is not None:
@@ -142,23 +126,24 @@ class PanelService:
 
         async def send(peer: int, request: bytes) -> bytes:
             try:
-                return await self.queries.request(members[peer].node, TOPIC, request)
+                return await self._node.queries.request(members[peer].node, TOPIC, request)
             except RequestError as error:
                 raise ConnectionError(str(error)) from error
 
         session = ConsensusSession(
             graph_id,
             [it.key if boot else None for it, boot in zip(members, stage.boots, strict=True)],
-            self.key,
+            self._key,
             send,
             unavailable=partial(self._find_unavailable, panel, stage),
             on_rejection=partial(self._record_rejection, graph_id),
-            clock=self.clock,
+            clock=self._node.awake_clock,
         )
         return _LocalStage(panel, stage, session)
 
     def _find_unavailable(self, panel: Panel, stage: OpenStage) -> set[int]:
-        rows, unreachable = self.state().members.rows, self.unreachable()
+        rows = self._node.state().members.rows
+        unreachable = self._node.dead_nodes()
         return {
             at
             for at, member in enumerate(panel.terms.members)
@@ -180,7 +165,7 @@ class PanelService:
             local.offenders.add(peer)
             terms = local.panel.terms
             node = terms.members[peer].node
-            self.publish(
+            self._node.events.publish(
                 GossipAncestryInvalid(
                     peer=node, model=terms.candidate, code=error.code, reason=str(error)
                 )
@@ -188,12 +173,14 @@ class PanelService:
 
     def _submit_report(self, local: _LocalStage) -> bool:
         """Submit this node's results once none of its tasks can still finish. Return if it has."""
-        state, terms, stage = self.state(), local.panel.terms, local.stage
+        state = self._node.state()
+        terms = local.panel.terms
+        stage = local.stage
         mine = [
             n for n, task in enumerate(stage.tasks) if task.member == local.session.participant.me
         ]
         items = state.work.find_panel_tasks(terms.config, stage.id)
-        can_claim = state.members.rows[self.me].is_schedulable
+        can_claim = state.members.rows[self._node.me].is_schedulable
         for number in set(mine) - local.results.keys():
             item_state = items[number].state if number in items else "pending"
             if item_state == "claimed" or (item_state == "pending" and can_claim):
@@ -202,7 +189,8 @@ class PanelService:
         return True
 
     async def _agree(self, local: _LocalStage, scope: trio.CancelScope) -> None:
-        terms, stage = local.panel.terms, local.stage
+        terms = local.panel.terms
+        stage = local.stage
         agreement = None
         with scope:
             agreement = await local.session.wait_for_consensus()
@@ -212,7 +200,9 @@ class PanelService:
         await self._report_forks(local)
         results = decode_reports(terms, stage.tasks, agreement.results)
         await self._submit(
-            ConfirmStage(candidate=terms.candidate, stage=stage.id, node=self.me, results=results)
+            ConfirmStage(
+                candidate=terms.candidate, stage=stage.id, node=self._node.me, results=results
+            )
         )
 
     async def _report_forks(self, local: _LocalStage) -> None:
@@ -224,16 +214,16 @@ class PanelService:
                 await self._submit(ReportFork(candidate=terms.candidate, node=node, proof=proof))
 
     async def _cast_votes(self) -> None:
-        for panel in self.state().panels.iter_open():
+        for panel in self._node.state().panels.iter_open():
             member = self._find_position(panel)
             has_voted = any(vote.member == member for vote in panel.votes)
             if panel.proposal is not None and member is not None and not has_voted:
-                vote = vote_on_promotion(panel.proposal, panel.stages, self.key)
+                vote = vote_on_promotion(panel.proposal, panel.stages, self._key)
                 self._counts["votes"] += 1
                 await self._submit(CastVote(candidate=panel.terms.candidate, vote=vote))
 
     async def _submit(self, command: Command) -> None:
-        result = (await self.propose(command)).result
+        result = (await self._node.propose(command)).result
         # A supermajority often completes a step before this node's command is committed.
         if isinstance(result, Refused) and result.code != "panel_outdated":
             log.warning(f"{type(command).__name__} was rejected", reason=result.reason)

@@ -1,19 +1,19 @@
 """Run the Raft replica, and wake the loops that wait for state changes."""
 
-from collections.abc import Callable
+import dataclasses
 from contextlib import suppress
 
 import structlog
 import trio
 
-from ringrift.node.lifecycle.exit_request import ExitRequest
+from ringrift.node.context import NodeContext
+from ringrift.node.health.observed import Observation
 from ringrift.node.lifecycle.restarts import EXIT_REFUSED
 from ringrift.node.raft.autopilot import find_surplus_session
-from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.replica import FeedBehindError, ReplicaError
 from ringrift.node.raft.voter import Voter
-from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
+from ringrift.node.runtime.loops import Loop, LoopReporter
+from ringrift.node.service import Service
 from ringrift.node.state.commands import ExpireSession
 from ringrift.node.state.formats import CHECKED_REPORTS, FormatError
 from ringrift.wire.events import StateRepaired
@@ -30,26 +30,27 @@ SNAPSHOT_ADVICE = Advice(
 log: structlog.stdlib.BoundLogger = structlog.get_logger("replica")
 
 
-class ReplicaRunner:
-    """Runs the Raft replica and notifies subscribers of state changes.
+class ReplicaRunner(Service):
+    """Runs the Raft replica, and sets the signals from `NodeContext.watch_state`."""
 
-    `applied_at` is the time of the last state change.
-    """
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._replica = node.replica
+        self._clock = node.clock
+        self._applied_at: float | None = None
+        super().__init__(
+            [
+                Loop(
+                    "replica", "Raft replica", self._run_replica, REPORT_INTERVAL_S, essential=True
+                ),
+                Loop("feed", "Raft log feed", self._follow_log),
+            ]
+        )
 
-    def __init__(self, replica: Voter | Observer, clock: Clock, exit_request: ExitRequest) -> None:
-        self._replica, self._clock, self._exit = replica, clock, exit_request
-        self._subscribers: list[tuple[Wakeup, Callable[[], bool]]] = []
-        self.applied_at: float | None = None
-        self.loops = [
-            Loop("replica", self._run_replica, REPORT_INTERVAL_S, essential=True),
-            Loop("feed", self._follow_log),
-        ]
-
-    def subscribe(self, only_if: Callable[[], bool] = lambda: True) -> Wakeup:
-        """Return a signal that is set after every state change, while `only_if()` holds."""
-        wakeup = Wakeup()
-        self._subscribers.append((wakeup, only_if))
-        return wakeup
+    def add_to_status(self, observed: Observation) -> Observation:
+        if self._applied_at is None:
+            return observed
+        return dataclasses.replace(observed, applied_age_s=self._clock.now() - self._applied_at)
 
     async def _run_replica(self, reporter: LoopReporter) -> None:
         try:
@@ -61,7 +62,7 @@ class ReplicaRunner:
                     self._report(reporter)
                     await self._clock.sleep(REPORT_INTERVAL_S)
         except* FormatError as errors:
-            self._exit.request(EXIT_REFUSED, str(errors.exceptions[0]))
+            self._node.exit.request(EXIT_REFUSED, str(errors.exceptions[0]))
 
     async def _close_surplus_sessions(self, voter: Voter) -> None:
         """Make room for the leader's session, without which no other loop can propose."""
@@ -105,8 +106,8 @@ class ReplicaRunner:
                     log.warning(event.summary())
 
     def _notify(self, reporter: LoopReporter, index: int) -> None:
-        self.applied_at = self._clock.now()
-        for wakeup, only_if in self._subscribers:
+        self._applied_at = self._clock.now()
+        for wakeup, only_if in self._node.state_watchers.items():
             if only_if():
                 wakeup.notify()
         reporter.report({"index": index})

@@ -29,7 +29,6 @@ from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.job_log_files import JobLogFiles
-from ringrift.node.runtime.loops import Loop
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
 from ringrift.node.state.formats import LEARNING_CONTROLS, SHARD_QUALITY, encode
@@ -38,7 +37,6 @@ from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Item
 from ringrift.node.worker.devices import GpuAllocator
-from ringrift.node.worker.inference_server import InferenceServerLauncher
 from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds import HANDLERS
 from ringrift.train.data.shards import RecordError, read_metrics, read_shard
@@ -191,17 +189,6 @@ class Workspace:
     on_job_exit: Callable[[], object] = lambda: None
     devices: GpuAllocator = field(default_factory=lambda: GpuAllocator(()))
     check_environment: Callable[[], Awaitable[str | None]] = _assume_healthy
-
-    def build_inference_loops(self) -> list[Loop]:
-        """Return one background loop per GPU to manage its inference server."""
-        # Name the loops by index, because some GPU UUIDs are too long for gossip.
-        return [
-            Loop(
-                f"evaluator-{number}",
-                InferenceServerLauncher(self.directory, gpu, devices=self.devices).run,
-            )
-            for number, gpu in enumerate(self.devices.names)
-        ]
 
     @property
     def cache_directory(self) -> Path:

@@ -11,13 +11,14 @@ import pytest
 import trio
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
-from ringrift.node.api.exposure import EXPOSED_PATHS, ReadOnlyApp, is_allowed_host
+from ringrift.node.api.exposure import ReadOnlyApp, is_allowed_host
 from ringrift.node.net import server
+from ringrift.node.net.access import Access, ApiRoute
 from ringrift.node.runtime.listen import list_listen_addresses
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import HttpSettings, SettingsError
+from tests.support.node.api.exposure import EXPOSED_PATHS
 from tests.support.node.process import NodeProcess
 from tools.docgen.http_api import read_routes
 
@@ -39,11 +40,14 @@ async def respond(request: Request) -> Response:
     return Response("ok")
 
 
-ROUTES = [Route("/status", respond), Route("/settings", respond)]
+ROUTES = [
+    ApiRoute("GET", "/status", respond, Access.EXPOSED),
+    ApiRoute("GET", "/settings", respond, Access.LOOPBACK),
+]
 
 
 @asynccontextmanager
-async def serve_both_addresses(routes: list[Route]) -> AsyncIterator[int]:
+async def serve_both_addresses(routes: list[ApiRoute]) -> AsyncIterator[int]:
     app = ReadOnlyApp(routes, HttpSettings(allowed_hosts=("GPU-1.example.com",)))
     with server.bind_loopback(0) as local, trio.fail_after(60):
         port = local.getsockname()[1]
@@ -97,7 +101,7 @@ async def test_exposed_connections_are_limited_separately(monkeypatch: pytest.Mo
         raise AssertionError
 
     async with (
-        serve_both_addresses([*ROUTES, Route("/metrics", stall)]) as port,
+        serve_both_addresses([*ROUTES, ApiRoute("GET", "/metrics", stall, Access.EXPOSED)]) as port,
         httpx.AsyncClient(trust_env=False) as client,
         AsyncExitStack() as stack,
     ):

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import httpx
 import pytest
 
-from ringrift.node.api.probes import build_probe_app
+from ringrift.node.api.probes import build_probe_app, build_probe_routes
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ async def test_probe_status_codes_reflect_liveness_and_readiness(
     views = SimpleNamespace(
         status=readiness and SimpleNamespace(readiness=readiness), is_stale=stale
     )
-    transport = httpx.ASGITransport(build_probe_app(views))
+    transport = httpx.ASGITransport(build_probe_app(build_probe_routes(views)))
     async with httpx.AsyncClient(transport=transport, base_url="http://pod.example") as client:
         assert (await client.get("/live")).status_code == live
         assert (await client.head("/ready")).status_code == ready

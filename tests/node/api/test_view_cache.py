@@ -9,10 +9,10 @@ import trio
 from trio.testing import MockClock
 
 from ringrift.node.api.cache import POLL_INTERVAL_S, ViewCache
+from ringrift.node.api.rating_tracker import MAX_REFRESH_INTERVAL_S, RatingTracker
 from ringrift.node.api.views import ProcessInfo
 from ringrift.node.health.observed import Observation
 from ringrift.node.raft.proposer import Proposer
-from ringrift.node.rating_tracker import MAX_REFRESH_INTERVAL_S, RatingTracker
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import SetConfigMode

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from ringrift.node.backups import Backups
 from ringrift.node.data.backup.fallback import LOOP_NAME
 from ringrift.node.data.backup.policy import select_expired_snapshots
 from ringrift.node.data.backup.receipt import RECEIPT_FILE, DestinationLostError
@@ -20,12 +19,14 @@ from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.data.placement import RetentionPolicy, select_for_deletion
 from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.runtime.settings import Settings
+from ringrift.node.services.backups import Backups
+from ringrift.node.services.transfers import Transfers
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker.workspace import BlobLostError
 from ringrift.wire.backup import BackupRequest
 from ringrift.wire.peer import SoftState
+from tests.support.node.context import fake_context
 from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, is_intact
 from tests.support.node.state.cluster import join_command
 
@@ -190,9 +191,8 @@ def test_node_recovers_a_file_that_another_node_lost(site: Site) -> None:
 
 def test_leader_without_backup_waits_for_peer_to_recover_file(site: Site) -> None:
     dead, gossip = set(), {"m": SimpleNamespace(state=SoftState(sick_loops=(LOOP_NAME,)))}
-    cluster = SimpleNamespace(fetch=None, dead_nodes=lambda: dead, soft_states=lambda: gossip)
-    node = SimpleNamespace(settings=Settings("test"), clock=site.clock)
-    leader = Backups(node, cluster, site.propose, set)
+    node = fake_context(dead_nodes=lambda: dead, gossip=SimpleNamespace(soft_states=lambda: gossip))
+    leader = Backups(node, Transfers())
     assert leader.recovery_is_pending()
     dead.add("m")
     assert not leader.recovery_is_pending()

@@ -14,6 +14,7 @@ from ringrift.node.data.push import rank_upload_targets
 from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.replication import Replication
 from ringrift.node.data.stranded import StrandedData, StrandedReporter
+from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
@@ -79,7 +80,7 @@ class Worker:
             blocking=run_inline,
         ).run(stop_jobs, GRACE_S)
 
-    async def replicate(self, seconds: float, unconfirmed=dict) -> Replication:
+    async def replicate(self, seconds: float, statuses=dict) -> Replication:
         replication = Replication(
             "w",
             self.state,
@@ -93,7 +94,7 @@ class Worker:
             run_inline,
             1e9,
             Wakeup(),
-            unconfirmed,
+            statuses,
         )
         with trio.move_on_after(seconds):
             await replication.run(LoopReporter(self.record, self.clock, lambda: None))
@@ -193,9 +194,11 @@ async def test_replica_on_a_node_without_contact_is_not_counted(
     worker: Worker, autojump_clock: MockClock
 ) -> None:
     await worker.propose(c.ReportFiles(node="n", has=(worker.shard,)))
-    await worker.replicate(1, lambda: {"n": 1.0})
+    await worker.replicate(1, lambda: {"n": MemberStatus("unknown", 1.0, boot=1)})
     assert "unknown" in worker.record.reason
-    assert (await worker.replicate(1, lambda: {"n": 60.0})).sole_copies == {"w": 1}
+    assert (
+        await worker.replicate(1, lambda: {"n": MemberStatus("unknown", 60.0, boot=1)})
+    ).sole_copies == {"w": 1}
 
 
 def test_departed_holders_do_not_hide_a_new_replica() -> None:

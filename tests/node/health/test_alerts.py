@@ -13,10 +13,10 @@ from trio.testing import MockClock
 from ringrift.node.health import alert_notifier
 from ringrift.node.health.alert_ledger import MAX_ALERTS
 from ringrift.node.health.alert_notifier import AlertNotifier, Candidacy
-from ringrift.node.monitoring import LEDGER_FILE, AlertDriver
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.net.webhook import WebhookError
+from ringrift.node.services.alerts import LEDGER_FILE, AlertDriver
 from ringrift.wire.views import Advice, FixStep, LoopView, ProblemView
 from tests.support.blocking import run_inline
 from tests.support.node.health.monitor import Monitor

@@ -13,19 +13,19 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.proposer import Proposer, SessionLostError
 from ringrift.node.raft.replica import CommitResult, FeedBehindError, ReplicaStoppedError
 from ringrift.node.raft.voter import Limits, Voter
 from ringrift.node.raft.voter_core import SnapshotPolicy
-from ringrift.node.replica_runner import ReplicaRunner
 from ringrift.node.runtime.disk import Disk
 from ringrift.node.runtime.loops import LoopReporter
+from ringrift.node.services.replica import ReplicaRunner
 from ringrift.node.sim.disk import DiskHandle, MemoryDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.charter import WINDOW
 from ringrift.node.state.results import Done, Queued, SessionOpened
+from tests.support.node.context import fake_context
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY, make_boot
 from tests.support.node.virtual_clock import VirtualClock
@@ -441,7 +441,7 @@ async def test_unreadable_snapshot_keeps_the_log_and_is_reported(
 ) -> None:
     disk = SnapshotCorruptingDisk()
     replica = await open_voter(disk, snapshot_every=20, kept=5, segment_bytes=1_500)
-    runner = ReplicaRunner(replica, VirtualClock(), ExitRequest())
+    runner = ReplicaRunner(fake_context(replica=replica))
     reporter = Mock(LoopReporter)
 
     def list_files(suffix: str) -> list[str]:

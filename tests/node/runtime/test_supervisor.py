@@ -31,13 +31,14 @@ async def idle(reporter: LoopReporter) -> None:
 
 def make_supervisor(*loops: Loop, failures: list[tuple[str, str]] | None = None) -> Supervisor:
     noted = failures if failures is not None else []
-    return Supervisor(
-        loops,
+    supervisor = Supervisor(
         clock=VirtualClock(),
         rng=random.Random(1),
         policy=POLICY,
         on_failure=lambda loop, reason: noted.append((loop, reason)),
     )
+    supervisor.add(loops)
+    return supervisor
 
 
 async def run_for(subject: Supervisor, seconds: float) -> LoopView:
@@ -52,7 +53,7 @@ async def run_for(subject: Supervisor, seconds: float) -> LoopView:
 
 def test_duplicate_loop_names_are_rejected() -> None:
     with pytest.raises(AssertionError, match="same name"):
-        make_supervisor(Loop("a", idle), Loop("a", idle))
+        make_supervisor(Loop("a", "a loop", idle), Loop("a", "a loop", idle))
 
 
 def test_backoff_grows_to_cap_with_jitter() -> None:
@@ -76,7 +77,9 @@ async def test_loop_starts_after_previous_loop_is_ready(autojump_clock: MockCloc
         await idle(reporter)
 
     async with trio.open_nursery() as nursery:
-        await nursery.start(make_supervisor(Loop("a", slow), Loop("b", second)).run)
+        await nursery.start(
+            make_supervisor(Loop("a", "a loop", slow), Loop("b", "a loop", second)).run
+        )
         nursery.cancel_scope.cancel()
     assert seen == ["slow is ready", "second starts"]
 
@@ -89,10 +92,10 @@ async def test_repeated_failures_become_crash_loop(
     async def broken(reporter: LoopReporter) -> None:
         raise RuntimeError("no such luck")
 
-    view = await run_for(make_supervisor(Loop("x", broken), failures=failures), 0.5)
+    view = await run_for(make_supervisor(Loop("x", "a loop", broken), failures=failures), 0.5)
     assert (view.state, view.healthy) == ("backing-off", False)
     assert "RuntimeError: no such luck; retrying in" in view.reason
-    view = await run_for(make_supervisor(Loop("x", broken), failures=failures), 20)
+    view = await run_for(make_supervisor(Loop("x", "a loop", broken), failures=failures), 20)
     assert (view.state, view.restarts) == ("crash-looping", view.failures - 1)
     assert set(failures) == {("x", "RuntimeError: no such luck")}
 
@@ -106,7 +109,7 @@ async def test_retry_skips_backoff(
         starts.append(trio.current_time())
         raise OSError("no route")
 
-    subject = make_supervisor(Loop("a", fails))
+    subject = make_supervisor(Loop("a", "a loop", fails))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(subject.run)
         await trio.sleep(60)
@@ -124,7 +127,7 @@ async def test_stable_uptime_resets_backoff(autojump_clock: MockClock) -> None:
         raise RuntimeError("intermittent")
 
     ten_cycles_s = 10 * (STABLE_AFTER_S + POLICY.first_s)
-    view = await run_for(make_supervisor(Loop("x", fail_occasionally)), ten_cycles_s + 1)
+    view = await run_for(make_supervisor(Loop("x", "a loop", fail_occasionally)), ten_cycles_s + 1)
     assert (view.state, view.restarts) == ("running", 10)
 
 
@@ -133,7 +136,7 @@ async def test_essential_loop_failure_stops_supervisor(autojump_clock: MockClock
         raise OSError("fsync failed")
 
     with pytest.raises(ExceptionGroup) as caught:
-        await make_supervisor(Loop("replica", broken, essential=True)).run()
+        await make_supervisor(Loop("replica", "a loop", broken, essential=True)).run()
     assert caught.group_contains(EssentialLoopError, match="replica: OSError: fsync failed")
 
 
@@ -144,7 +147,7 @@ def make_periodic_loop(action: Callable[[], Awaitable[None]]) -> Loop:
             reporter.report({"rounds": 1})
             await trio.sleep(2)
 
-    return Loop("x", body, interval_s=2.0)
+    return Loop("x", "a loop", body, interval_s=2.0)
 
 
 async def test_periodic_loop_counts_iterations(autojump_clock: MockClock) -> None:
@@ -175,7 +178,7 @@ async def test_running_loop_can_report_unhealthy(
         reporter.report(reason="every job failed", healthy=False)
         await trio.sleep_forever()
 
-    view = await run_for(make_supervisor(Loop("x", report_failure)), 1)
+    view = await run_for(make_supervisor(Loop("x", "a loop", report_failure)), 1)
     assert (view.state, view.healthy, view.reason) == ("running", False, "every job failed")
 
 
@@ -185,7 +188,7 @@ async def test_finished_loop_has_unknown_health(
     async def done(reporter: LoopReporter) -> None:
         reporter.report()
 
-    view = await run_for(make_supervisor(Loop("x", done)), 1)
+    view = await run_for(make_supervisor(Loop("x", "a loop", done)), 1)
     assert (view.state, view.healthy) == ("stopped", None)
 
 
@@ -205,6 +208,6 @@ def test_status_text_is_redacted() -> None:
     reporter = LoopReporter(record, VirtualClock(), lambda: None)
     record.metrics.update(target=url, files=3)
     reporter.ready(f"cannot reach {url}")
-    view = build_loop_view(Loop("backup", trio.sleep_forever), record, 0.0)
+    view = build_loop_view(Loop("backup", "a loop", trio.sleep_forever), record, 0.0)
     assert "hunter2" not in repr(view)
     assert "example.com" in view.reason and view.figures["files"] == 3

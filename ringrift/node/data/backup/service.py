@@ -8,7 +8,6 @@ import trio
 from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
 from ringrift.node.data.backup.location import normalize
 from ringrift.node.data.backup.policy import DAY_S
@@ -16,7 +15,7 @@ from ringrift.node.data.backup.receipt import DestinationLostError, Receipt, rea
 from ringrift.node.data.backup.store import BackupError
 from ringrift.node.data.backup.writer import BackupWriter, Progress
 from ringrift.node.health.codes import BACKUP_CIRCUIT
-from ringrift.node.net.access import RequestError, decode_body, json_response
+from ringrift.node.net.access import Access, ApiRoute, RequestError, decode_body, json_response
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.wire.backup import BackupRequest, BackupState, BackupView
@@ -223,17 +222,17 @@ class BackupService:
         self._figures |= {"sent": view.uploaded, "verified": view.verified, "damaged": damaged}
 
 
-def build_status_route(service: BackupService | None) -> Route:
+def build_status_route(service: BackupService | None) -> ApiRoute:
     """Return the route `GET /backup`."""
 
     async def status(request: Request) -> Response:
         return json_response(DISABLED if service is None else service.view())
 
-    return Route("/backup", status, methods=["GET"])
+    return ApiRoute("GET", "/backup", status, Access.LOOPBACK)
 
 
-def build_request_route(service: BackupService | None) -> Route:
-    """Return the route `POST /backup`, which must be served to operators only."""
+def build_request_route(service: BackupService | None) -> ApiRoute:
+    """Return the route `POST /backup`."""
 
     async def start(request: Request) -> Response:
         wanted = decode_body(json_decoder(BackupRequest), await request.body(), "backup request")
@@ -241,4 +240,4 @@ def build_request_route(service: BackupService | None) -> Route:
             raise RequestError(409, DISABLED.message)
         return json_response(service.request(wanted))
 
-    return Route("/backup", start, methods=["POST"])
+    return ApiRoute("POST", "/backup", start, Access.OPERATOR)

@@ -123,8 +123,9 @@ class PeerServer:
         self.peers.connect(voter, LeaderApi(voter, leases, clock))
         store = BlobStore(self.paths.blobs)
         uploads = UploadHandler(store, ThreadRunner(4), clock, 0)
-        routes = with_uploads(self._build_app(clock), uploads)
-        self.app = AccessControl(routes, lambda: voter.state, clock)
+        routes = self._build_routes(clock)
+        app = with_uploads(build_app(routes, MAX_BODY, local=False), uploads)
+        self.app = AccessControl(app, routes, lambda: voter.state, clock)
         await self.propose(
             replace(join_command(voter.node_id), key=self.credentials.subject.fingerprint)
         )
@@ -133,7 +134,7 @@ class PeerServer:
         while not self.port_reporter.metrics:
             await trio.sleep(0.01)
 
-    def _build_app(self, clock: SystemClock):  # type: ignore[no-untyped-def]
+    def _build_routes(self, clock: SystemClock):  # type: ignore[no-untyped-def]
         state, node = (lambda: self.voter.state), self.voter.node_id
         credentials = lambda: self.credentials  # noqa: E731
         now = lambda: self.now()  # noqa: E731
@@ -147,14 +148,13 @@ class PeerServer:
             lambda sha256: blocking(partial(blobs.size, sha256)),
         )  # fmt: skip
         monitoring = build_monitoring_routes(FakeViewCache(), self.events, self._recent)
-        routes = [
+        return [
             build_join_route(join_handler, clock.now),
             build_renew_route(signing, state),
             build_blob_route(blob_server),
             *monitoring,
             build_actions_route(actions.act),
         ]
-        return build_app(routes, MAX_BODY, local=False)
 
     async def _recent(
         self, limit: int, after: int | None, wanted: str, names: object

@@ -13,7 +13,9 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.node.api.routes import build_app
-from ringrift.node.game_service import (
+from ringrift.node.net.access import RequestError
+from ringrift.node.net.queries import MAX_BODY_BYTES
+from ringrift.node.services.games import (
     GET_TOPIC,
     LIST_TIMEOUT_S,
     LIST_TTL_S,
@@ -21,13 +23,12 @@ from ringrift.node.game_service import (
     GameService,
     choose_peers,
 )
-from ringrift.node.net.access import RequestError
-from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 from ringrift.wire import game_files
 from ringrift.wire.games import CellChange, GameStepView, GameSummaryView, GameView
 from tests.support import dashboard
 from tests.support.blocking import run_after_checkpoint
+from tests.support.node.context import fake_context
 from tests.support.node.virtual_clock import VirtualClock
 
 MODEL = "a" * 64
@@ -59,18 +60,19 @@ class Network:
         self.voter, _, _ = (self._create_service(name, state, status) for name in names)
 
     def _create_service(self, name: str, state: object, status: object) -> GameService:
-        base: Any = SimpleNamespace(
-            identity=SimpleNamespace(node_id=name),
-            replica=SimpleNamespace(state=state),
-            paths=SimpleNamespace(work=self._root / name),
-            clock=VirtualClock(),
-            blocking=run_after_checkpoint,
-        )
         queries = SimpleNamespace(
             register=lambda topic, handler: self.handlers.update({(name, topic): handler}),
             request=self.request,
         )
-        return GameService(base, SimpleNamespace(queries=queries), SimpleNamespace(status=status))
+        paths = SimpleNamespace(work=self._root / name)
+        node = fake_context(
+            me=name,
+            state=lambda: state,
+            paths=paths,
+            queries=queries,
+            blocking=run_after_checkpoint,
+        )
+        return GameService(node, SimpleNamespace(status=status))
 
     async def request(self, node: str, topic: str, body: bytes) -> bytes:
         self.requests[node] += 1

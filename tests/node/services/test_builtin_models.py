@@ -2,6 +2,7 @@
 
 import tempfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -9,21 +10,21 @@ from msgspec.structs import replace
 
 from ringrift import builtin
 from ringrift.node.api.references import read_builtin_model
-from ringrift.node.builtin_service import BuiltinImporter
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
 from ringrift.node.pipeline.models.parents import select_lineage
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
-from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.runtime.settings import PipelineSettings, Settings
+from ringrift.node.services.builtin_models import BuiltinImporter
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import FINE_TUNING
 from ringrift.wire.actions import AddEvaluation, SetChampion
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.api.operator_actions import perform
+from tests.support.node.context import fake_context
 from tests.support.node.process import PROFILE, NodeProcess
 from tests.support.node.state.cluster import CONFIG, Ledger, sha
 
@@ -103,13 +104,8 @@ def test_missing_file_is_reported_and_does_not_block_other_configurations(monkey
     async def import_builtin(config: str) -> None:
         imported.append(read_builtin_model(config).config)
 
-    importer = BuiltinImporter(
-        state=lambda: ledger.state,
-        is_leader=lambda: True,
-        profile=SETTINGS,
-        import_builtin=import_builtin,
-        clock=SystemClock(),
-    )
+    node = fake_context(state=lambda: ledger.state, settings=Settings("test", pipeline=SETTINGS))
+    importer = BuiltinImporter(node, SimpleNamespace(import_builtin=import_builtin))
     assert str(tmp_path / f"{CONFIG}.safetensors") in trio.run(importer.import_missing)
     assert imported == [OTHER]
 

@@ -2,17 +2,19 @@
 
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.lifecycle.duplicates import COPIED, DUPLICATE, DuplicateCheck
 from ringrift.node.runtime.directory import NodePaths, start_next_boot, write_identity
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
+from ringrift.node.services.duplicates import COPIED, DUPLICATE, DuplicateCheck
 from ringrift.wire.views import Advice
 from tests.support import dashboard
-from tests.support.blocking import run_inline
+from tests.support.node.context import fake_context
 from tests.support.node.health.monitor import Monitor
 from tests.support.node.state.cluster import Ledger
 from tests.support.node.virtual_clock import VirtualClock
@@ -26,15 +28,22 @@ async def diagnose(
     if superseded:
         boot = replace(boot, nonce="f" * 32)
 
-    async def find_witness(within_s: float) -> str | None:
+    async def find_witness(*_: object) -> str | None:
         return witness
 
     contacts = {"a": 0.0} if heard else {}
-    check = DuplicateCheck(
-        "n", boot, data, lambda: state, lambda: contacts, find_witness, clock, run_inline
+    node = fake_context(
+        boot=boot,
+        paths=NodePaths(data),
+        state=lambda: state,
+        peers=object(),
+        gossip=SimpleNamespace(last_contact_ages=lambda: contacts),
     )
-    with trio.move_on_after(3):
-        await check.run(LoopReporter(record, clock, lambda: None))
+    with (
+        patch("ringrift.node.services.duplicates.find_witness", find_witness),
+        trio.move_on_after(3),
+    ):
+        await DuplicateCheck(node).run(LoopReporter(record, clock, lambda: None))
     return record.advice
 
 

@@ -1,6 +1,7 @@
 """Listing shards, and obtaining a file for export from a node behind NAT."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -9,13 +10,13 @@ from msgspec.structs import replace
 
 from ringrift.node.api.shard_listing import list_shards
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.export_service import UPLOAD_TOPIC, ExportService
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import NodeQueries
+from ringrift.node.services.exports import UPLOAD_TOPIC, ExportService
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.wire.files import FILE_UNAVAILABLE, UNKNOWN_FILE, ShardQuery
-from tests.support.blocking import run_inline
+from tests.support.node.context import fake_context
 from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha, shard
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.replacing import ConstantPatcher
@@ -55,23 +56,23 @@ class Cluster:
         self.uploads, self.upload_s, self.uploaded = 0, 60.0, False
         self.full: set[str] = set()
         # Every query is delivered to the holder, with the real timeout.
-        queries = NodeQueries("n", VirtualClock())
-        self.server = self._build_service("me", directory, queries)
-        self.holder = self._build_service("n", directory, queries)
-        self.holder.blobs.path(FILE).parent.mkdir(parents=True)
-        self.holder.blobs.path(FILE).touch()
+        self.queries = NodeQueries("n", VirtualClock())
+        self.server = self._build_service("me", directory)
+        self.holder = self._build_service("n", directory)
+        self.holder_blobs = BlobStore(directory / "n")
+        self.holder_blobs.path(FILE).parent.mkdir(parents=True)
+        self.holder_blobs.path(FILE).touch()
 
-    def _build_service(self, node: str, directory: Path, queries: NodeQueries) -> ExportService:
-        return ExportService(
+    def _build_service(self, node: str, directory: Path) -> ExportService:
+        context = fake_context(
             me=node,
             state=lambda: self.ledger.state,
             blobs=BlobStore(directory / node),
-            obtain=self._obtain,
-            upload=self._upload,
-            full_disks=lambda: self.full,
-            queries=queries,
-            clock=VirtualClock(),
-            blocking=run_inline,
+            find_full_disks=lambda: self.full,
+            queries=self.queries,
+        )
+        return ExportService(
+            context, SimpleNamespace(upload=self._upload), SimpleNamespace(obtain_file=self._obtain)
         )
 
     async def _obtain(self, sha256: str) -> int | None:
@@ -117,7 +118,7 @@ async def test_stalled_upload_times_out(cluster: Cluster, autojump_clock: object
 
 
 async def test_deleted_file_is_unavailable(cluster: Cluster) -> None:
-    cluster.holder.blobs.remove([FILE])
+    cluster.holder_blobs.remove([FILE])
     assert await expect_error(cluster) == (503, FILE_UNAVAILABLE)
 
 
@@ -132,5 +133,5 @@ async def test_node_with_a_full_disk_does_not_fetch(cluster: Cluster) -> None:
 
 async def test_upload_query_rejects_invalid_hashes(cluster: Cluster) -> None:
     with pytest.raises(RequestError):
-        await cluster.holder.queries.request("n", UPLOAD_TOPIC, b"../identity.json\xff")
+        await cluster.queries.request("n", UPLOAD_TOPIC, b"../identity.json\xff")
     assert cluster.uploads == 0

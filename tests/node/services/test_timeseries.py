@@ -1,6 +1,7 @@
 """The 24-hour and one-hour series of game counts, load, work and health."""
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,7 +12,9 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.data.history import History, Recorder
-from ringrift.node.data.timeseries import (
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
+from ringrift.node.runtime.reporting import EventBus
+from ringrift.node.services.timeseries import (
     DAY,
     GPU_LOAD,
     HOUR,
@@ -20,11 +23,10 @@ from ringrift.node.data.timeseries import (
     TimeSeries,
     extract_readings,
 )
-from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.runtime.reporting import EventBus
 from ringrift.wire.views import EventView
 from tests.support import dashboard
 from tests.support.blocking import run_after_checkpoint
+from tests.support.node.context import fake_context
 from tests.support.node.data.history import CONFIG, ShardFeed
 from tests.support.node.virtual_clock import VirtualClock
 
@@ -70,7 +72,9 @@ async def test_view_covers_24_hours_and_older_data_expires(
     log: Any = ShardFeed(clock, start + 1, start + 2, start + 1.5 * step_s)
     history = History(tmp_path / "history.sqlite")
     recorder = Recorder(history, log, EventBus(1), EventBus(9), run_after_checkpoint, clock)
-    series = TimeSeries(lambda: dashboard.STATUS, recorder, clock)
+    series = TimeSeries(
+        fake_context(recorder=recorder, clock=clock), SimpleNamespace(status=dashboard.STATUS)
+    )
     async with trio.open_nursery() as nursery:
         for loop in (recorder.run_feed, series.run):
             nursery.start_soon(loop, LoopReporter(LoopRecord(), clock, lambda: None))
@@ -100,7 +104,9 @@ async def test_hour_fills_within_a_minute_and_rates_count_every_finished_item(
     # The state's counts of finished items never change, as when old items are pruned.
     counts = {"pending": 7, "claimed": 2, "completed": 500, "failed": 3}
     status = replace(dashboard.STATUS, work_counts=counts, games_per_s=0.0004)
-    series = TimeSeries(lambda: status, recorder, clock)
+    series = TimeSeries(
+        fake_context(recorder=recorder, clock=clock), SimpleNamespace(status=status)
+    )
 
     def publish(name: str, age_s: float = 0) -> None:
         at = clock.wall_ms() / 1000 - age_s

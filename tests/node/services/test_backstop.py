@@ -2,8 +2,8 @@
 
 import pytest
 
-from ringrift.node.lifecycle.backstop import SpendingBackstop, WorkerActivity
 from ringrift.node.runtime.settings import WorkerSettings
+from ringrift.node.services.backstop import SpendingBackstop, WorkerActivity
 
 SETTINGS = WorkerSettings(exit_when_idle_s=100, exit_without_leader_s=300)
 IDLE = {"is_ephemeral": True, "has_leader": True, "has_jobs": False, "has_sole_replicas": False}

@@ -15,15 +15,13 @@ from ringrift.node.api.model_listing import select_models
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.placement import ReplicaPlacement
 from ringrift.node.data.transfer import locate_blob
-from ringrift.node.evidence_service import Endorser, EvidenceWriter
 from ringrift.node.net import certificates, credentials
 from ringrift.node.net.access import RequestError, authorize_proposal
-from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.pipeline.evaluation import evidence
 from ringrift.node.pipeline.evaluation.matches import build_champion_test
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.pipeline.training.retirement import compact_models
-from ringrift.node.runtime.loops import Wakeup
+from ringrift.node.services.evidence import Endorser, EvidenceWriter
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.snapshot import Loader
@@ -34,7 +32,7 @@ from ringrift.registry.evidence import load_archived_details, obtain_certificate
 from ringrift.registry.lineage import build_export_metadata
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelQuery
-from tests.support.blocking import run_inline
+from tests.support.node.context import fake_context
 from tests.support.node.pipeline.panels import PanelCluster
 from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, sha
 
@@ -71,30 +69,28 @@ class Cluster(PanelCluster):
         own = credentials.create_voter_credentials(root, node, NOW)
         own = own if has_signer else credentials.Credentials(own.root, own.key, own.chain)
         clocks = SimpleNamespace(may_sign=lambda: True)
-        endorser = Endorser(
-            issuer=CertificateIssuer(node, lambda: own, lambda: now, clocks),
+        context = fake_context(
+            me=node,
             state=lambda: self.state,
             propose=self.propose,
-            wakeup=Wakeup(),
+            utc_now=lambda: now,
             clock=SimpleNamespace(sleep=skip_sleep),
         )
+        endorser = Endorser(context, SimpleNamespace(credentials=own, clocks=clocks))
         count = 0
         while trio.run(endorser.endorse_next):
             count += 1
         return count
 
     def write_file(self, node: str = "n") -> str | None:
-        writer = EvidenceWriter(
+        context = fake_context(
             me=node,
             state=lambda: self.state,
-            is_leader=lambda: True,
-            unreachable=lambda: self.unreachable,
+            dead_nodes=lambda: self.unreachable,
             propose=self.propose,
             blobs=self.blobs,
-            clock=None,
-            blocking=run_inline,
         )
-        trio.run(writer.write_next)
+        trio.run(EvidenceWriter(context).write_next)
         pending = self.state.models.find_pending_evidence_file()
         return None if pending is None else pending.sha256
 

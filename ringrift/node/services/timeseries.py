@@ -7,7 +7,7 @@ samples, which rely on gossip for other nodes.
 
 import sys
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from statistics import fmean
@@ -15,12 +15,12 @@ from statistics import fmean
 import trio
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
-from ringrift.node.data.history import Recorder
-from ringrift.node.net.access import json_response
-from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import LoopReporter
+from ringrift.node.api.cache import ViewCache
+from ringrift.node.context import NodeContext
+from ringrift.node.net.access import Access, ApiRoute, json_response
+from ringrift.node.runtime.loops import Loop, LoopReporter
+from ringrift.node.service import Service
 from ringrift.wire.events import WorkCompleted, WorkFailed
 from ringrift.wire.views import DayView, StatusView
 
@@ -33,14 +33,19 @@ class Period:
     steps: int
 
 
-DAY, HOUR = Period(300_000, 288), Period(10_000, 360)
+DAY = Period(300_000, 288)
+HOUR = Period(10_000, 360)
 SAMPLE_INTERVAL_S = HOUR.step_ms / 1000
 MAX_EVENT_AGE_S = 300.0
 """Older events are being replayed after a disconnection, and do not count towards current rates."""
 
 # The history stores these series names. Those that end in a space are prefixes.
-HEALTH, RESILIENCE, GAMES_PER_S = "health", "resilience", "games_per_s"
-LOAD, GPU_LOAD, WORK = "load ", "gpu ", "work "
+HEALTH = "health"
+RESILIENCE = "resilience"
+GAMES_PER_S = "games_per_s"
+LOAD = "load "
+GPU_LOAD = "gpu "
+WORK = "work "
 _OUTCOME_BY_EVENT = {
     str(WorkCompleted.__struct_config__.tag): "completed",
     str(WorkFailed.__struct_config__.tag): "failed",
@@ -67,7 +72,8 @@ class StepAverager:
                 self._current_step,
                 {name: fmean(values) for name, values in self._readings.items()},
             )
-            self._current_step, self._readings = step, {}
+            self._current_step = step
+            self._readings = {}
         for name, value in readings.items():
             self._readings.setdefault(name, []).append(value)
         return completed
@@ -136,21 +142,17 @@ def build_view(
     )
 
 
-class TimeSeries:
+class TimeSeries(Service):
     """The background loop that samples the cluster status, and the routes that serve the series.
 
     Views are built in the database thread, because one takes 0.1 s for 200 nodes.
     """
 
-    def __init__(
-        self, status: Callable[[], StatusView | None], recorder: Recorder, clock: Clock
-    ) -> None:
-        self._status, self._recorder, self._clock = status, recorder, clock
+    def __init__(self, node: NodeContext, views: ViewCache) -> None:
+        self._views = views
+        self._recorder = node.recorder
+        self._clock = node.clock
         self._samples: deque[tuple[int, dict[str, float]]] = deque(maxlen=HOUR.steps)
-
-    @property
-    def routes(self) -> list[Route]:
-        """The HTTP routes that serve the series."""
 
         async def day(request: Request) -> Response:
             """Return games, load, work and health for the last 24 hours as a `DayView`."""
@@ -160,18 +162,26 @@ class TimeSeries:
             """Return the last hour in ten-second steps as a `DayView`."""
             return json_response(await self.read_hour())
 
-        return [Route("/day", day, methods=["GET"]), Route("/hour", hour, methods=["GET"])]
+        super().__init__(
+            [Loop("day", "metric history", self.run, SAMPLE_INTERVAL_S)],
+            [
+                ApiRoute("GET", "/day", day, Access.LOOPBACK),
+                ApiRoute("GET", "/hour", hour, Access.LOOPBACK),
+            ],
+        )
 
     async def read_day(self) -> DayView:
         """Return the last 24 hours, excluding the current, incomplete step."""
-        end, history = self._current_step(DAY), self._recorder.history
+        end = self._current_step(DAY)
+        history = self._recorder.history
         return await self._recorder.execute(
             lambda: build_view(DAY, end, *history.read_series(end - DAY.steps, end, DAY.step_ms))
         )
 
     async def read_hour(self) -> DayView:
         """Return the last hour. Only game counts are available from before this node started."""
-        end, samples = self._current_step(HOUR), list(self._samples)
+        end = self._current_step(HOUR)
+        samples = list(self._samples)
         if samples and samples[-1][0] == end - 2:
             end -= 1  # The step that just ended is about to be sampled.
 
@@ -187,7 +197,8 @@ class TimeSeries:
 
     async def run(self, reporter: LoopReporter) -> None:
         """Take a sample at the end of each ten-second step, until cancelled."""
-        outcomes, means = Counter[str](), StepAverager()
+        outcomes = Counter[str]()
+        means = StepAverager()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._count_outcomes, outcomes)
             while True:
@@ -198,7 +209,7 @@ class TimeSeries:
                 hours = max(step - previous, 1) * SAMPLE_INTERVAL_S / 3600
                 rates = {WORK + name: outcomes[name] / hours for name in _OUTCOME_BY_EVENT.values()}
                 outcomes.clear()
-                if (status := self._status()) is not None:
+                if (status := self._views.status) is not None:
                     readings = extract_readings(status) | rates
                     self._samples.append((step - 1, readings))
                     await self._store_means(means, readings)

@@ -9,13 +9,12 @@ import httpx
 import pytest
 
 from ringrift.node.api.routes import build_app
-from ringrift.node.log_service import LogService
 from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.log_records import encode_record
-from ringrift.node.runtime.reporting import EventBus
-from tests.support.blocking import run_inline
+from ringrift.node.services.logs import LogService
+from tests.support.node.context import fake_context
 
 ITEM = 9
 
@@ -39,18 +38,18 @@ class FakeCluster:
 
     def _build_service(self, node: str) -> LogService:
         (self.directory / node).mkdir()
-        base = SimpleNamespace(
-            identity=SimpleNamespace(node_id=node),
-            paths=NodePaths(self.directory / node),
-            replica=self,
-            blocking=run_inline,
-        )
         queries = SimpleNamespace(
             register=lambda _topic, handler: self.handlers.update({node: handler}),
             request=self._request,
         )
-        recorder = SimpleNamespace(last_nodes={})
-        return LogService(base, SimpleNamespace(queries=queries), recorder, EventBus(1))  # type: ignore[arg-type]
+        context = fake_context(
+            me=node,
+            paths=NodePaths(self.directory / node),
+            state=lambda: self.state,
+            queries=queries,
+            recorder=SimpleNamespace(last_nodes={}),
+        )
+        return LogService(context)
 
     async def _request(self, node: str, _topic: str, body: bytes) -> bytes:
         if node not in self.handlers:

@@ -1,0 +1,86 @@
+"""Keep the replicas that this node should store, and delete the files that it should not."""
+
+import dataclasses
+import sys
+from functools import partial
+
+from ringrift.node.context import NodeContext
+from ringrift.node.data.blobs import BlobError
+from ringrift.node.data.placement import RetentionPolicy
+from ringrift.node.data.replication import MAX_SCAN_INTERVAL_S, Replication, Retention
+from ringrift.node.health.observed import Observation
+from ringrift.node.runtime.loops import Loop
+from ringrift.node.service import Service
+from ringrift.node.services.backups import Backups
+from ringrift.node.services.transfers import Transfers
+from ringrift.node.state.formats import REPLICA_TRACKING
+from ringrift.node.worker.kinds import list_input_files
+
+
+class ReplicationService(Service):
+    """The replication and retention loops. `scanner` has the results of the latest scan."""
+
+    def __init__(self, node: NodeContext, transfers: Transfers, backups: Backups) -> None:
+        self._node = node
+        self._fetch = backups.fetch
+        self.scanner = Replication(
+            me=node.me,
+            state=node.state,
+            store=node.blobs,
+            unreachable=node.dead_nodes,
+            full=node.find_full_disks,
+            fetch=backups.fetch,
+            publish=transfers.upload,
+            propose=node.propose,
+            clock=node.clock,
+            blocking=node.bulk,
+            bytes_per_s=node.settings.peers.copy_bytes_per_s,
+            wakeup=node.watch_state(),
+            statuses=lambda: node.gossip.member_statuses(),
+        )
+        interval_s = node.settings.node.eviction_interval_s
+        retention = Retention(
+            store=node.blobs,
+            policy=self._select_retained_files,
+            interval_s=interval_s,
+            clock=node.clock,
+            blocking=node.bulk,
+        )
+        super().__init__(
+            [
+                Loop("copies", "file replication", self.scanner.run, MAX_SCAN_INTERVAL_S),
+                Loop("retention", "file cleanup", retention.run, interval_s),
+            ]
+        )
+
+    def add_to_status(self, observed: Observation) -> Observation:
+        return dataclasses.replace(
+            observed,
+            sole_replicas=self.scanner.sole_copies,
+            drained=self.scanner.drained,
+            replicas=self.scanner.replicas,
+        )
+
+    async def obtain_file(self, sha256: str) -> int | None:
+        """Verify or fetch a file. Return its size, or None if no intact copy is available."""
+        node = self._node
+        try:
+            if await node.bulk(partial(node.blobs.scrub, [sha256])):
+                await self._fetch(sha256)
+        except BlobError:
+            return None
+        return await node.blocking(partial(node.blobs.size, sha256))
+
+    def _select_retained_files(self) -> RetentionPolicy | None:
+        """Return the files to keep, or None while the state is incomplete or has diverged."""
+        node = self._node
+        state = node.state()
+        if node.me not in state.members.rows or node.divergence.reason or not self.scanner.needed:
+            return None
+        # Running jobs may read files that have since been retired.
+        claimed = state.work.claimed_by(node.me)
+        in_use = [file for item in claimed for file in list_input_files(item)]
+        spare = 0 if node.me in node.find_full_disks() else node.settings.node.spare_file_bytes
+        if state.charter.current.format < REPLICA_TRACKING:
+            spare = sys.maxsize  # In these formats any model can be selected again.
+        return self.scanner.retention_policy(in_use, spare)
