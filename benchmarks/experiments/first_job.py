@@ -26,6 +26,7 @@ from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_mode
 from ringrift.node.pipeline.training.training_jobs import count_selfplay_samples, schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
+from ringrift.node.state.features import Features
 from ringrift.node.state.formats import NEWEST, encode
 from ringrift.node.state.members import Abilities, Boot, Reach
 from ringrift.node.state.results import Claimed, Refused, Result
@@ -115,7 +116,7 @@ class Cluster:
             out_dir=self._directory / "out",
             cache_root=self._directory / "cache",
             threads=1,
-            state_format=NEWEST,
+            features=Features(NEWEST),
         )
         context.out_dir.mkdir(parents=True, exist_ok=True)
         context.cache_dir.mkdir(parents=True, exist_ok=True)
@@ -124,7 +125,9 @@ class Cluster:
         result = run_job(job, JobContext(time.monotonic, lines.append, lambda: False)).result
         written = [line for line in lines if isinstance(line, ShardWritten)]
         games = sum(line.games for line in written)
-        checks = ResultContext(out_dir=context.out_dir, state_format=NEWEST, registered_games=games)
+        checks = ResultContext(
+            out_dir=context.out_dir, features=Features(NEWEST), registered_games=games
+        )
         outcome = handler.build_outcome(job, result, checks)
         for file in (*written, *handler.list_outputs(result)):
             self.blobs.add(Path(file.path), file.sha256, file.bytes)

@@ -25,13 +25,13 @@ from ringrift.node.api.references import (
 )
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
-from ringrift.node.pipeline.cluster.devices import find_lookahead_format
+from ringrift.node.pipeline.cluster.devices import get_lookahead_feature
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.raft.proposer import SessionLostError
 from ringrift.node.raft.replica import CommitResult, ReplicaError
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import Settings
-from ringrift.node.state import commands, formats
+from ringrift.node.state import commands
 from ringrift.node.state.commands import AddWork, Command, CommandError
 from ringrift.node.state.results import Done, Queued, Refused, format_result_message
 from ringrift.node.state.shards import ShardFacts
@@ -178,9 +178,9 @@ class ActionHandler:
         """Wait briefly while a new or fully upgraded cluster raises its state format."""
         with self.clock.move_on_after(FORMAT_TIMEOUT_S):
             while (
-                (state := self.state()).charter.current.format < formats.NEWEST
+                not (state := self.state()).features.is_newest
                 and self.leadership()[1] is not None
-                and not state.members.find_outdated_nodes(formats.NEWEST, state.voters)
+                and state.expected_features.is_newest
             ):
                 await self.clock.sleep(POLL_INTERVAL_S)
 
@@ -224,7 +224,7 @@ class ActionHandler:
             await self.import_builtin(resolve_config(self.state(), request.config).name, by)
         state, config, reason = self.state(), request.config, request.reason
         row = resolve_config(state, config)
-        supported = state.charter.current.format >= formats.SAFE_OPERATIONS
+        supported = state.features.rollback
         if request.model is not None:
             model = resolve_model(state, config, request.model)
         else:
@@ -317,7 +317,7 @@ class ActionHandler:
         proposed = None
         try:
             # Check locally, because an older leader may be unable to decode the command.
-            formats.require(command, self.state().charter.current.format)
+            self.state().features.require(command)
             with self.clock.move_on_after(ACTION_TIMEOUT_S):
                 proposed = await self.propose(command)
         except CommandError as error:
@@ -346,20 +346,18 @@ class ActionHandler:
                 return {"bytes": size, "architecture": await self._find_architecture(model)}
 
     async def _find_architecture(self, model: str) -> str | msgspec.UnsetType:
-        is_recorded = self.state().charter.current.format >= formats.FINE_TUNING
+        is_recorded = self.state().features.fine_tuning
         if not is_recorded or self.read_architecture is None:
             return msgspec.UNSET
         return await self.read_architecture(model) or msgspec.UNSET
 
     def _check_lookahead_support(self, request: ImportNetwork) -> None:
         # The state format check covers only the small boards, which gained lookahead earlier.
-        needed, active = find_lookahead_format(request.config), self.state().charter.current.format
-        if request.outlook and formats.LOOKAHEAD_MODELS <= active < needed:
-            raise RequestError(
-                403,
-                f"Lookahead models for {request.config} need format {needed}, but the cluster uses "
-                f"state format {active}. Upgrade every node first",
-            )
+        needed = get_lookahead_feature(request.config)
+        features = self.state().features
+        if request.outlook and features.small_board_lookahead and not features.has(needed):
+            missing = features.describe_missing(needed)
+            raise RequestError(403, f"Lookahead models for {request.config} need {missing}")
 
     async def _require_size(self, sha256: str) -> int:
         size = await self.fetch_size(sha256)

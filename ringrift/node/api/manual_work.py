@@ -21,7 +21,7 @@ from ringrift.node.pipeline.training.training_jobs import (
 )
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork
-from ringrift.node.state.formats import LEARNING_CONTROLS, RATING_ANCHORS
+from ringrift.node.state.features import Features
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Needs, payload_kind
 from ringrift.wire.actions import (
@@ -87,18 +87,15 @@ def _build_evaluation(
     # Only job processes know which baselines exist.
     is_baseline = "-" in request.opponent
     opponent = request.opponent if is_baseline else resolve_model(state, config, request.opponent)
-    if opponent in ANCHOR_SIMULATIONS and state.charter.current.format < RATING_ANCHORS:
-        raise RequestError(
-            403,
-            f"{opponent} needs format {RATING_ANCHORS}, but the cluster uses state format "
-            f"{state.charter.current.format}. Upgrade every node first",
-        )
+    if opponent in ANCHOR_SIMULATIONS and not state.features.rating_anchors:
+        missing = state.features.describe_missing(Features.rating_anchors)
+        raise RequestError(403, f"{opponent} needs {missing}")
     if candidate == opponent:
         raise RequestError(409, "A model cannot be evaluated against itself")
     row, openings = state.models.rows[candidate], request.openings or settings.evaluation_openings
     if row.verdict is None:
         raise RequestError(409, f"{candidate[:12]} is being evaluated; retry once it has a verdict")
-    if state.charter.current.format >= LEARNING_CONTROLS:
+    if state.features.rating_matches:
         return build_rating_match(state, row, opponent, openings, settings, "manual")
     work = EvaluationWork(
         candidate=candidate,

@@ -11,25 +11,27 @@ from ringrift.node.pipeline.shared import (
 )
 from ringrift.node.runtime.conflicts import find_conflicts
 from ringrift.node.runtime.settings import Settings, SettingsError, validate_settings
-from ringrift.node.state import commands, formats
+from ringrift.node.state import commands
+from ringrift.node.state.features import Features
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.presets import LOOKAHEAD_PRESETS
 from ringrift.wire.setting_names import DuplicateSettingError, display_name, with_stored_names
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
 
-_GPU_MODEL_SETTINGS = (
-    "pipeline.gpu_network",
-    "pipeline.extra_networks",
-    "pipeline.scale_with_throughput",
-    "pipeline.deep_search_samples",
-)
-_LEARNING_CONTROL_SETTINGS = (
-    "pipeline.temperature",
-    "pipeline.opponent",
-    "pipeline.opponent_share",
-    "pipeline.weighting",
-    "pipeline.feedback_exploration",
-)
+_REQUIRED_FEATURES = {
+    "pipeline.undo_grace_s": Features.delayed_retirement,
+    "pipeline.ephemeral_timeout_s": Features.departures,
+    "pipeline.temperature": Features.job_options,
+    "pipeline.opponent": Features.job_options,
+    "pipeline.opponent_share": Features.job_options,
+    "pipeline.weighting": Features.job_options,
+    "pipeline.feedback_exploration": Features.job_options,
+    "pipeline.gpu_network": Features.training_tracks,
+    "pipeline.extra_networks": Features.training_tracks,
+    "pipeline.scale_with_throughput": Features.measured_speeds,
+    "pipeline.deep_search_samples": Features.measured_speeds,
+}
+"""The settings that an older leader would silently ignore, whatever their value."""
 
 
 def build_setting_commands(
@@ -85,24 +87,17 @@ def _validate(state: ClusterState, current: Settings, values: dict[str, str]) ->
         if conflict.setting not in existing or conflict.setting in values:
             advice = "Nothing was changed; related settings can be set in one command"
             raise RequestError(400, f"{conflict.message}. {advice}")
-    # An older leader would silently ignore these values.
-    required_format = {
-        "pipeline.network": formats.LOOKAHEAD_MODELS
-        if wanted.pipeline.network in LOOKAHEAD_PRESETS
-        else 1,
-        "pipeline.searches": formats.LOOKAHEAD_MODELS if wanted.pipeline.searches else 1,
-        "pipeline.feedback_growth": formats.LOOKAHEAD_MODELS
-        if wanted.pipeline.feedback_growth
-        else 1,
-        **dict.fromkeys(_LEARNING_CONTROL_SETTINGS, formats.LEARNING_CONTROLS),
-        **dict.fromkeys(_GPU_MODEL_SETTINGS, formats.GPU_MODELS),
-        "pipeline.undo_grace_s": formats.SAFE_OPERATIONS,
-        "pipeline.ephemeral_timeout_s": formats.SAFE_OPERATIONS,
-    }
+    required = dict(_REQUIRED_FEATURES)
     if wanted.pipeline.network == "v5-heavy":
-        required_format["pipeline.network"] = formats.GPU_MODELS
+        required["pipeline.network"] = Features.training_tracks
+    elif wanted.pipeline.network in LOOKAHEAD_PRESETS:
+        required["pipeline.network"] = Features.small_board_lookahead
+    if wanted.pipeline.searches:
+        required["pipeline.searches"] = Features.search_tuning
+    if wanted.pipeline.feedback_growth:
+        required["pipeline.feedback_growth"] = Features.small_board_lookahead
     for name in values:
-        if state.charter.current.format < required_format.get(name, 1):
+        if name in required and not state.features.has(required[name]):
             raise RequestError(
                 409, f"{display_name(name)}: some nodes do not support this; upgrade them first"
             )

@@ -17,7 +17,6 @@ from ringrift.node.raft.replica import ReplicaError
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.files import NeededFile
-from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 
 MAX_CONCURRENT_UPLOADS = 3
@@ -175,9 +174,7 @@ class Evacuation:
         )
 
     async def _wait_until_recorded(self) -> None:
-        if not self._list_unrecorded_uploads() or not self.state().all_nodes_support(
-            REPLICA_TRACKING
-        ):
+        if not self._list_unrecorded_uploads() or not self.state().shared_features.replica_tracking:
             return
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._wake_receivers)

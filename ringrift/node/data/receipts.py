@@ -7,7 +7,6 @@ from ringrift.node.data.transfer import locate_blob
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.commands import Command, ReportFiles
-from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 
 POLL_INTERVAL_S = 0.25
@@ -51,6 +50,6 @@ class UploadReceipts:
                 for sha256, deadline in self._deadlines.items()
                 if deadline > now and sha256 not in registered
             }
-            if registered and state.all_nodes_support(REPLICA_TRACKING):
+            if registered and state.shared_features.replica_tracking:
                 await self.propose(ReportFiles(node=self.me, has=tuple(sorted(registered))))
                 recorded += len(registered)

@@ -28,7 +28,6 @@ from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.commands import Command, ReportFiles
-from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import Advice, FixStep, MetricValue, ReplicasView
 
@@ -105,7 +104,7 @@ class Replication:
         while True:
             scan = await self._scan()
             unconfirmed = self._list_unconfirmed_nodes(scan)
-            if self.state().charter.current.format < REPLICA_TRACKING:
+            if not self.state().features.replica_tracking:
                 reporter.report(reason="replication starts once all nodes are upgraded")
             else:
                 self.replicas = None if unconfirmed else _summarize_replicas(scan)
@@ -154,7 +153,7 @@ class Replication:
         self.obsolete = frozenset(
             sha256 for sha256 in optimizer_states if sha256 and sha256 not in needed
         )
-        if state.charter.current.format >= REPLICA_TRACKING:
+        if state.features.replica_tracking:
             self.sole_copies = dict(scan.sole_copies)
             self.drained = frozenset(
                 node

@@ -26,13 +26,6 @@ from ringrift.node.runtime.speed import measure_core_gflops
 from ringrift.node.state import formats
 from ringrift.node.state.charter import Timing
 from ringrift.node.state.commands import Command, CommandError, JoinMember, LeaveCluster, SetTiming
-from ringrift.node.state.formats import (
-    EXIT_REASONS,
-    GPU_MODELS,
-    PANELS,
-    REPLICA_TRACKING,
-    SAFE_OPERATIONS,
-)
 from ringrift.node.state.members import Abilities, Boot, Reach
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots, plan_slots
@@ -206,7 +199,7 @@ class Membership:
         """
         state, node = self.replica.state, self.join.node
         row = state.members.rows.get(node)
-        if row is None or not row.expires or state.charter.current.format < SAFE_OPERATIONS:
+        if row is None or not row.expires or not state.features.departures:
             return
         self._leaving = True
         with self.clock.move_on_after(LEAVE_TIMEOUT_S), suppress(ReplicaError, CommandError):
@@ -214,25 +207,26 @@ class Membership:
 
     def _build_boot_record(self) -> Boot:
         """Return the current boot record, omitting fields that the state format lacks."""
+        features = self.replica.state.features
         supports = self.limit_format(self.replica.state.charter.current.format)
         record = msgspec.structs.replace(self.join.life, reach=self.reach(), supports=supports)
         row = self.replica.state.members.rows.get(self.join.node)
         if row is not None and row.ephemeral and row.role == "node":
             record = msgspec.structs.replace(record, ephemeral=True)
-        if self.replica.state.charter.current.format >= GPU_MODELS:
+        if features.measured_speeds:
             record = msgspec.structs.replace(record, abilities=self.measure(record.abilities))
-        if self.replica.state.charter.current.format < PANELS:
+        if not features.panels:
             record = msgspec.structs.replace(record, panel_key=UNSET)
         if not self.has_gpu():
             without_gpu = msgspec.structs.replace(record.abilities, gpu=None)
             record = msgspec.structs.replace(record, abilities=without_gpu)
-        if self.replica.state.charter.current.format < SAFE_OPERATIONS:
+        if not features.boot_locations:
             record = msgspec.structs.replace(
                 record, instance=UNSET, data=UNSET, port_offset=UNSET, root=UNSET
             )
-        if self.replica.state.charter.current.format < EXIT_REASONS:
+        if not features.exit_reasons:
             record = msgspec.structs.replace(record, after=UNSET)
-        if self.replica.state.charter.current.format >= REPLICA_TRACKING:
+        if features.replica_tracking:
             return msgspec.structs.replace(record, signs=self.can_sign())
         return msgspec.structs.replace(record, ephemeral=UNSET)
 

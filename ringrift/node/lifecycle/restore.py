@@ -39,7 +39,6 @@ from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
-from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.join import Place, write_rejoin
 
@@ -266,7 +265,7 @@ def _reset_holders(state: ClusterState, node: str, present: set[str]) -> None:
 
     Other members report their replicas when they rejoin.
     """
-    if state.charter.current.format < REPLICA_TRACKING:
+    if not state.features.replica_tracking:
         return
     shards, models = state.shards.rows, state.models.rows
     for sha256 in present & shards.keys():

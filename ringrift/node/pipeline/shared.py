@@ -22,7 +22,6 @@ from ringrift.node.runtime.settings import (
     get_config_factor,
 )
 from ringrift.node.state.commands import Command, ShareSettings
-from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import convert
 from ringrift.wire.views import ADOPTED, FROM_PROFILE
@@ -119,7 +118,7 @@ def list_shared_values(settings: Settings) -> tuple[tuple[str, str], ...]:
 
 def share_leader_profile(state: ClusterState, settings: Settings) -> list[Command]:
     """Fill unset cluster settings from the leader's profile once a second node has joined."""
-    if state.charter.current.format < REPLICA_TRACKING or follows_profile(state):
+    if not state.features.cluster_settings or follows_profile(state):
         return []
     missing = tuple(
         (name, value)

@@ -48,7 +48,6 @@ from ringrift.node.raft.voter_core import (
 )
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.disk import Disk, DiskFullError
-from ringrift.node.state import formats
 from ringrift.node.state.commands import ChangeVoters, Command, encode_command
 from ringrift.node.state.snapshot import Loader, SnapshotError
 from ringrift.node.state.state import ClusterState
@@ -255,7 +254,7 @@ class Voter(Replica):
         return self._core.snapshot_error
 
     async def commit(self, session: int, seq: int, command: Command) -> CommitResult:
-        formats.require(command, self.state.charter.current.format)
+        self.state.features.require(command)
         proposal = Proposal(self._clock.wall_ms(), session, seq, encode_command(command))
         while len(self._proposals) >= self._limits.queue and not self._stopped:
             await self._queue_waiters.park()

@@ -9,7 +9,6 @@ from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_b
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
-from ringrift.node.state.formats import FINE_TUNING
 
 POLL_INTERVAL_S: Final = 1.0
 """A new cluster's self-play waits for the import, so this delays its first game."""
@@ -35,7 +34,7 @@ class BuiltinImporter(Service):
     async def import_missing(self) -> str:
         """Import every model that is due. Return the last error, or "" if there was none."""
         state = self._node.state()
-        if not self._node.is_leader() or state.charter.current.format < FINE_TUNING:
+        if not self._node.is_leader() or not state.features.builtin_models:
             return ""
         failure = ""
         settings = effective_section(state, self._node.settings.pipeline)

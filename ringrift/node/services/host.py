@@ -6,7 +6,6 @@ from ringrift.node.context import NodeContext
 from ringrift.node.runtime.clock import MonotonicClock
 from ringrift.node.runtime.loops import LagWatchdog, Loop
 from ringrift.node.service import Service
-from ringrift.node.state.formats import GOSSIPED_CIRCUITS
 from ringrift.wire.events import EventLoopBlocked
 from ringrift.wire.peer import MAX_UNHEALTHY_LOOPS, SoftState
 
@@ -35,7 +34,7 @@ class HostService(Service):
     def add_to_gossip(self, soft: SoftState) -> SoftState:
         node = self._node
         state = node.state()
-        has_circuits = state.all_nodes_support(GOSSIPED_CIRCUITS)
+        has_circuits = state.shared_features.gossiped_circuits
         return replace(
             soft,
             loop_lag_ms=self._watchdog.lag_ms,

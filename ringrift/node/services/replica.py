@@ -15,7 +15,7 @@ from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.node.state.commands import ExpireSession
-from ringrift.node.state.formats import CHECKED_REPORTS, FormatError
+from ringrift.node.state.formats import FormatError
 from ringrift.wire.events import StateRepaired
 from ringrift.wire.views import Advice, FixStep, MetricValue
 
@@ -66,7 +66,7 @@ class ReplicaRunner(Service):
 
     async def _close_surplus_sessions(self, voter: Voter) -> None:
         """Make room for the leader's session, without which no other loop can propose."""
-        while voter.state.charter.current.format < CHECKED_REPORTS:
+        while not voter.state.features.session_limits:
             if voter.leader_id == voter.node_id and (session := find_surplus_session(voter.state)):
                 # The request is made in the session that it closes.
                 seq = max((cached.seq for cached in session.kept), default=session.floor) + 1

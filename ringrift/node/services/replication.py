@@ -13,7 +13,6 @@ from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.backups import Backups
 from ringrift.node.services.transfers import Transfers
-from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.worker.kinds import list_input_files
 
 
@@ -81,6 +80,6 @@ class ReplicationService(Service):
         claimed = state.work.claimed_by(node.me)
         in_use = [file for item in claimed for file in list_input_files(item)]
         spare = 0 if node.me in node.find_full_disks() else node.settings.node.spare_file_bytes
-        if state.charter.current.format < REPLICA_TRACKING:
+        if not state.features.replica_tracking:
             spare = sys.maxsize  # In these formats any model can be selected again.
         return self.scanner.retention_policy(in_use, spare)

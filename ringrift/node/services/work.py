@@ -19,7 +19,6 @@ from ringrift.node.services.environment import EnvironmentMonitor
 from ringrift.node.services.membership import MembershipService
 from ringrift.node.services.panels import PanelService
 from ringrift.node.services.transfers import Transfers
-from ringrift.node.state.formats import GOSSIPED_BLOCKERS, LEARNING_CONTROLS
 from ringrift.node.worker.admission import Admission, decide_admission, find_blocked_kinds
 from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND, ForkServerLauncher
 from ringrift.node.worker.gpu_monitor import GpuMonitor
@@ -123,13 +122,13 @@ class WorkService(Service):
         return replace(report, slots_busy=self.worker.slots.busy, selfplay_rates=rates)
 
     def add_to_gossip(self, soft: SoftState) -> SoftState:
-        state = self._node.state()
+        features = self._node.state().shared_features
         soft = replace(soft, slots=self.worker.slots.total, slots_busy=self.worker.slots.busy)
-        if state.all_nodes_support(GOSSIPED_BLOCKERS):
+        if features.gossiped_blockers:
             blocked = find_blocked_kinds(self._node.settings.worker.kinds, self.check_admission())
             reasons = tuple((kind, reason[:MAX_REASON_CHARS]) for kind, reason in blocked.items())
             soft = replace(soft, hindered=reasons)
-        if state.all_nodes_support(LEARNING_CONTROLS):
+        if features.skipped_configs:
             skipped = self.worker.list_skipped_work()
             configs = tuple(config for kind, config in skipped if kind == "selfplay")
             soft = replace(soft, skipped_configs=configs)

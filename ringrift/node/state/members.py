@@ -15,6 +15,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.table import Table
 from ringrift.node.state.work import Kind
@@ -227,8 +228,16 @@ class Members:
 
         Non-voters that never started are ignored, because they hold no state.
         """
-        supports = {row.id: row.life.supports for row in self.nodes() if row.life}
-        return [node for node in sorted({*supports, *voters}) if supports.get(node, 0) < target]
+        supported = self._list_supported_formats(voters)
+        return sorted(node for node in supported if supported[node] < target)
+
+    def common_format(self, voters: Iterable[str]) -> int:
+        """Return the newest state format for which no node is outdated."""
+        return min(self._list_supported_formats(voters).values(), default=NEWEST)
+
+    def _list_supported_formats(self, voters: Iterable[str]) -> dict[str, int]:
+        started = {row.id: row.life.supports for row in self.nodes() if row.life}
+        return dict.fromkeys(voters, 0) | started
 
     def signers(self) -> list[str] | None:
         """Return the nodes that can sign certificates, or None if any node has yet to report."""

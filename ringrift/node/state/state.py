@@ -45,6 +45,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state import tables as checks
 from ringrift.node.state.apply_claims import Rejection, build_claimant, find_rejection
 from ringrift.node.state.charter import AuditLine, CachedResult
+from ringrift.node.state.features import Features
 from ringrift.node.state.files import NeededFile
 from ringrift.node.state.formats import CHECKED_REPORTS, REPLICA_TRACKING
 from ringrift.node.state.models import Model, Status
@@ -68,7 +69,7 @@ from ringrift.node.state.snapshot import (
 )
 from ringrift.node.state.table import Table
 from ringrift.node.state.tables import LogPosition, Tables
-from ringrift.node.state.work import Item, Kind
+from ringrift.node.state.work import Item, Kind, live_item_limit
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
 
 TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]] = {
@@ -327,13 +328,33 @@ class ClusterState:
         busy = any(True for _ in self.work.claimed_by(node))
         return "draining" if busy else "drained"
 
-    def all_nodes_support(self, state_format: int) -> bool:
-        """Return whether a state format is active and every node supports it.
+    @property
+    def features(self) -> Features:
+        """The features of the active state format."""
+        return Features(self.charter.current.format)
+
+    @property
+    def shared_features(self) -> Features:
+        """The active features that every node supports. Messages between nodes use only these.
 
         A node that missed the upgrade must still be able to decode messages to learn about it.
         """
-        raised = self.charter.current.format >= state_format
-        return raised and not self.members.find_outdated_nodes(state_format, self.voters)
+        return Features(min(self.charter.current.format, self.members.common_format(self.voters)))
+
+    @property
+    def expected_features(self) -> Features:
+        """The features that are active, or soon will be because every node supports them."""
+        return Features(max(self.charter.current.format, self.members.common_format(self.voters)))
+
+    @property
+    def is_upgrading(self) -> bool:
+        """Whether every node supports a newer state format than the active one."""
+        return self.members.common_format(self.voters) > self.charter.current.format
+
+    @property
+    def live_item_capacity(self) -> int:
+        """The number of work items that can still be added."""
+        return live_item_limit(self.charter.current.format) - self.work.live_count
 
     def needed_files(self) -> Iterator[NeededFile]:
         """Iterate over the files that the cluster still needs, with their holders."""

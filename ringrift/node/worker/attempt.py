@@ -33,11 +33,7 @@ from ringrift.node.state.commands import (
     encode_command,
     truncate_reason,
 )
-from ringrift.node.state.formats import (
-    LEARNING_CONTROLS,
-    LOST_FILES,
-    REPLICA_TRACKING,
-)
+from ringrift.node.state.features import Features
 from ringrift.node.state.reports import Violation, check_outcome, check_shard
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import Item, Payload, SelfplayWork
@@ -145,11 +141,11 @@ class Attempt:
     @property
     def is_resumable(self) -> bool:
         """Whether the job can submit a partial result that the next attempt continues."""
-        return self.handler.resumable and self._state_format >= LEARNING_CONTROLS
+        return self.handler.resumable and self._features.resumable_matches
 
     @property
-    def _state_format(self) -> int:
-        return self._context.replica.state.charter.current.format
+    def _features(self) -> Features:
+        return self._context.replica.state.features
 
     def stop(self, reason: str) -> None:
         """Request that the job save its results and exit, even if it has not started yet."""
@@ -317,7 +313,7 @@ class Attempt:
 
     async def _forget_shards(self, lost: tuple[str, ...]) -> None:
         """Remove shards with no remaining replica from the index."""
-        if self._state_format >= LOST_FILES:
+        if self._features.lost_files:
             for start in range(0, len(lost), EVICTION_BATCH_SIZE):
                 batch = lost[start : start + EVICTION_BATCH_SIZE]
                 await self._context.propose(ForgetShards(shards=batch))
@@ -334,7 +330,7 @@ class Attempt:
             memory_bytes=detect_usable_memory().free_bytes,
             checkpoint=None if self.item.left is UNSET else self.item.left,
             disk_bytes=get_free_disk_bytes(self._workspace.directory),
-            state_format=self._state_format,
+            features=self._features,
             bfloat16=not devices.available or "bfloat16" not in devices.disabled_features,
         )
         return self.handler.build_job(payload, context)
@@ -411,7 +407,7 @@ class Attempt:
         path = Path(line.path)
         if path.parent != self.claim_dir.out:
             raise JobError(f"shard was written to {path.parent}, outside the output directory")
-        facts = await self._blocking(partial(add_shard_metrics, facts, path, self._state_format))
+        facts = await self._blocking(partial(add_shard_metrics, facts, path, self._features))
         command = RegisterShard(item=self.item.id, claim=self.claim, shard=facts)
         _require_valid(command, check_shard(facts, self.item.payload))
         await self._store_file(path, line.sha256, line.bytes)
@@ -440,7 +436,7 @@ class Attempt:
             if isinstance(final_line, Finished) and (
                 preempted
                 or not final_line.partial
-                or self.handler.accepts_partial_result(final_line.result, self._state_format)
+                or self.handler.accepts_partial_result(final_line.result, self._features)
             ):
                 return await self._complete(job, final_line.result, preempted=preempted)
             if self.stop_reason is not None:
@@ -455,7 +451,7 @@ class Attempt:
         """Validate the result and publish its output files."""
         context = ResultContext(
             out_dir=self.claim_dir.out,
-            state_format=self._state_format,
+            features=self._features,
             registered_games=self._registered_games,
             preempted=preempted,
         )
@@ -471,7 +467,7 @@ class Attempt:
         """Publish the job's checkpoint for other nodes. Return its hash, or UNSET if skipped."""
         nodes = self._context.replica.state.members.nodes()
         has_peers = any(row.is_schedulable and row.id != self._workspace.node_id for row in nodes)
-        if not has_peers or self._state_format < REPLICA_TRACKING:
+        if not has_peers or not self._features.replica_tracking:
             return UNSET
         try:
             checkpoint = await self._blocking(partial(self.handler.find_checkpoint, job))

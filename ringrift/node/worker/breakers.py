@@ -9,7 +9,6 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers, scoped_circuit_name
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import CircuitState
 from ringrift.wire.work_kinds import WORK_KINDS, Kind
@@ -99,6 +98,6 @@ class WorkBreakers:
     def _list_active_configs(self) -> set[str]:
         """Return the active configurations, or none while claims cannot skip configurations."""
         state = self._state()
-        if not state.all_nodes_support(LEARNING_CONTROLS):
+        if not state.shared_features.skipped_configs:
             return set()
         return {config for config in state.configs.rows if state.configs.is_active(config)}

@@ -107,7 +107,7 @@ class Worker:
             blocking,
             propose,
             lambda config: replica.state.shards.dedup_horizon_ms(config),
-            lambda: replica.state.charter.current.format,
+            lambda: replica.state.features,
         )
         self._context = AttemptContext(
             workspace=workspace,

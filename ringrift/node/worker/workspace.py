@@ -31,7 +31,8 @@ from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
-from ringrift.node.state.formats import LEARNING_CONTROLS, SHARD_QUALITY, encode
+from ringrift.node.state.features import Features
+from ringrift.node.state.formats import encode
 from ringrift.node.state.reports import check_shard
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import ShardFacts
@@ -301,13 +302,13 @@ def read_shard_facts(path: Path) -> ShardFacts:
     return facts
 
 
-def add_shard_metrics(facts: ShardFacts, path: Path, state_format: int) -> ShardFacts:
-    """Add the quality metrics and game statistics that the shard has and the format allows."""
-    quality, stats = read_metrics(path) if state_format >= SHARD_QUALITY else (None, None)
+def add_shard_metrics(facts: ShardFacts, path: Path, features: Features) -> ShardFacts:
+    """Add the quality metrics and game statistics that the shard has and the cluster supports."""
+    quality, stats = read_metrics(path) if features.shard_quality else (None, None)
     if quality is None:
         return facts
     facts = msgspec.structs.replace(facts, quality=quality)
-    if stats is None or state_format < LEARNING_CONTROLS:
+    if stats is None or not features.job_statistics:
         return facts
     return msgspec.structs.replace(facts, stats=stats)
 
@@ -321,7 +322,7 @@ class JobRecovery:
     """Recovers unregistered shards from the work directory at boot and after each job.
 
     Shards written before `dedup_horizon_ms(config)` are discarded, because the cluster can no
-    longer determine whether it has already counted them. `state_format()` limits the metrics
+    longer determine whether it has already counted them. `features()` limits the metrics
     that are registered with a shard.
     """
 
@@ -333,11 +334,11 @@ class JobRecovery:
         blocking: BlockingRunner,
         propose: Callable[[Command], Awaitable[CommitResult]],
         dedup_horizon_ms: Callable[[str], int] = lambda config: 0,
-        state_format: Callable[[], int] = lambda: 1,
+        features: Callable[[], Features] = Features,
     ) -> None:
         self._workspace, self._settings, self._propose = workspace, settings, propose
         self._clock, self._blocking = clock, blocking
-        self._dedup_horizon_ms, self._state_format = dedup_horizon_ms, state_format
+        self._dedup_horizon_ms, self._features = dedup_horizon_ms, features
 
     async def recover_all(self) -> int:
         """Stop orphaned jobs, register their shards and delete their directories.
@@ -395,9 +396,7 @@ class JobRecovery:
             log.warning("recovered shard is too old to register", shard=path.stem)
             await self._blocking(path.unlink)
             return 0
-        measured = await self._blocking(
-            partial(add_shard_metrics, facts, path, self._state_format())
-        )
+        measured = await self._blocking(partial(add_shard_metrics, facts, path, self._features()))
         if (violation := check_shard(measured)) is None:
             facts = measured
         else:

@@ -18,6 +18,7 @@ from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
+from ringrift.node.state.features import Features
 from ringrift.node.state.formats import LEARNING_CONTROLS, SHARD_QUALITY
 from ringrift.node.state.results import Refused, ShardKept
 from ringrift.node.worker.workspace import (
@@ -72,7 +73,7 @@ class FakeWorkspace:
                 SystemClock(),
                 ThreadRunner(2),
                 self.propose,
-                state_format=lambda: state_format,
+                features=lambda: Features(state_format),
             ).recover_all()
 
 

@@ -7,6 +7,7 @@ from typing import get_args
 import msgspec
 import pytest
 
+from ringrift.node.state.features import Features
 from ringrift.node.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS
 from ringrift.node.state.work import (
     EvaluationOutcome,
@@ -74,7 +75,9 @@ def build_job(
 def validate(
     job: JobSpec, result: object, games: int, out_dir: Path = OUT, state_format: int = 1
 ) -> Outcome:
-    context = ResultContext(out_dir=out_dir, state_format=state_format, registered_games=games)
+    context = ResultContext(
+        out_dir=out_dir, features=Features(state_format), registered_games=games
+    )
     return HANDLERS[job_kind(job)].validate_result(job, result, context)
 
 
@@ -186,9 +189,9 @@ def test_rating_match_has_fresh_unfiltered_openings() -> None:
 def test_partial_match_is_accepted_only_if_state_format_supports_it() -> None:
     job, handler = build_job(item(EVALUATION)), HANDLERS["evaluation"]
     result = EvaluationDone("random-1", (2, 1, 2), 2, 3, 6, 1.0)
-    assert handler.accepts_partial_result(result, LEARNING_CONTROLS)
-    assert not handler.accepts_partial_result(None, LEARNING_CONTROLS)
-    assert not handler.accepts_partial_result(result, LEARNING_CONTROLS - 1)
+    assert handler.accepts_partial_result(result, Features(LEARNING_CONTROLS))
+    assert not handler.accepts_partial_result(None, Features(LEARNING_CONTROLS))
+    assert not handler.accepts_partial_result(result, Features(LEARNING_CONTROLS - 1))
     assert validate(job, result, 0, OUT, LEARNING_CONTROLS) == EvaluationOutcome.from_result(result)
     with pytest.raises(JobError):
         validate(job, result, 0, OUT, LEARNING_CONTROLS - 1)

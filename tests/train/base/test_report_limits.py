@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from ringrift.engine.baselines import BASELINES
 from ringrift.engine.config import CONFIGS
 from ringrift.node.state import reports
+from ringrift.node.state.features import Features
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
 from ringrift.node.worker.workspace import add_shard_metrics
@@ -36,6 +37,8 @@ def test_stopped_and_resumed_jobs_write_valid_shards(tmp_path: Path, config: str
     assert len(shards) >= resumed.games
     for line in shards:
         facts = SelfplayHandler().describe_shard(resumed, line)
-        assert reports.check_shard(add_shard_metrics(facts, Path(line.path), NEWEST)) is None
+        assert (
+            reports.check_shard(add_shard_metrics(facts, Path(line.path), Features(NEWEST))) is None
+        )
         longer = replace(facts, decisions=MARGIN * facts.decisions, steps=MARGIN * facts.steps)
         assert reports.check_shard(longer) is None

@@ -17,7 +17,6 @@ from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.files import NeededFile
-from ringrift.node.state.formats import REPLICA_TRACKING
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import Advice, FixStep
 
@@ -93,8 +92,8 @@ class BackupFallback:
                     raise BlobError("Cannot recover games from the backup: the disk is nearly full")
                 if not await self._recover(file.sha256):
                     self._retry_at[file.sha256] = self.clock.now() + RETRY_ABSENT_S
-                elif self.node not in file.holders and self.state().all_nodes_support(
-                    REPLICA_TRACKING
+                elif (
+                    self.node not in file.holders and self.state().shared_features.replica_tracking
                 ):
                     with self.clock.move_on_after(
                         REPORT_TIMEOUT_S

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.cluster.devices import LARGE_MODEL_BYTES, has_gpu_node
-from ringrift.node.pipeline.cluster.tracks import has_tracks, is_gpu_model
+from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.state.capacity import compute_gflop_limit, find_missing_capability
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.members import Abilities
@@ -62,7 +62,7 @@ def size_training_job(state: ClusterState, item: AddWork, unreachable: AbstractS
         if parent is None
         else parent.provenance.bytes / _BYTES_PER_PARAMETER
     )
-    if not has_tracks(state) or parameters * _BYTES_PER_PARAMETER < LARGE_MODEL_BYTES:
+    if not state.features.training_tracks or parameters * _BYTES_PER_PARAMETER < LARGE_MODEL_BYTES:
         return item
     cells = Config.parse(item.config).board_spec.cells
     per_parameter = TRAINING_WEIGHT_COPIES * _BYTES_PER_PARAMETER
@@ -91,7 +91,7 @@ def size_match(state: ClusterState, item: AddWork, unreachable: AbstractSet[str]
     models = [model for model in (candidate, opponent) if model is not None]
     prefers_gpu = any(is_gpu_model(state, model) for model in models)
     size = [0 if model is None else model.provenance.bytes for model in (candidate, opponent)]
-    if not has_tracks(state) or not (prefers_gpu or max(size) >= LARGE_MODEL_BYTES):
+    if not state.features.training_tracks or not (prefers_gpu or max(size) >= LARGE_MODEL_BYTES):
         return item
     parsed = Config.parse(config)
     totals = state.shards.selfplay_totals_for(config)

@@ -4,7 +4,6 @@ from collections.abc import Set as AbstractSet
 
 from ringrift.node.pipeline.cluster.expiry import TimeoutTracker
 from ringrift.node.state.commands import Command, LeaveCluster
-from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.state import ClusterState
 
 NAME = "member-expiry"
@@ -25,7 +24,7 @@ class MemberExpiry:
         now: float,
     ) -> list[Command]:
         """Return a `LeaveCluster` for each ephemeral member absent for `timeout_s`."""
-        if state.charter.current.format < SAFE_OPERATIONS:
+        if not state.features.departures:
             return []
         absent = {
             (term, row.id, row.boot): timeout_s

@@ -4,12 +4,7 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ringrift.engine.config import Config
-from ringrift.node.state.formats import (
-    CPU_FALLBACK,
-    GPU_MODELS,
-    LEARNING_CONTROLS,
-    LOOKAHEAD_MODELS,
-)
+from ringrift.node.state.features import Feature, Features
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, Kind, Needs, TrainingWork
@@ -31,18 +26,18 @@ def can_start_preset(
 ) -> bool:
     """Return whether the main track can switch to a preset with the reachable nodes."""
     if preset in LOOKAHEAD_PRESETS:
-        return state.charter.current.format >= find_lookahead_format(config)
+        return state.features.has(get_lookahead_feature(config))
     if preset not in GPU_ONLY_PRESETS:
         return True
-    if state.charter.current.format >= GPU_MODELS or preset == "v5-heavy":
+    if state.features.training_tracks or preset == "v5-heavy":
         return False  # These presets are trained on the GPU track.
     return has_gpu_node(state, "training", unreachable)
 
 
-def find_lookahead_format(config: str) -> int:
-    """Return the first state format in which every node can compute a board's lookahead."""
+def get_lookahead_feature(config: str) -> Feature:
+    """Return the feature with which every node can compute a board's lookahead."""
     is_small = Config.parse(config).board in LOOKAHEAD_BOARDS
-    return LOOKAHEAD_MODELS if is_small else LEARNING_CONTROLS
+    return Features.small_board_lookahead if is_small else Features.large_board_lookahead
 
 
 def build_training_requirements(
@@ -57,13 +52,13 @@ def build_training_requirements(
     """
     large = parent is not None and parent.provenance.bytes >= LARGE_MODEL_BYTES
     large |= preset in GPU_ONLY_PRESETS
-    can_fall_back = state.charter.current.format >= CPU_FALLBACK
+    can_fall_back = state.features.cpu_fallback
     return Needs(gpu=large and can_fall_back and has_gpu_node(state, "training", unreachable))
 
 
 def is_gpu_only(state: ClusterState, config: str, work: TrainingWork, timeout_s: float) -> bool:
     """Return whether a job must not fall back to the CPU, where it would time out."""
-    if state.charter.current.format >= GPU_MODELS:
+    if state.features.training_tracks:
         return work.track == GPU_TRACK  # Other jobs are limited by their measured cost.
     if work.preset in GPU_ONLY_PRESETS:
         return True

@@ -2,7 +2,6 @@
 
 from ringrift.node.pipeline.cluster.tracks import (
     allows_gpu_track,
-    has_tracks,
     is_gpu_model,
     iter_track,
 )
@@ -29,7 +28,7 @@ def explain_idle_gpu(state: ClusterState, settings: PipelineSettings, node: Memb
     generators = [state.models.rows[row.generator] for row in rows if row.generator]
     if any(is_gpu_model(state, model) for model in generators):
         return "waiting for self-play with a GPU model"
-    if not has_tracks(state):
+    if not state.features.training_tracks:
         return "a larger model is trained once all nodes are upgraded"
     if not allows_gpu_track(settings):
         return f"pipeline.network pins {settings.network}, so no larger model is trained"

@@ -12,7 +12,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
-from ringrift.node.state.formats import GPU_MODELS
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork
 from ringrift.wire.job import ENDLESS_GAMES, Preset
@@ -44,7 +43,7 @@ _TUNED_WIDTH: Final = 32
 
 
 def _is_enabled(state: ClusterState, settings: PipelineSettings) -> bool:
-    return settings.scale_with_throughput and state.charter.current.format >= GPU_MODELS
+    return settings.scale_with_throughput and state.features.measured_speeds
 
 
 def measure_scale(state: ClusterState, config: str, settings: PipelineSettings) -> int:

@@ -14,7 +14,6 @@ from typing import Final
 
 from ringrift.node.pipeline.cluster.devices import GPU_ONLY_PRESETS, has_gpu_node
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.formats import GPU_MODELS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK, Item, training_track
@@ -24,10 +23,6 @@ from ringrift.wire.presets import find_preset
 DEFAULT_GPU_PRESET: Final[Preset] = "v3"
 GPU_MODEL_BYTES: Final = 10_000_000
 """Size from which a model that matches no preset is treated like `GPU_ONLY_PRESETS`."""
-
-
-def has_tracks(state: ClusterState) -> bool:
-    return state.charter.current.format >= GPU_MODELS
 
 
 def is_gpu_model(state: ClusterState, model: Model) -> bool:
@@ -43,7 +38,7 @@ def is_gpu_model(state: ClusterState, model: Model) -> bool:
 
 
 def _has_used_gpus(state: ClusterState, config: str) -> bool:
-    return has_tracks(state) and (
+    return state.features.training_tracks and (
         GPU_TRACK in state.models.list_tracks(config)
         or any(row.has_gpu for row in state.members.nodes())
     )
@@ -82,7 +77,7 @@ def list_active_tracks(
     state: ClusterState, config: str, settings: PipelineSettings, unreachable: AbstractSet[str]
 ) -> list[str]:
     """Return the tracks to train. The others start once the configuration has a first model."""
-    if not has_tracks(state) or not state.configs.rows[config].generation:
+    if not state.features.training_tracks or not state.configs.rows[config].generation:
         return [MAIN_TRACK]
     tracks = [MAIN_TRACK]
     if allows_gpu_track(settings) and has_gpu_node(state, "training", unreachable):

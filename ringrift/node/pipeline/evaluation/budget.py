@@ -12,7 +12,6 @@ from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes
 from ringrift.node.pipeline.training.training_jobs import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Item, Kind
@@ -39,7 +38,7 @@ def may_start_match(state: ClusterState, model: Model, settings: PipelineSetting
     matches of a candidate.
     """
     has_champion = state.configs.rows[model.config].champion is not None
-    if state.charter.current.format >= LEARNING_CONTROLS:
+    if state.features.resumable_matches:
         is_seed = model.imported is not UNSET and not has_champion
         if is_seed or HEURISTIC in model.matches:
             return True

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 
 from ringrift.node.state.commands import RegisterEvidenceFile
 from ringrift.node.state.evidence_files import encode_evidence_file, hash_evidence_file
-from ringrift.node.state.formats import ENDORSEMENTS, EVIDENCE_FILES
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.panels import Evidence
@@ -31,7 +30,7 @@ def iter_unendorsed(state: ClusterState, root: str) -> Iterator[Evidence]:
     An endorsement is replaced if its voter has been revoked, or if it is under another root than
     the one with the fingerprint `root`.
     """
-    if state.charter.current.format < ENDORSEMENTS:
+    if not state.features.endorsements:
         return
     for config in state.configs.rows:
         for model in reversed(state.models.with_verdict(config, "promoted")):
@@ -50,7 +49,7 @@ def plan_evidence_file(
 ) -> PlannedFile | None:
     """Return the next file that `node` should write, if any. One file is pending at a time."""
     models = state.models
-    if state.charter.current.format < EVIDENCE_FILES:
+    if not state.features.evidence_files:
         return None
     pending = models.find_pending_evidence_file()
     if pending is not None and state.has_reachable_holder(pending.copies, unreachable):

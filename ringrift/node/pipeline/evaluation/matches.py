@@ -7,7 +7,6 @@ the reasons for every verdict remain available.
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, truncate_reason
-from ringrift.node.state.formats import LEARNING_CONTROLS, SMALL_GAINS
 from ringrift.node.state.models import Check, Model, Verdict
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EVALUATION_PRIORITY, EvaluationWork
@@ -22,7 +21,7 @@ MIN_REDUCED_SIMULATIONS = 8
 
 def choose_test(state: ClusterState) -> SequentialTest:
     """Return the most sensitive promotion test that every node supports."""
-    is_supported = state.charter.current.format >= SMALL_GAINS
+    is_supported = state.features.small_gains
     return rules.SMALL_GAIN_TEST if is_supported else rules.LARGE_GAIN_TEST
 
 
@@ -52,7 +51,7 @@ def choose_match_simulations(state: ClusterState, config: str, settings: Pipelin
 
     Large boards use fewer, because their games cost over ten times more.
     """
-    if not is_large_board(config) or state.charter.current.format < LEARNING_CONTROLS:
+    if not is_large_board(config) or not state.features.large_board_matches:
         return settings.evaluation_simulations
     return _reduce_simulations(settings.evaluation_simulations)
 
@@ -62,7 +61,7 @@ def choose_test_simulations(state: ClusterState, config: str, settings: Pipeline
 
     Small gains show only in many games, so the test plays more games with a shallower search.
     """
-    if state.charter.current.format < SMALL_GAINS:
+    if not state.features.small_gains:
         return choose_match_simulations(state, config, settings)
     return _reduce_simulations(settings.evaluation_simulations)
 

@@ -22,7 +22,6 @@ from ringrift.node.pipeline.evaluation.panel_timers import (
 )
 from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import may_take_seat
-from ringrift.node.state.formats import PANEL_REFILLS
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.train.stats.panel.audits import Finding, list_findings
@@ -81,7 +80,7 @@ class PanelSource:
         self._panel = self._state.panels.find_open(model.sha256)
         self._champion = self._state.configs.rows[model.config].champion
         self._is_required = self._settings.promotion.consensus == "required"
-        self._can_refill = self._state.charter.current.format >= PANEL_REFILLS
+        self._can_refill = self._state.features.panel_refills
         self._test = matches.choose_test(self._state)
 
     def describe_weak_start(self) -> str | None:

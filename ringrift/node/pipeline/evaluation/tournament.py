@@ -24,7 +24,6 @@ from ringrift.node.pipeline.evaluation.matches import (
 )
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, CancelWork, Command
-from ringrift.node.state.formats import LEARNING_CONTROLS, RATING_ANCHORS
 from ringrift.node.state.models import MAX_MATCHES, Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
@@ -76,7 +75,7 @@ def schedule_rating_matches(
     unreachable: AbstractSet[str] = frozenset(),
 ) -> list[Command]:
     """Queue at most one rating match, or cancel rating matches that delay other work."""
-    if state.charter.current.format < LEARNING_CONTROLS:
+    if not state.features.rating_matches:
         return []
     active = [
         item
@@ -199,7 +198,7 @@ def _list_pairings(
 
 def _choose_anchor(state: ClusterState, config: str, rating: RatingView) -> str:
     """Return the fixed player against which a game says most about a model."""
-    if rating.elo is None or state.charter.current.format < RATING_ANCHORS:
+    if rating.elo is None or not state.features.rating_anchors:
         return HEURISTIC
     return find_nearest_anchor(config, rating.elo)
 

@@ -21,7 +21,6 @@ from ringrift.node.pipeline.cluster.costs import place_matches, size_match
 from ringrift.node.pipeline.evaluation import matches
 from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.state import formats
 from ringrift.node.state.commands import AddWork, Command, ReleaseWork
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import Check, Model, Verdict
@@ -64,7 +63,7 @@ class UncertifiedSource:
         self._evaluators = evaluators
         self._state = evaluators.state
         self._pipeline = evaluators.settings.pipeline
-        self._format = self._state.charter.current.format
+        self._features = self._state.features
         self._champion = self._state.configs.rows[model.config].champion
         self._seats = Config.parse(model.config).players
         self._matches = list_promotion_matches(self._state, model)
@@ -120,7 +119,7 @@ class UncertifiedSource:
         verdict = matches.convert_assessment(assessment, self._champion)
         if self._confirmation is not None:
             verdict = _add_confirmation(verdict, self._confirmation)
-        if self._format < formats.PANELS:
+        if not self._features.panels:
             return verdict
         nodes = {item.claim.node for item, _ in self._matches if item.claim is not None}
         for tally in self._state.tallies.list_tallies(self.model.sha256):
@@ -140,7 +139,7 @@ class UncertifiedSource:
         if test == "continue" and has_ended and not self._supports_chunks:
             return ()  # The whole match ended under a weaker test than the current one.
         due = rules.required_opponents(champion, test)
-        if HEURISTIC in due and self._format >= formats.LEARNING_CONTROLS:
+        if HEURISTIC in due and self._features.resumable_matches:
             return self._list_next_baseline()
         return tuple(name for name in due if name == champion or name not in self.model.matches)
 
@@ -172,14 +171,14 @@ class UncertifiedSource:
 
     @property
     def _supports_chunks(self) -> bool:
-        return self._format >= formats.PARTIAL_MATCHES
+        return self._features.partial_matches
 
     @cached_property
     def _is_assigned(self) -> bool:
         """Whether the leader chooses the node for each match."""
         return (
             self._evaluators.settings.promotion.consensus == "auto"
-            and self._format >= formats.PANEL_REFILLS
+            and self._features.panel_refills
             and bool(self._nodes)
             and (
                 self._evaluators.can_confirm(self.model)
@@ -213,7 +212,7 @@ class UncertifiedSource:
             self._pooled_result is not None
             and self._pooled_result.verdict == "accepted"
             and self._evaluators.settings.promotion.consensus == "auto"
-            and self._format >= formats.PANEL_REFILLS
+            and self._features.panel_refills
             and self._evaluators.can_confirm(self.model)
         )
         if not is_required:

@@ -22,7 +22,6 @@ from ringrift.node.pipeline.feedback.quality import MIN_INTENSITY, QualityEstima
 from ringrift.node.pipeline.models.growth import measure_plateau
 from ringrift.node.pipeline.models.parents import check_regression
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
@@ -160,16 +159,12 @@ def _omit_neutral(factors: Mapping[Adjustment, float]) -> dict[str, float]:
     return {name: factor for name, factor in factors.items() if factor != 1}
 
 
-def _has_learning_controls(state: ClusterState) -> bool:
-    return state.charter.current.format >= LEARNING_CONTROLS
-
-
 def _measure_quality(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
     """Train and play less when games are repetitive or their policy targets are uninformative."""
     estimate = inputs.quality.get(config)
     factor = 1.0 if estimate is None else estimate.factor
     factors = list_intensity_factors(state, factor)
-    if _has_learning_controls(state):
+    if state.features.job_options:
         factors["share"] = factor
     before = None if estimate is None else estimate.dropped_from
     return FeedbackView(
@@ -207,7 +202,7 @@ def _measure_exploration(
         on=False,
         adjustments={},
     )
-    if not _has_learning_controls(state):
+    if not state.features.job_options:
         return replace(row, cause="inactive until all nodes are upgraded")
     losses = read_loss_history(state, config)
     triggers = find_triggers(state, config, losses, inputs.quality.get(config), regression)
@@ -382,7 +377,7 @@ def _measure_regression(
         drop = 100 * (Score(histogram).even - share)
         error = 100 * (high - share) / NORMAL_95
         age_s = _seconds_since_evaluation(state, challengers[0], inputs.now_ms)
-        if _has_learning_controls(state):
+        if state.features.job_options:
             regression = find_regression(challengers, champion)
     row = FeedbackView(
         name="regression",

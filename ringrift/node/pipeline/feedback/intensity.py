@@ -14,7 +14,6 @@ from ringrift.node.pipeline.feedback.quality import (
 )
 from ringrift.node.pipeline.models.source_ratings import estimate_source_elos
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork, training_track
 from ringrift.wire.views.learning import Adjustment
@@ -44,7 +43,7 @@ def adjust_training_job(
     if settings.feedback_quality:
         quality = estimate_quality(state, config, settings, required_samples)
         job = _scale(job, list_intensity_factors(state, quality.factor if quality else 1.0))
-    if state.charter.current.format < LEARNING_CONTROLS:
+    if not state.features.job_options:
         return job
     if settings.feedback_quality:
         window = [state.shards.rows[sha256] for sha256 in job.shards]
@@ -72,7 +71,7 @@ def list_intensity_factors(state: ClusterState, intensity: float) -> dict[Adjust
     The batch size shrinks with the sample count, which keeps the number of optimizer steps. The
     learning rate follows the square root of the batch size, the usual scaling rule for Adam.
     """
-    if state.charter.current.format < LEARNING_CONTROLS:
+    if not state.features.job_options:
         return {"sample_reuse": intensity}
     return {
         "sample_reuse": intensity,

@@ -6,7 +6,6 @@ weights, on the built-in model's games.
 """
 
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.formats import FINE_TUNING
 from ringrift.node.state.state import ClusterState
 
 
@@ -23,7 +22,4 @@ def list_configs_awaiting_builtin(state: ClusterState, settings: PipelineSetting
         for config in settings.configs
         if state.configs.is_active(config) and state.configs.rows[config].generation == 0
     ]
-    is_outdated = state.charter.current.format < FINE_TUNING and state.members.find_outdated_nodes(
-        FINE_TUNING, state.voters
-    )
-    return [] if is_outdated else unstarted
+    return unstarted if state.expected_features.builtin_models else []

@@ -14,7 +14,6 @@ from ringrift.node.pipeline.models.growth import (
     measure_plateau,
 )
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.formats import PRESET_SELECTION
 from ringrift.node.state.models import ConfigRow, Model, list_eligible_models
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK
@@ -53,9 +52,7 @@ def select_lineage(
     recent = list_eligible_models(models, state.configs.rows[config])
     if track != MAIN_TRACK:
         return _select_secondary_lineage(models, recent, settings, track)
-    if state.charter.current.format < PRESET_SELECTION or (
-        recent and architecture_name(recent[-1]) is None
-    ):
+    if not state.features.preset_selection or (recent and architecture_name(recent[-1]) is None):
         return models, UNSET
     if wanted := _choose_target_preset(state, config, settings, unreachable):
         matching = [model for model in models if find_preset(architecture_name(model)) == wanted]

@@ -15,14 +15,12 @@ from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
 from ringrift.node.pipeline.cluster.tracks import (
     allows_gpu_track,
     find_track,
-    has_tracks,
     iter_track,
 )
 from ringrift.node.pipeline.models.growth import architecture_name, architectures_differ
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import MAX_MODELS, Model, is_trusted
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAIN_TRACK, TRAINING_PRIORITY, TransferWork, training_track
@@ -40,7 +38,7 @@ def schedule_transfers(
     state: ClusterState, settings: PipelineSettings, unreachable: AbstractSet[str] = frozenset()
 ) -> list[Command]:
     """Queue a transfer for each configuration that has no model, or a much improved source."""
-    if state.charter.current.format < LEARNING_CONTROLS or len(state.models.rows) >= MAX_MODELS:
+    if not state.features.model_transfer or len(state.models.rows) >= MAX_MODELS:
         return []
     idle = [
         config
@@ -65,10 +63,7 @@ def find_waiting_configs(state: ClusterState, settings: PipelineSettings) -> dic
     """Return the configurations whose self-play is delayed, and the source that each waits for."""
     unseeded = [name for name in _list_target_configs(state, settings) if _is_unseeded(state, name)]
     # A new cluster raises its state format within moments of starting.
-    if not unseeded or (
-        state.charter.current.format < LEARNING_CONTROLS
-        and state.members.find_outdated_nodes(LEARNING_CONTROLS, state.voters)
-    ):
+    if not unseeded or not state.expected_features.model_transfer:
         return {}
     if ready := _list_ready_champions(state, settings, frozenset()):
         return {config: choose_source(config, ready).config for config in unseeded}
@@ -115,7 +110,9 @@ def build_transfer_item(config: str, source: Model, settings: PipelineSettings, 
 
 def _list_target_configs(state: ClusterState, settings: PipelineSettings) -> list[str]:
     """Return the configurations that may receive automatic transfers."""
-    pins_main_track = settings.network and not (has_tracks(state) and allows_gpu_track(settings))
+    pins_main_track = settings.network and not (
+        state.features.training_tracks and allows_gpu_track(settings)
+    )
     pins_other_network = pins_main_track and settings.network not in LOOKAHEAD_PRESETS
     if not settings.transfer or settings.warm_start or pins_other_network:
         return []

@@ -5,7 +5,6 @@ from collections.abc import Collection, Mapping
 from collections.abc import Set as AbstractSet
 from itertools import islice
 
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_PENDING
 from ringrift.wire.peer import SoftState
@@ -41,7 +40,7 @@ def compute_queue_allowances(
         slots: The slots of all schedulable nodes.
         blocked_slots: The result of `count_blocked_slots`.
     """
-    if state.charter.current.format < LEARNING_CONTROLS:
+    if not state.features.skipped_configs:
         return {}
     # Leave part of the queue to the configurations that every node can run.
     max_pending = MAX_PENDING["selfplay"] // (len(blocked_slots) + 1)

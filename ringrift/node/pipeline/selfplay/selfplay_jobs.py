@@ -15,14 +15,12 @@ from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.pipeline.training.training_jobs import count_selfplay_samples, needs_warm_start
 from ringrift.node.runtime.settings import MAX_TEMPERATURE, PipelineSettings
 from ringrift.node.state.commands import AddWork, Command, SetConfigMode
-from ringrift.node.state.formats import LEARNING_CONTROLS, WARM_STARTS
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     MAX_PENDING,
     SELFPLAY_PRIORITY,
     SelfplayOptions,
     SelfplayWork,
-    live_item_limit,
 )
 
 QUEUE_RESERVE = 100
@@ -111,18 +109,15 @@ def _is_needed_upgrade_pending(state: ClusterState, settings: PipelineSettings) 
     Items queued before the upgrade would be played without their teacher or options.
     """
     if _build_options(settings) != SelfplayOptions():
-        needed = LEARNING_CONTROLS
-    else:
-        needed = WARM_STARTS if settings.warm_start else 1
-    wanted = state.charter.current.format + 1
-    return wanted <= needed and not state.members.find_outdated_nodes(wanted, state.voters)
+        return not state.features.job_options and state.is_upgrading
+    return bool(settings.warm_start) and not state.features.warm_starts and state.is_upgrading
 
 
 def _build_next_item(
     state: ClusterState, config: str, games: int, settings: PipelineSettings, shares: Shares
 ) -> AddWork:
     """Build the next self-play item, with a teacher if the configuration needs a warm start."""
-    if state.charter.current.format < LEARNING_CONTROLS:
+    if not state.features.job_options:
         options = SelfplayOptions()
     else:
         options = _build_options(settings, compute_temperature_boost(shares.loops, config))
@@ -137,7 +132,7 @@ def _build_next_item(
 def _count_missing_items(state: ClusterState, configs: AbstractSet[str], wanted: int) -> int:
     """Return how many items to queue, limited by the remaining queue capacity."""
     capacity = min(
-        live_item_limit(state.charter.current.format) - QUEUE_RESERVE - state.work.live_count,
+        state.live_item_capacity - QUEUE_RESERVE,
         MAX_PENDING["selfplay"] - state.work.pending_counts["selfplay"],
     )
     waiting = (item for item in state.work.pending() if item.kind == "selfplay")

@@ -13,7 +13,7 @@ from collections.abc import Set as AbstractSet
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
-from ringrift.node.pipeline.cluster.tracks import find_track, has_tracks, is_gpu_model
+from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
 from ringrift.node.pipeline.models.growth import architectures_differ
 from ringrift.node.state.commands import Command, SetGenerator
 from ringrift.node.state.models import ConfigRow, Model, is_trusted, list_eligible_models
@@ -38,7 +38,7 @@ def choose_selfplay_models(
     for config in sorted(state.configs.rows):
         row = state.configs.rows[config]
         models = [model for model in available if model.config == config]
-        if has_tracks(state):
+        if state.features.training_tracks:
             chosen, for_cpus = _choose_for_hardware(state, row, models, unreachable)
         else:
             chosen = _find_newest_eligible(state, row, list_eligible_models(models, row))

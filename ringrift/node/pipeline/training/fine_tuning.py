@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.tracks import iter_track
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state.formats import FINE_TUNING
 from ringrift.node.state.models import Model, is_trusted
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
@@ -100,7 +99,7 @@ def estimate_shortfall(
 def apply_fine_tuning(state: ClusterState, job: TrainingWork) -> TrainingWork:
     """Return `job` as a fine-tuning job, if every node supports that."""
     # The lower learning rate does not help while the statistics change.
-    if state.charter.current.format < FINE_TUNING:
+    if not state.features.fine_tuning:
         return job
     return replace(job.with_fine_tuning(), learning_rate=job.learning_rate * LEARNING_RATE_FACTOR)
 

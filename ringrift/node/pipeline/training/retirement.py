@@ -26,7 +26,6 @@ from ringrift.node.state.commands import (
     RetireShards,
     ScheduleRetirement,
 )
-from ringrift.node.state.formats import REPLICA_TRACKING, SAFE_OPERATIONS
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork
@@ -52,7 +51,7 @@ def retire(
     state: ClusterState, settings: PipelineSettings, turn: int, now_ms: int
 ) -> list[Command]:
     """Return the removal commands for one configuration, chosen round-robin by `turn`."""
-    if state.charter.current.format < REPLICA_TRACKING or not state.configs.rows:
+    if not state.features.retirement or not state.configs.rows:
         return []
     config = sorted(state.configs.rows)[turn % len(state.configs.rows)]
     cutoff_ms = now_ms - int(1000 * settings.undo_grace_s)
@@ -104,7 +103,7 @@ def _retire_shards(
     through = 0 if scheduled is UNSET else scheduled.through
     window_grew = bool(window) and window[0].index <= through
     finished = not outside or next(iter_outside()).index > through
-    if (window_grew or finished) and state.charter.current.format >= SAFE_OPERATIONS:
+    if (window_grew or finished) and state.features.delayed_retirement:
         before_window = islice(state.shards.newest_first(config, archive=False), len(window), None)
         wanted = next(before_window).index if outside >= MIN_RETIRED_SHARDS else 0
         if wanted != through:

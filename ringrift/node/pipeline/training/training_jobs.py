@@ -36,10 +36,6 @@ from ringrift.node.pipeline.training.fine_tuning import (
 from ringrift.node.pipeline.training.track_weights import compute_track_weight
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
-from ringrift.node.state.formats import (
-    CPU_FALLBACK,
-    WARM_STARTS,
-)
 from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
@@ -187,7 +183,7 @@ def needs_more_samples(state: ClusterState, config: str, settings: PipelineSetti
 
 def needs_warm_start(state: ClusterState, config: str, settings: PipelineSettings) -> bool:
     """Return whether warm start is enabled and the configuration has no model yet."""
-    allowed = state.charter.current.format >= WARM_STARTS
+    allowed = state.features.warm_starts
     return settings.warm_start != "" and allowed and not any(state.models.newest_first(config))
 
 
@@ -296,7 +292,7 @@ def plan_training_job(
         if failed is not None
         else build_training_requirements(state, parent, unreachable | blocked, job.preset or None)
     )
-    if state.charter.current.format >= CPU_FALLBACK:
+    if state.features.cpu_fallback:
         needs = Needs(gpu=needs.gpu or is_gpu_only(state, row.name, job, timeout_s))
     if needs.gpu:
         samples = int(job.max_reuse * job.new_rows) // MIN_GPU_STEPS

@@ -2,11 +2,12 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import ClassVar, Generic, NamedTuple, TypeVar
 
 from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.node.state.features import Features
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Outcome, Payload
 from ringrift.wire.job import JobSpec, ShardWritten, Weights
@@ -42,7 +43,7 @@ class BuildContext:
         memory_bytes: The memory that is currently free.
         checkpoint: The hash of an earlier attempt's checkpoint. It may be missing from `blobs`.
         disk_bytes: The free disk space, if it is known.
-        state_format: The cluster's state format.
+        features: The cluster's features.
         bfloat16: Whether the job may use bfloat16.
     """
 
@@ -55,7 +56,7 @@ class BuildContext:
     memory_bytes: int = 8 << 30
     checkpoint: str | None = None
     disk_bytes: int | None = None
-    state_format: int = 1
+    features: Features = field(default_factory=Features)
     bfloat16: bool = True
 
     @property
@@ -76,13 +77,13 @@ class ResultContext:
 
     Attributes:
         out_dir: The job's output directory.
-        state_format: The cluster's state format, which limits the fields an outcome may set.
+        features: The cluster's features, which limit the fields an outcome may set.
         registered_games: The number of games in the job's registered shards.
         preempted: Whether the worker ended the job early and accepts a partial result.
     """
 
     out_dir: Path
-    state_format: int
+    features: Features
     registered_games: int = 0
     preempted: bool = False
 
@@ -132,7 +133,7 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
             raise JobError(f"job returned {actual}, expected {self.result_type.__name__}")
         return self.build_outcome(job, result, context)
 
-    def accepts_partial_result(self, result: object, state_format: int, /) -> bool:
+    def accepts_partial_result(self, result: object, features: Features, /) -> bool:
         """Return whether the result of a stopped job should be submitted."""
         return False
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from msgspec import UNSET
 
-from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.features import Features
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
 from ringrift.train.base.header import benefits_from_gpu
@@ -44,8 +44,8 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
         players = (each for each in (job.candidate, job.opponent) if not isinstance(each, str))
         return int(any(benefits_from_gpu(Path(model.path)) for model in players))
 
-    def accepts_partial_result(self, result: object, state_format: int) -> bool:
-        return isinstance(result, EvaluationDone) and state_format >= LEARNING_CONTROLS
+    def accepts_partial_result(self, result: object, features: Features) -> bool:
+        return isinstance(result, EvaluationDone) and features.resumable_matches
 
     def build_outcome(
         self, job: EvaluationJob, result: EvaluationDone, context: ResultContext
@@ -54,7 +54,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
         seats = int(job.config[-2])
         if result.opponent != opponent:
             raise JobError(f"match was played against {result.opponent}, expected {opponent}")
-        may_end_early = job.error is not None or context.state_format >= LEARNING_CONTROLS
+        may_end_early = job.error is not None or context.features.resumable_matches
         min_openings = 1 if may_end_early else job.openings
         if result.rotations != seats or not min_openings <= len(result.blocks) <= job.openings:
             raise JobError(

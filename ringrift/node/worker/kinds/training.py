@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.node.data.blobs import BlobError
-from ringrift.node.state.formats import ARCHITECTURE_NAMES, GPU_MODELS, LEARNING_CONTROLS
 from ringrift.node.state.work import TrainingOutcome, TrainingWork
 from ringrift.node.worker.kinds.base import (
     BuildContext,
@@ -75,7 +74,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             batch_size=work.batch_size,
             max_reuse=work.max_reuse,
             preset=work.preset or "tiny",
-            lookahead=work.preset in LOOKAHEAD_TRUNKS and context.state_format >= GPU_MODELS,
+            lookahead=work.preset in LOOKAHEAD_TRUNKS and context.features.lookahead_trunks,
             weighting=work.weighting or "uniform",
             source_elos=work.source_elos or (),
             window_rows=work.window_rows,
@@ -92,10 +91,10 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         if not result.parameters_changed and job.learning_rate > 0:
             raise JobError("training changed no parameters despite a nonzero learning rate")
         outcome = TrainingOutcome.from_result(result)
-        if context.state_format < ARCHITECTURE_NAMES:
+        if not context.features.architecture_names:
             return outcome
         architecture = read_architecture(context.out_dir / f"{outcome.model}.safetensors")
-        if context.state_format < LEARNING_CONTROLS:
+        if not context.features.job_statistics:
             return replace(outcome, architecture=architecture or UNSET)
         return replace(outcome, architecture=architecture, loss_spikes=result.loss_spikes)
 

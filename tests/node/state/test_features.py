@@ -1,0 +1,56 @@
+"""Named features follow the state format, and replace format numbers outside `node/state/`."""
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from ringrift.node.state import formats
+from ringrift.node.state.features import Features
+from tests.support.node.state.cluster import Ledger
+from tests.support.paths import ROOT
+
+FORMAT_READERS = (
+    "node/api/views.py",  # Reports the active format.
+    "upgrade.py",  # The health detector for held upgrades.
+    "node/lifecycle/member.py",  # Announces the supported format.
+    "node/raft/autopilot.py",  # Raises the format.
+    "node/services/environment.py",  # Passes the active format to the self-test of new code.
+)
+
+
+def test_other_packages_use_features_instead_of_format_numbers() -> None:
+    names = {name for name, value in vars(formats).items() if type(value) is int} - {"NEWEST"}
+    constant = re.compile(rf"formats(\.| import (\([^)]*|[^\n]*))\b({'|'.join(names)})\b")
+    offenders: list[str] = []
+    for path in (ROOT / "ringrift").rglob("*.py"):
+        name = path.relative_to(ROOT / "ringrift").as_posix()
+        # The simulator's checkers and fault plans are about formats.
+        if not name.startswith(("node/state/", "node/sim/", "node/lifecycle/recovery.py")):
+            source = path.read_text()
+            reads_format = "current.format" in source and not name.endswith(FORMAT_READERS)
+            if constant.search(source) or reads_format:
+                offenders.append(name)
+    assert offenders == []
+
+
+def test_feature_begins_with_its_format() -> None:
+    assert not Features(formats.PANELS - 1).panels
+    assert Features(formats.PANELS).panels
+    assert Features.panels.since == formats.PANELS
+
+
+@pytest.mark.parametrize(
+    ("active", "supported", "is_shared", "is_expected"),
+    [(13, 13, False, False), (13, 14, False, True), (14, 13, False, True), (14, 14, True, True)],
+)
+def test_features_during_an_upgrade(
+    active: int, supported: int, is_shared: bool, is_expected: bool
+) -> None:
+    state = Ledger.bootstrap(state_format=active).state
+    row = state.members.rows["n"]
+    state.members.rows["n"] = replace(row, life=replace(row.life, supports=supported))
+    assert state.features.panels == (active == formats.PANELS)
+    assert state.shared_features.panels == is_shared
+    assert state.expected_features.panels == is_expected
+    assert state.is_upgrading == (supported > active)
