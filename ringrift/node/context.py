@@ -17,7 +17,7 @@ from ringrift.node.membership.driver import GossipDriver
 from ringrift.node.membership.liveness import SCHEDULING_TIMEOUT_S, find_down_nodes
 from ringrift.node.membership.timing import derive_gossip_timing
 from ringrift.node.net.access import ApiRoute
-from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
+from ringrift.node.net.leader_api import LeaderApi, LeaderClient
 from ringrift.node.net.queries import NodeQueries
 from ringrift.node.pipeline.cluster.expiry import LeaseTable
 from ringrift.node.raft.proposer import Proposer
@@ -142,7 +142,7 @@ def create_context(base: Bootstrap) -> NodeContext:
     )
     if base.peers is None:
         queries = NodeQueries(me, clock)
-        leader = LeaderClient(me, {}, PendingRequests(clock, 1.0))
+        leader = LeaderClient(me, {}, clock, timeout_s=1.0)
         leader.connect(replica, leader_api)
     else:
         base.peers.connect(replica, leader_api)

@@ -1,6 +1,5 @@
 """Request and serve dial-backs, which test whether a node accepts connections at its addresses."""
 
-import itertools
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -8,6 +7,7 @@ import trio
 
 from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.mesh import Dial
+from ringrift.node.net.pending import PendingRequests
 from ringrift.node.runtime.clock import Clock
 from ringrift.wire import peer as p
 from ringrift.wire.join import Place
@@ -20,28 +20,18 @@ class DialBacks:
     """Sends and serves dial-back requests, which test whether a node accepts connections."""
 
     def __init__(self, dial: Dial, clock: Clock) -> None:
-        self._dial, self._clock = dial, clock
-        self._request_ids = itertools.count()
-        self._pending: dict[tuple[str, int], trio.MemorySendChannel[p.DialBackResult]] = {}
+        self._dial = dial
+        self._clock = clock
+        self.requests = PendingRequests[p.DialBackResult]()
         self._serving: set[str] = set()
 
     async def request(self, link: Link, addresses: Sequence[Place]) -> p.DialBackResult | None:
         """Ask a peer to connect to this node. Return None if it does not respond."""
-        request = next(self._request_ids)
-        send, receive = trio.open_memory_channel[p.DialBackResult](1)
-        self._pending[link.peer, request] = send
-        try:
-            link.send(p.DialBack(request, tuple(addresses)))
+        with self.requests.open(link.peer) as pending:
+            link.send(p.DialBack(pending.id, tuple(addresses)))
             with self._clock.move_on_after(RESPONSE_TIMEOUT_S):
-                return await receive.receive()
-            return None
-        finally:
-            self._pending.pop((link.peer, request), None)
-
-    def deliver(self, peer: str, result: p.DialBackResult) -> None:
-        """Complete the request that `result` belongs to."""
-        if (channel := self._pending.pop((peer, result.request), None)) is not None:
-            channel.send_nowait(result)
+                await pending.finished.wait()
+        return pending.response
 
     def serve(self, nursery: trio.Nursery, link: Link, request: p.DialBack) -> None:
         """Start dialing the requester, unless its previous request is still running."""

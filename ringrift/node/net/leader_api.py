@@ -8,7 +8,6 @@ responds with a leader hint.
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
 from functools import partial
 
 import msgspec
@@ -16,6 +15,7 @@ import trio
 
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.net.link import Link
+from ringrift.node.net.pending import PendingRequests
 from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable
 from ringrift.node.raft.replica import (
     CommitResult,
@@ -46,7 +46,9 @@ class LeaderApi:
     """Serves leader-only requests while this node is the leader."""
 
     def __init__(self, voter: Voter, leases: LeaseTable, clock: Clock) -> None:
-        self.voter, self._leases, self._clock = voter, leases, clock
+        self.voter = voter
+        self._leases = leases
+        self._clock = clock
         self._in_flight = 0
 
     def renew(self, node: str, claims: Iterable[ClaimKey]) -> tuple[ClaimKey, ...]:
@@ -110,74 +112,17 @@ class LeaderApi:
             raise NotLeaderError(self.voter.leader_id)
 
 
-@dataclass(slots=True, eq=False)
-class _PendingRequest:
-    """A request that is waiting for a response from `peer`."""
-
-    peer: str
-    finished: trio.Event = field(default_factory=trio.Event)
-    response: LeaderResponse | None = None
-
-
-class PendingRequests:
-    """Matches responses to outstanding requests, which time out after `timeout_s`."""
-
-    def __init__(self, clock: Clock, timeout_s: float) -> None:
-        self._clock, self._timeout_s = clock, timeout_s
-        self._pending: dict[int, _PendingRequest] = {}
-        self._request_count = 0
-
-    async def send(
-        self,
-        link: Link,
-        build_request: Callable[[int], LeaderRequest],
-        leader_changed: Callable[[], bool],
-    ) -> LeaderResponse:
-        """Send `build_request(request_id)` and wait for the response.
-
-        Raises:
-            NotLeaderError: The request could not be queued.
-            OutcomeUnknownError: The request timed out, the link closed or the leader changed.
-        """
-        self._request_count += 1
-        request_id = self._request_count
-        pending = self._pending[request_id] = _PendingRequest(link.peer)
-        try:
-            if not link.send(build_request(request_id)):
-                raise NotLeaderError(None)
-            deadline = self._clock.now() + self._timeout_s
-            while (
-                not pending.finished.is_set()
-                and not leader_changed()
-                and self._clock.now() < deadline
-            ):
-                with self._clock.move_on_after(self._timeout_s / LEADER_CHECKS_PER_TIMEOUT):
-                    await pending.finished.wait()
-        finally:
-            del self._pending[request_id]
-        if pending.response is None:
-            raise OutcomeUnknownError
-        return pending.response
-
-    def on_response(self, peer: str, response: LeaderResponse) -> None:
-        """Deliver a response, unless it is late or comes from the wrong peer."""
-        pending = self._pending.get(response.request)
-        if pending is not None and pending.peer == peer:
-            pending.response = response
-            pending.finished.set()
-
-    def on_disconnected(self, peer: str) -> None:
-        """Fail all outstanding requests to a peer."""
-        for pending in self._pending.values():
-            if pending.peer == peer:
-                pending.finished.set()
-
-
 class LeaderClient:
     """Sends requests to the current leader. Call `connect` to attach the local replica."""
 
-    def __init__(self, node: str, links: Mapping[str, Link], requests: PendingRequests) -> None:
-        self._node, self._links, self._requests = node, links, requests
+    def __init__(
+        self, node: str, links: Mapping[str, Link], clock: Clock, timeout_s: float
+    ) -> None:
+        self._node = node
+        self._links = links
+        self._clock = clock
+        self._timeout_s = timeout_s
+        self.requests = PendingRequests[LeaderResponse]()
         self._replica: Replica | None = None
         self._api: LeaderApi | None = None
         self._hint: str | None = None
@@ -185,7 +130,8 @@ class LeaderClient:
 
     def connect(self, replica: Replica, api: LeaderApi | None) -> None:
         """Track the leader through `replica`. `api` is None on a non-voter."""
-        self._replica, self._api = replica, api
+        self._replica = replica
+        self._api = api
 
     @property
     def leader_id(self) -> str | None:
@@ -238,9 +184,20 @@ class LeaderClient:
 
     async def _send(self, build_request: Callable[[int], LeaderRequest]) -> LeaderResponse:
         link = self._choose_link()
-        # A frozen leader keeps its link open, so stop waiting once another node leads.
-        leader_changed = lambda: self.leader_id not in (None, link.peer)  # noqa: E731
-        response = await self._requests.send(link, build_request, leader_changed)
+        deadline = self._clock.now() + self._timeout_s
+        with self.requests.open(link.peer) as pending:
+            if not link.send(build_request(pending.id)):
+                raise NotLeaderError(None)
+            # A frozen leader keeps its link open, so stop waiting once another node leads.
+            while (
+                not pending.finished.is_set()
+                and self.leader_id in (None, link.peer)
+                and self._clock.now() < deadline
+            ):
+                with self._clock.move_on_after(self._timeout_s / LEADER_CHECKS_PER_TIMEOUT):
+                    await pending.finished.wait()
+        if (response := pending.response) is None:
+            raise OutcomeUnknownError
         if not isinstance(response, p.RequestFailed):
             return response
         match response.why:
@@ -256,7 +213,8 @@ class LeaderClient:
         """Return the link to the known or hinted leader. Otherwise, pick a peer round-robin."""
         leader = self.leader_id
         if leader is None:
-            leader, self._hint = self._hint, None
+            leader = self._hint
+            self._hint = None
         if leader is not None:
             link = self._links.get(leader)
             if link is None:

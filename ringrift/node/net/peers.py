@@ -27,7 +27,7 @@ from ringrift.node.net.certificates import Subject, encode_certificates
 from ringrift.node.net.credentials import Credentials
 from ringrift.node.net.dialback import DialBacks
 from ringrift.node.net.joining import voter_addresses
-from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
+from ringrift.node.net.leader_api import LeaderApi, LeaderClient
 from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.log_stream import LogStream, LogSubscription
 from ringrift.node.net.mesh import DIAL_TIMEOUT_S, Address, ConnectionPolicy, Mesh, choose_relays
@@ -91,8 +91,9 @@ class PeerRouter:
         )
         self.send = self.mesh.send
         """Sends a Raft message, so that a voter can use the router as its `Transport`."""
-        self._requests = PendingRequests(clock, 2 * timing.leader_timeout)
-        self.leader_client = LeaderClient(me.node, self.mesh.links, self._requests)
+        self.leader_client = LeaderClient(
+            me.node, self.mesh.links, clock, 2 * timing.leader_timeout
+        )
         self.dial_backs = DialBacks(policy.dial, clock)
         self.queries = NodeQueries(me.node, clock, self._list_relays)
         self.stopping = False
@@ -205,7 +206,7 @@ class PeerRouter:
             self._subscription.refresh_sources()
 
     def _on_disconnected(self, peer: str) -> None:
-        self._requests.on_disconnected(peer)
+        self.leader_client.requests.on_disconnected(peer)
         self.queries.on_disconnected(peer)
         self.clocks.forget(peer)
         for part in (self._gossip, self.log_stream, self._subscription):
@@ -224,7 +225,7 @@ class PeerRouter:
             case p.DialBack() if self._nursery is not None:
                 self.dial_backs.serve(self._nursery, link, message)
             case p.DialBackResult():
-                self.dial_backs.deliver(link.peer, message)
+                self.dial_backs.requests.on_response(link.peer, message)
             case p.Stopping():
                 self.stopped_peers.add(link.peer)
             case p.Propose() | p.Barrier() | p.Renew():
@@ -241,7 +242,7 @@ class PeerRouter:
                     and self._accepts_raft_from(self._voter, link.peer)
                 ):
                     self._leader_hint = leader_hint
-                self._requests.on_response(link.peer, message)
+                self.leader_client.requests.on_response(link.peer, message)
             case p.Subscribe() if self.log_stream is not None:
                 self.log_stream.subscribe(link, message)
             case p.LogAck() if self.log_stream is not None:

@@ -7,7 +7,6 @@ next, and tries another relay if that one has no route. Any node may query any o
 HTTP route that sends a query must authorize its caller.
 """
 
-import itertools
 import math
 import zlib
 from collections import Counter
@@ -15,9 +14,11 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.link import Link
+from ringrift.node.net.pending import PendingRequests
 from ringrift.node.net.query_channel import QueryChannel
 from ringrift.node.runtime.clock import Clock, SystemClock
 from ringrift.node.state.members import MAX_RELAYS
@@ -32,8 +33,11 @@ MAX_SERVED_QUERIES = 512
 """The limit on concurrent queries that this node handles or forwards for its peers."""
 MAX_SERVED_QUERIES_PER_PEER = 128
 
-UNREACHABLE, TOO_OLD, NO_RELAY = "node_unreachable", "node_too_old", "relays_too_old"
-BUSY, TIMED_OUT = "node_busy", "node_timeout"
+UNREACHABLE = "node_unreachable"
+TOO_OLD = "node_too_old"
+NO_RELAY = "relays_too_old"
+BUSY = "node_busy"
+TIMED_OUT = "node_timeout"
 """The `RequestError` codes of queries that did not get a response from the target's handler."""
 
 QueryHandler = Callable[[bytes], Awaitable[bytes]]
@@ -59,11 +63,12 @@ class NodeQueries:
         clock: Clock | None = None,
         list_relays: Callable[[str], Sequence[str]] = lambda node: (),
     ) -> None:
-        self._me, self._clock, self._list_relays = me, clock or SystemClock(), list_relays
+        self._me = me
+        self._clock = clock or SystemClock()
+        self._list_relays = list_relays
         self._handlers: dict[str, QueryHandler] = {}
         self._channels: dict[str, QueryChannel] = {}
-        self._request_ids = itertools.count()
-        self._pending: dict[tuple[str, int], trio.MemorySendChannel[_Reply]] = {}
+        self._requests = PendingRequests[_Reply]()
         self._own_queries = 0
         self._served: Counter[str] = Counter()
 
@@ -98,9 +103,7 @@ class NodeQueries:
     def on_disconnected(self, peer: str) -> None:
         """Fail the queries that are waiting for a response from `peer`."""
         self._channels.pop(peer, None)
-        for key in [key for key in self._pending if key[0] == peer]:
-            text = f"Node {self._me} lost its connection to {peer} during the query; try again"
-            self._pending.pop(key).send_nowait(p.QueryFailed(key[1], 502, text, UNREACHABLE))
+        self._requests.on_disconnected(peer)
 
     def receive(
         self, nursery: trio.Nursery | None, link: Link, chunk: p.QueryChunk | p.QueryAck
@@ -121,16 +124,15 @@ class NodeQueries:
                 self._served[link.peer] += 1
                 nursery.start_soon(self._serve, channel, message)
         elif message is not None:
-            waiter = self._pending.pop((link.peer, message.request), None)
-            if waiter is not None:
-                waiter.send_nowait(message)
+            self._requests.on_response(link.peer, message)
 
     def _has_capacity(self, peer: str) -> bool:
         served = self._served
         return served[peer] < MAX_SERVED_QUERIES_PER_PEER and served.total() < MAX_SERVED_QUERIES
 
     async def _serve(self, channel: QueryChannel, query: p.Query) -> None:
-        peer, timeout_s = channel.link.peer, query.timeout_ms / 1000
+        peer = channel.link.peer
+        timeout_s = query.timeout_ms / 1000
         try:
             body = await self._route(query.target, query.topic, query.body, query.hops, timeout_s)
             if not channel.send(p.QueryResponse(query.request, body)):
@@ -157,8 +159,9 @@ class NodeQueries:
                 # Round up, so that the requester times out first and reports the full timeout.
                 remaining_ms = math.ceil(1000 * (deadline - self._clock.now()))
                 timeout_ms = min(max(0, remaining_ms), p.MAX_QUERY_TIMEOUT_MS)
-                query = p.Query(next(self._request_ids), node, topic, body, hops - 1, timeout_ms)
-                reply = await self._exchange(channel, query)
+                reply = await self._exchange(
+                    channel, p.Query(0, node, topic, body, hops - 1, timeout_ms)
+                )
                 if isinstance(reply, p.QueryResponse):
                     return reply.body
                 failure = RequestError(reply.status, _make_printable(reply.text), reply.code)
@@ -217,18 +220,15 @@ class NodeQueries:
         return sorted(capable, key=rank)[:MAX_RELAYS]
 
     async def _exchange(self, channel: QueryChannel, query: p.Query) -> _Reply:
-        """Send a query to the next hop and wait for its reply."""
+        """Assign a request ID to a query, send it to the next hop and wait for its reply."""
         peer = channel.link.peer
-        if self._channels.get(peer) is not channel:
-            text = f"Node {self._me} lost its connection to {peer}; try again"
-            return p.QueryFailed(query.request, 502, text, UNREACHABLE)
-        if not channel.send(query):
-            return _encode_error(query.request, self._build_busy_error())
-        self._pending[peer, query.request], replies = trio.open_memory_channel[_Reply](1)
-        try:
-            return await replies.receive()
-        finally:
-            self._pending.pop((peer, query.request), None)
+        with self._requests.open(peer) as pending:
+            if self._channels.get(peer) is channel:
+                if not channel.send(replace(query, request=pending.id)):
+                    return _encode_error(pending.id, self._build_busy_error())
+                await pending.finished.wait()
+        text = f"Node {self._me} lost its connection to {peer} during the query; try again"
+        return pending.response or p.QueryFailed(pending.id, 502, text, UNREACHABLE)
 
     def _build_busy_error(self) -> RequestError:
         return RequestError(503, f"Node {self._me} has too many queries; try again shortly", BUSY)

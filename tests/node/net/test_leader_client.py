@@ -7,8 +7,9 @@ import pytest
 import trio
 from trio.testing import MockClock, memory_stream_pair
 
-from ringrift.node.net.leader_api import LeaderApi, LeaderClient, PendingRequests
+from ringrift.node.net.leader_api import LeaderApi, LeaderClient
 from ringrift.node.net.link import Link
+from ringrift.node.net.pending import PendingRequests
 from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, LeaseTimeouts
 from ringrift.node.raft.replica import CommitResult, NotLeaderError, OutcomeUnknownError
 from ringrift.node.state.commands import Command, CommandError, OpenSession, SetConfigMode
@@ -67,9 +68,9 @@ class ClientNode:
         clock = VirtualClock()
         self.link = Link(near, bytes(16), "v", clock, dialled=True)
         self.far = Link(far, bytes(16), "n", clock, dialled=False)
-        self.requests = PendingRequests(clock, 5.0)
         self.links = {"v": self.link}
-        self.client = LeaderClient("n", self.links, self.requests)
+        self.client = LeaderClient("n", self.links, clock, 5.0)
+        self.requests = self.client.requests
         self.client.connect(self, None)
 
     def feed(self, after_index: int) -> "ClientNode":
