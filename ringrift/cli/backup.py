@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     DEFAULT_PROFILE,
     LOCAL_NODE,
     AsJson,

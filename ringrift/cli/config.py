@@ -7,8 +7,16 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 
-from ringrift.cli.submit import require_upgraded_node, submit_action
-from ringrift.cli.target import LOCAL_NODE, AsJson, Profile, Target, fail, open_client, print_json
+from ringrift.cli.shared.submit import require_upgraded_node, submit_action
+from ringrift.cli.shared.target import (
+    LOCAL_NODE,
+    AsJson,
+    Profile,
+    Target,
+    fail,
+    open_client,
+    print_json,
+)
 from ringrift.present import text
 from ringrift.present.nodes import build_display_names
 from ringrift.present.table import format_table

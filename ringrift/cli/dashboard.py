@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.status import print_status
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     Target,
     fail,
@@ -20,6 +19,7 @@ from ringrift.cli.target import (
     resolve_addresses,
     resolve_proxy,
 )
+from ringrift.cli.status import print_status
 from ringrift.tui.screen_names import ScreenName
 
 if TYPE_CHECKING:

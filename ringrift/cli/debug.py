@@ -12,7 +12,7 @@ from cyclopts import Parameter
 
 from ringrift.base.format import format_size
 from ringrift.base.writing import PRIVATE, atomic_write
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,
@@ -42,8 +42,8 @@ def debug(
     target: Target = LOCAL_NODE,
 ) -> None:
     """Write a support archive, and report anything that could not be collected."""
-    from ringrift.cli.support_archive import SupportArchive
-    from ringrift.cli.support_sources import collect_all
+    from ringrift.ops.support.archive import SupportArchive
+    from ringrift.ops.support.sources import collect_all
 
     now = datetime.now(UTC)
     name = f"ringrift-debug-{now:%Y%m%dT%H%M%SZ}"

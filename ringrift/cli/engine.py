@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift.base.bounded import UnsuitableFileError
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, number, print_json
+from ringrift.cli.shared.target import LOCAL_NODE, AsJson, Target, fail, flag, number, print_json
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
 from ringrift.wire.text import printable
 
@@ -197,9 +197,9 @@ def play(
     if load is not None and (config is not None or swap):
         fail("--load cannot be combined with --config or --swap: the saved game sets both.", 2)
     announce_compilation()
-    from ringrift.cli.play_setup import is_shard, load_shard_game
     from ringrift.engine.config import EngineError
     from ringrift.engine.trace import load as load_trace
+    from ringrift.ops.play import is_shard, load_shard_game
 
     try:
         trace, from_shard = None, load is not None and is_shard(load)
@@ -226,9 +226,9 @@ def _create_session(
     target: Target,
 ) -> "Session":
     """Resolve the players, and start a new game unless `trace` is given. Raises EngineError."""
-    from ringrift.cli.play_setup import ModelAdvisor, choose_default_config, resolve_models
     from ringrift.engine.config import EngineError
     from ringrift.engine.trace import Trace, new_start
+    from ringrift.ops.play import ModelAdvisor, choose_default_config, resolve_models
     from ringrift.play.session import (
         BUILT_IN_PLAYERS,
         RECORDED,
@@ -263,8 +263,8 @@ def _create_session(
 
 def _run_session(session: "Session") -> None:
     from ringrift.base.text import read_input_lines
-    from ringrift.cli.play_setup import exit_without_cleanup
     from ringrift.engine.config import EngineError
+    from ringrift.ops.play import exit_without_cleanup
     from ringrift.play.screen import run_full_screen, run_line_mode
 
     try:

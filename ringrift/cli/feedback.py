@@ -5,8 +5,8 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.submit import submit_action
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, open_client, print_json
+from ringrift.cli.shared.submit import submit_action
+from ringrift.cli.shared.target import LOCAL_NODE, AsJson, Target, fail, open_client, print_json
 from ringrift.present import text
 from ringrift.present.feedback import describe_effect
 from ringrift.present.nodes import build_display_names

@@ -7,15 +7,14 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift.base.format import format_size, plural
-from ringrift.cli.export_file import Force
-from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
-from ringrift.cli.submit import (
+from ringrift.cli.shared.models import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
+from ringrift.cli.shared.submit import (
     parse_config_name,
     parse_hash_prefix,
     require_upgraded_node,
     submit_action,
 )
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,
@@ -25,6 +24,7 @@ from ringrift.cli.target import (
     open_client,
     print_json,
 )
+from ringrift.ops.exports.output_file import Force
 from ringrift.wire.actions import DropGames
 from ringrift.wire.views import ModelQuery
 
@@ -126,7 +126,7 @@ def export(
     Works through any node, which fetches the files if needed. Requires the node's Unix socket or
     the operator role. If the local node is a stopped voter, reads its data directory.
     """
-    from ringrift.cli.game_exporter import check_export_path, export_games
+    from ringrift.ops.exports.games import check_export_path, export_games
 
     check_export_path(out, force=force)
     with open_registry(target) as registry:

@@ -6,8 +6,16 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift.cli.identifiers import resolve_node_id
-from ringrift.cli.submit import NodeName, select_node, submit_all
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, flag, open_client, print_json
+from ringrift.cli.shared.submit import NodeName, select_node, submit_all
+from ringrift.cli.shared.target import (
+    LOCAL_NODE,
+    AsJson,
+    Target,
+    fail,
+    flag,
+    open_client,
+    print_json,
+)
 from ringrift.node.health.codes import BACKUP_CIRCUIT, is_peer_circuit
 from ringrift.node.runtime.circuits import scoped_circuit_name
 from ringrift.present.nodes import build_display_names

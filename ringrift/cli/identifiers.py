@@ -2,7 +2,7 @@
 
 import re
 
-from ringrift.cli.target import fail
+from ringrift.cli.shared.target import fail
 from ringrift.present.nodes import build_display_names
 from ringrift.wire.views import StatusView
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from ringrift.cli.json_result import json_result
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     DEFAULT_PROFILE,
     AsJson,
     DataDirectory,
@@ -22,8 +22,8 @@ from ringrift.cli.target import (
 from ringrift.connection.addresses import is_user_directory
 
 if TYPE_CHECKING:
-    from ringrift.cli.importer import Importer
     from ringrift.client import Client
+    from ringrift.ops.imports.importer import Importer
 
 
 def import_files(
@@ -51,7 +51,7 @@ def import_files(
     as_json: AsJson = False,
 ) -> None:
     """Import games and models through a node on this machine."""
-    from ringrift.cli.import_run import ImportRun, normalize_label
+    from ringrift.ops.imports.run import ImportRun, normalize_label
 
     if not files:
         fail("Specify at least one file or directory to import", 2)
@@ -75,10 +75,10 @@ def import_files(
 
 
 def _create_importer(client: "Client", directory: Path, profile: str, options: str) -> "Importer":
-    from ringrift.cli.importer import Importer, fetch_state
     from ringrift.node.lifecycle.recovery import RecoveryError
     from ringrift.node.runtime.profile import load_settings
     from ringrift.node.runtime.settings import SettingsError
+    from ringrift.ops.imports.importer import Importer, fetch_state
 
     try:
         floor_bytes = load_settings(profile, os.environ).node.disk_floor_bytes

@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from ringrift.base.writing import write_private_file
-from ringrift.cli.join_token import JoinFile, TokenSource
 from ringrift.cli.json_result import json_result
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     DEFAULT_PROFILE,
     AsJson,
     DataDirectory,
@@ -26,6 +25,7 @@ from ringrift.cli.target import (
     resolve_profile_directory,
     warn,
 )
+from ringrift.ops.join_token import JoinFile, TokenSource
 from ringrift.wire.join import JoinReply, Timing
 
 if TYPE_CHECKING:
@@ -81,10 +81,10 @@ def _initialize_cluster(
     paths: "NodePaths", name: str, timing: Timing, root: Path, *, renames: bool
 ) -> str:
     """Create a cluster or convert a standalone node in a locked directory; return a summary."""
-    from ringrift.cli.enroll import has_joined
     from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
     from ringrift.node.lifecycle.create import create_cluster, require_unused
     from ringrift.node.runtime.directory import read_identity
+    from ringrift.ops.enrollment import has_joined
 
     now, keep_root = dt.datetime.now(dt.UTC), partial(_write_root_key, root)
     if finish_conversion(paths, int(now.timestamp() * 1000)):
@@ -146,11 +146,11 @@ def join(
     as_json: AsJson = False,
 ) -> None:
     """Join a cluster as a node, operator or viewer. Does nothing if already a member."""
-    from ringrift.cli.enroll import begin_join, enroll, find_existing_member
     from ringrift.node.lifecycle import intent
     from ringrift.node.lifecycle.create import has_joined_with_token
     from ringrift.node.lifecycle.locate import list_sibling_directories
     from ringrift.node.runtime.directory import NodePaths
+    from ringrift.ops.enrollment import begin_join, enroll, find_existing_member
 
     paths = NodePaths(resolve_profile_directory(profile, data))
     with json_result(as_json) as result, exit_on_setup_error():

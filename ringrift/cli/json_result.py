@@ -4,7 +4,7 @@ import sys
 from collections.abc import Generator
 from contextlib import contextmanager, redirect_stdout
 
-from ringrift.cli.target import print_json
+from ringrift.cli.shared.target import print_json
 
 
 @contextmanager

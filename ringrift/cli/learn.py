@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import Parameter
 
-from ringrift.cli.target import fail, parse_directory
+from ringrift.cli.shared.target import fail, parse_directory
 
 if TYPE_CHECKING:
     from ringrift.learn.events import Event

@@ -13,7 +13,7 @@ from cyclopts import Parameter
 
 from ringrift.cli.closed_output import exit_when_output_closes
 from ringrift.cli.identifiers import parse_work_id, resolve_node_id
-from ringrift.cli.target import LOCAL_NODE, Target, fail, flag, number, open_connection, warn
+from ringrift.cli.shared.target import LOCAL_NODE, Target, fail, flag, number, open_connection, warn
 from ringrift.wire.logs import MAX_LOG_LINES, LogLevel, LogsView
 
 if TYPE_CHECKING:
@@ -118,7 +118,7 @@ class LogSource:
 
     def _read_files(self, limit: int, after: str | None) -> LogsView | None:
         """Read the log from the data directory, or return None if it is not stored there."""
-        from ringrift.cli.local_logs import LocalLogs
+        from ringrift.ops.local_logs import LocalLogs
 
         address = self.connection.addresses[0]
         if not isinstance(address, Path):

@@ -99,7 +99,7 @@ def require_working_directory() -> None:
     try:
         Path.cwd()
     except FileNotFoundError:
-        from ringrift.cli.target import fail
+        from ringrift.cli.shared.target import fail
 
         fail("The working directory was deleted. Change to an existing directory and retry.", 2)
 
@@ -115,7 +115,7 @@ def main() -> None:
             # In a command group, the parser would print its own version instead.
             print(format_version(), flush=True)
         else:
-            from ringrift.cli.output import filter_echoed_input
+            from ringrift.cli.shared.streams import filter_echoed_input
 
             filter_echoed_input()
             if sys.argv[1] in PYTORCH_COMMANDS:

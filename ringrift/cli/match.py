@@ -9,13 +9,13 @@ from cyclopts import App, Parameter
 
 from ringrift.build import PACKAGE, source_commit
 from ringrift.cli.json_result import json_result
-from ringrift.cli.model_file import MODEL_HELP, ModelName, load_model
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, print_json
+from ringrift.cli.shared.models import MODEL_HELP, ModelName, load_model
+from ringrift.cli.shared.target import LOCAL_NODE, AsJson, Target, fail, print_json
 from ringrift.wire.job import EvaluationDone, Weights
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
-    from ringrift.learn.match import MatchPlan, MatchRunner
+    from ringrift.ops.match_runner import MatchPlan, MatchRunner
     from ringrift.train.stats.results import MetricComparison
 
 _MAX_SEED_CHARS = 64
@@ -70,9 +70,9 @@ def match(
 ) -> None:
     """Play matches and print each score with a 95% confidence interval over openings."""
     from ringrift.engine.config import Config, EngineError
-    from ringrift.learn.match import MatchError, MatchPlan, MatchRunner
     from ringrift.node.runtime.clock import AwakeClock
     from ringrift.node.runtime.limits import detect_usable_cores
+    from ringrift.ops.match_runner import MatchError, MatchPlan, MatchRunner
     from ringrift.train.stats.results import ResultsError
 
     if cores is not None and cores < 1:
@@ -142,8 +142,8 @@ def _run_matches(matches: "MatchRunner", plans: "list[MatchPlan]") -> None:
     """Run all matches. Exit with code 1 if a match fails or is interrupted."""
     import trio
 
-    from ringrift.learn.match import MatchError
     from ringrift.node.runtime.clock import EventLoopClock
+    from ringrift.ops.match_runner import MatchError
 
     problem: str | None = None
     try:

@@ -4,9 +4,9 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.model_file import open_registry
-from ringrift.cli.submit import parse_config_name, submit
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, open_client
+from ringrift.cli.shared.models import open_registry
+from ringrift.cli.shared.submit import parse_config_name, submit
+from ringrift.cli.shared.target import LOCAL_NODE, AsJson, Target, open_client
 from ringrift.wire.actions import TransferModel
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from ringrift.base.text import read_text
-from ringrift.cli.target import AsJson, fail, print_json
+from ringrift.cli.shared.target import AsJson, fail, print_json
 from ringrift.present.table import format_fields, format_table
 
 if TYPE_CHECKING:

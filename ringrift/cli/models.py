@@ -9,12 +9,11 @@ from cyclopts import App, Parameter
 
 from ringrift import builtin
 from ringrift.base.format import format_size
-from ringrift.cli.export_file import Force, create_output_file
-from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
 from ringrift.cli.model_transfer import transfer
 from ringrift.cli.model_verify import verify
-from ringrift.cli.submit import ConfigName, parse_config_name, submit
-from ringrift.cli.target import (
+from ringrift.cli.shared.models import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
+from ringrift.cli.shared.submit import ConfigName, parse_config_name, submit
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,
@@ -24,6 +23,7 @@ from ringrift.cli.target import (
     print_json,
     warn,
 )
+from ringrift.ops.exports.output_file import Force, create_output_file
 from ringrift.wire import actions
 from ringrift.wire.views import ModelQuery, ModelView
 

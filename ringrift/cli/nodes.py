@@ -9,7 +9,7 @@ import msgspec
 from cyclopts import Parameter
 
 from ringrift.cli.json_result import json_result
-from ringrift.cli.submit import (
+from ringrift.cli.shared.submit import (
     NodeName,
     Yes,
     confirm_warnings,
@@ -17,7 +17,7 @@ from ringrift.cli.submit import (
     submit,
     submit_with_warnings,
 )
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,
@@ -156,7 +156,7 @@ def _restart_all(
     target: Target, timeout_s: int, parallel: int, *, yes: bool, as_json: bool
 ) -> None:
     """Run a rolling restart. Exit with code 1 unless every node was restarted."""
-    from ringrift.cli.rolling_restart import RollingRestart, RollingRestartError, check_cluster
+    from ringrift.ops.restart import RollingRestart, RollingRestartError, check_cluster
 
     with open_client(target) as client:
         status = client.status()

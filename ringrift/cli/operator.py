@@ -6,8 +6,8 @@ from typing import Annotated
 from cyclopts import App, Parameter
 
 from ringrift.cli.identifiers import expand_display_name
-from ringrift.cli.submit import Yes, submit, submit_action, submit_with_warnings
-from ringrift.cli.target import (
+from ringrift.cli.shared.submit import Yes, submit, submit_action, submit_with_warnings
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,

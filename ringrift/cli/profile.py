@@ -10,7 +10,7 @@ import msgspec
 from cyclopts import App, Parameter
 
 from ringrift.base.writing import atomic_write
-from ringrift.cli.target import AsJson, Profile, fail, flag, print_json
+from ringrift.cli.shared.target import AsJson, Profile, fail, flag, print_json
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import printable
 

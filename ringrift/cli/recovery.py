@@ -12,7 +12,7 @@ import msgspec
 from cyclopts import App, Parameter
 
 from ringrift.cli.json_result import json_result
-from ringrift.cli.recovery_options import (
+from ringrift.cli.shared.recovery import (
     At,
     Confirm,
     File,
@@ -23,7 +23,7 @@ from ringrift.cli.recovery_options import (
     parse_addresses,
     print_next_steps,
 )
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     DEFAULT_PROFILE,
     LOCAL_NODE,
     AsJson,

@@ -11,11 +11,11 @@ from ringrift.cli.backup import (
     list_snapshots,
 )
 from ringrift.cli.json_result import json_result
-from ringrift.cli.recovery_options import (
+from ringrift.cli.shared.recovery import (
     File,
     RestoreFlags,
 )
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     flag,
 )
 
@@ -42,7 +42,7 @@ def restore_backup(
             profile=flags.profile,
         )
         return
-    from ringrift.cli.restorer import run_backup_restore
+    from ringrift.ops.restore import run_backup_restore
 
     with json_result(flags.as_json) as result:
         result.update(
@@ -52,7 +52,7 @@ def restore_backup(
 
 def restore_snapshot(file: File, /, *, flags: RestoreFlags = DEFAULT_FLAGS) -> None:
     """Create a new cluster from a saved snapshot, with this node as its only voter."""
-    from ringrift.cli.restorer import run_snapshot_restore
+    from ringrift.ops.restore import run_snapshot_restore
 
     with json_result(flags.as_json) as result:
         result.update(run_snapshot_restore(file, flags))

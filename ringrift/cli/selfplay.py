@@ -17,8 +17,8 @@ import msgspec
 from cyclopts import Parameter
 
 from ringrift.base.bounded import UnsuitableFileError, read_bounded
-from ringrift.cli.model_file import MODEL_HELP, ModelName, load_model
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, fail, print_json
+from ringrift.cli.shared.models import MODEL_HELP, ModelName, load_model
+from ringrift.cli.shared.target import LOCAL_NODE, AsJson, Target, fail, print_json
 from ringrift.present import text
 from ringrift.train.base.context import JobContext, StopFlag
 from ringrift.wire.decoding import convert

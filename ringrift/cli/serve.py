@@ -13,9 +13,9 @@ from cyclopts import Parameter
 from ringrift.base.bounded import KIB
 from ringrift.base.text import read_text
 from ringrift.cli.engine import announce_compilation
-from ringrift.cli.model_file import MODEL_HELP, ModelName, open_registry
-from ringrift.cli.play_setup import exit_without_cleanup, load_resolved_model
-from ringrift.cli.target import LOCAL_NODE, Target, fail, flag, number, print_json
+from ringrift.cli.shared.models import MODEL_HELP, ModelName, open_registry
+from ringrift.cli.shared.target import LOCAL_NODE, Target, fail, flag, number, print_json
+from ringrift.ops.play import exit_without_cleanup, load_resolved_model
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
 
 TOKEN_VARIABLE = "RINGRIFT_SERVE_TOKEN"

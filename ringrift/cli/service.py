@@ -9,18 +9,9 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.node_processes import find_node_processes
-from ringrift.cli.service_options import (
-    DEFAULT_OPTIONS,
-    Name,
-    ServiceOptions,
-    build_spec,
-    check_membership,
-    check_startable,
-)
+from ringrift.cli.shared.submit import Yes
+from ringrift.cli.shared.target import AsJson, fail, print_json, warn
 from ringrift.cli.stop import confirm_stop
-from ringrift.cli.submit import Yes
-from ringrift.cli.target import AsJson, fail, print_json, warn
 from ringrift.deploy import service
 from ringrift.deploy.service_spec import (
     DEFAULT_NAME,
@@ -31,6 +22,15 @@ from ringrift.deploy.service_spec import (
     ServiceManager,
     ServiceStatus,
     validate_name,
+)
+from ringrift.ops.node_processes import find_node_processes
+from ringrift.ops.service import (
+    DEFAULT_OPTIONS,
+    Name,
+    ServiceOptions,
+    build_spec,
+    check_membership,
+    check_startable,
 )
 from ringrift.wire.text import printable
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 import msgspec
 from cyclopts import Parameter
 
-from ringrift.cli.target import AsJson, fail, flag, number
+from ringrift.cli.shared.target import AsJson, fail, flag, number
 
 if TYPE_CHECKING:
     from ringrift.node.sim.runner import Summary

@@ -9,7 +9,7 @@ import msgspec
 from cyclopts import Parameter
 
 from ringrift.cli.closed_output import exit_when_output_closes
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.submit import Yes, confirm_warnings
-from ringrift.cli.target import (
+from ringrift.cli.shared.submit import Yes, confirm_warnings
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,
@@ -45,7 +45,7 @@ def stop(
     as_json: AsJson = False,
 ) -> None:
     """Stop the local node and its sentinel gracefully, and wait until both have exited."""
-    from ringrift.cli.node_processes import find_node_processes
+    from ringrift.ops.node_processes import find_node_processes
 
     timeout_s = parse_duration(timeout, "--timeout", minimum="1s", maximum="1d")
     directory = _resolve_local_directory(target, node)
@@ -125,7 +125,7 @@ def _terminate(processes: "list[psutil.Process]") -> None:
 
 
 def _wait_for_exit(processes: "list[psutil.Process]", timeout_s: int) -> None:
-    from ringrift.cli.node_processes import has_exited
+    from ringrift.ops.node_processes import has_exited
 
     deadline = time.monotonic() + timeout_s
     while running := [process for process in processes if not has_exited(process)]:

@@ -7,8 +7,8 @@ from typing import Annotated
 from cyclopts import App, Parameter
 from msgspec import UNSET
 
-from ringrift.cli.submit import parse_hash_prefix, require_upgraded_node, submit_action
-from ringrift.cli.target import (
+from ringrift.cli.shared.submit import parse_hash_prefix, require_upgraded_node, submit_action
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,

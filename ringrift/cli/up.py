@@ -18,9 +18,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 from cyclopts import Parameter
 
 from ringrift.base.processes import PYTHON
-from ringrift.cli.join_token import JoinFile, TokenSource
-from ringrift.cli.startup import check_start, join_if_needed
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     DEFAULT_PROFILE,
     AutoProfile,
     DataDirectory,
@@ -29,6 +27,8 @@ from ringrift.cli.target import (
     resolve_directory,
     warn,
 )
+from ringrift.ops.join_token import JoinFile, TokenSource
+from ringrift.ops.startup import check_start, join_if_needed
 from ringrift.present import text
 from ringrift.wire.events import event_level
 from ringrift.wire.views import EventView, ModelQuery, ModelsView, ModelView, StatusView

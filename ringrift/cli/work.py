@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import App, Parameter
 
 from ringrift.cli.identifiers import parse_work_ids
-from ringrift.cli.model_file import MODEL_HELP, ModelName, resolve_hash_prefix
-from ringrift.cli.submit import (
+from ringrift.cli.shared.models import MODEL_HELP, ModelName, resolve_hash_prefix
+from ringrift.cli.shared.submit import (
     ConfigName,
     parse_config_name,
     submit_action,
     submit_all,
 )
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,

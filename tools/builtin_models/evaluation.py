@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ringrift.learn.match import merge_results
+from ringrift.ops.match_runner import merge_results
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.stats.scores import build_histogram, confidence_interval
 from ringrift.wire.job import EvaluationDone, EvaluationJob, Weights

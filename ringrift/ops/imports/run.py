@@ -13,12 +13,18 @@ from typing import Final
 
 from ringrift import builtin
 from ringrift.base.format import plural
-from ringrift.cli.import_destination import ClusterDestination, DryRunDestination
-from ringrift.cli.import_games import GameImporter, defer_interrupts
-from ringrift.cli.import_report import GameCounts, ProgressLine
-from ringrift.cli.importer import INVALID, RETRYABLE, DuplicateError, Importer, NotImportedError
-from ringrift.node.data.import_index import INDEX_NAME, ImportIndex
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.ops.imports.counts import GameCounts, ProgressLine
+from ringrift.ops.imports.destination import ClusterDestination, DryRunDestination
+from ringrift.ops.imports.games import GameImporter, defer_interrupts
+from ringrift.ops.imports.importer import (
+    INVALID,
+    RETRYABLE,
+    DuplicateError,
+    Importer,
+    NotImportedError,
+)
+from ringrift.ops.imports.index import INDEX_NAME, ImportIndex
 from ringrift.registry import ModelReferenceError, parse_reference
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import restore_original

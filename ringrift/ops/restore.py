@@ -18,7 +18,7 @@ from ringrift.cli.backup import (
     print_errors,
     show_progress,
 )
-from ringrift.cli.recovery_options import (
+from ringrift.cli.shared.recovery import (
     RestoreFlags,
     confirm_cluster,
     exit_on_recovery_error,
@@ -27,7 +27,7 @@ from ringrift.cli.recovery_options import (
     parse_addresses,
     print_next_steps,
 )
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     fail,
     format_target_options,
     resolve_directory,

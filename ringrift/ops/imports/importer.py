@@ -12,12 +12,12 @@ from msgspec import UNSET
 from ringrift.base.format import format_size
 from ringrift.client import Client, ClientError, RefusedError
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.data.deduplication import Deduplicator, ShardContents, UnverifiableError
 from ringrift.node.lifecycle import backup
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import read_shard_facts
+from ringrift.ops.imports.deduplication import Deduplicator, ShardContents, UnverifiableError
 from ringrift.train.base.header import has_lookahead
 from ringrift.train.data.archive.batches import Batch
 from ringrift.train.data.run_ids import derive_run_id

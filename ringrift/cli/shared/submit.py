@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from ringrift.cli.identifiers import resolve_node_id
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     Target,
     fail,
     flag,

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Annotated, BinaryIO
 
 from ringrift.base.writing import atomic_write, remove_abandoned
-from ringrift.cli.target import fail, flag
+from ringrift.cli.shared.target import fail, flag
 
 Force = Annotated[bool, flag("Replace the output file if it exists.")]
 

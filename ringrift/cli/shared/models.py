@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import Parameter
 
-from ringrift.cli.target import Target, fail, resolve_addresses, warn
+from ringrift.cli.shared.target import Target, fail, resolve_addresses, warn
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:

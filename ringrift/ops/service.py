@@ -12,8 +12,7 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from ringrift.base.processes import absolute_path
-from ringrift.cli.join_token import TokenSource
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     DEFAULT_PROFILE,
     AutoProfile,
     DataDirectory,
@@ -33,6 +32,7 @@ from ringrift.deploy.service_spec import (
     get_own_account,
     validate_name,
 )
+from ringrift.ops.join_token import TokenSource
 from ringrift.wire.join import PREFIX
 
 Name = Annotated[str, Parameter(help="Name of the service. Each node on a machine needs its own.")]

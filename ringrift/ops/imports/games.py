@@ -13,10 +13,10 @@ from typing import Final
 import msgspec
 
 from ringrift import __version__
-from ringrift.cli.import_destination import Destination
-from ringrift.cli.import_report import GameCounts, ProgressLine
 from ringrift.engine.config import Config
-from ringrift.node.data.import_index import IndexedShard
+from ringrift.ops.imports.counts import GameCounts, ProgressLine
+from ringrift.ops.imports.destination import Destination
+from ringrift.ops.imports.index import IndexedShard
 from ringrift.train.data.archive.batches import Batch, PendingBatches
 from ringrift.train.data.archive.conversion import ConvertedGame, Converter, compute_fingerprint
 from ringrift.train.data.archive.entries import Entry

@@ -4,17 +4,17 @@ import os
 import shlex
 from pathlib import Path
 
-from ringrift.cli.join_token import TokenSource
-from ringrift.cli.target import exit_on_setup_error, fail, warn
+from ringrift.cli.shared.target import exit_on_setup_error, fail, warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.locate import list_sibling_directories
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.ops.join_token import TokenSource
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, TokenFormatError
 
 
 def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
     """Join the token's cluster unless already a member. Exit with code 2 on permanent failure."""
-    from ringrift.cli.enroll import begin_join, enroll, find_existing_member, has_joined
+    from ringrift.ops.enrollment import begin_join, enroll, find_existing_member, has_joined
 
     paths = NodePaths(directory)
     with exit_on_setup_error():

@@ -11,7 +11,7 @@ from cyclopts import Parameter
 
 from ringrift.base.bounded import MIB
 from ringrift.base.text import read_text
-from ringrift.cli.target import (
+from ringrift.cli.shared.target import (
     DEFAULT_PROFILE,
     AsJson,
     DataDirectory,

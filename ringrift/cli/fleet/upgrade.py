@@ -6,7 +6,7 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.fleet_hosts import (
+from ringrift.cli.fleet.hosts import (
     DEFAULT_INVENTORY,
     DEFAULT_TIMEOUT,
     RUNTIME,
@@ -19,7 +19,7 @@ from ringrift.cli.fleet_hosts import (
     require_inventory,
     run_and_report,
 )
-from ringrift.cli.target import AsJson, fail, flag, number, parse_duration
+from ringrift.cli.shared.target import AsJson, fail, flag, number, parse_duration
 from ringrift.deploy.fleet import Fleet
 from ringrift.deploy.follow import follow_branch
 from ringrift.deploy.release import RELEASE_NAME, GitSource, Release, load_release

@@ -31,8 +31,17 @@ from ringrift.capacity.pool import MAX_TARGET, Pool
 from ringrift.capacity.pool_file import PoolError, load_pool
 from ringrift.capacity.pool_report import build_report
 from ringrift.capacity.slurm import SlurmBackend
-from ringrift.cli.fleet_findings import format_finding, publish_report
-from ringrift.cli.target import LOCAL_NODE, AsJson, Target, connect, fail, flag, number, print_json
+from ringrift.cli.fleet.findings import format_finding, publish_report
+from ringrift.cli.shared.target import (
+    LOCAL_NODE,
+    AsJson,
+    Target,
+    connect,
+    fail,
+    flag,
+    number,
+    print_json,
+)
 from ringrift.present.table import format_table
 from ringrift.wire.text import printable
 

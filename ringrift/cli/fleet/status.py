@@ -4,14 +4,14 @@ from typing import Literal
 
 import msgspec
 
-from ringrift.cli.fleet_hosts import (
+from ringrift.cli.fleet.hosts import (
     DEFAULT_INVENTORY,
     InventoryFile,
     open_fleet,
     print_errors,
     require_inventory,
 )
-from ringrift.cli.target import AsJson, print_json
+from ringrift.cli.shared.target import AsJson, print_json
 from ringrift.deploy.fleet import Fleet, HostReport
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
 from ringrift.present.table import format_table

@@ -9,8 +9,13 @@ from functools import partial
 from http import HTTPStatus
 
 from ringrift.base.backoff import compute_backoff_s
-from ringrift.cli.join_token import TokenSource
-from ringrift.cli.target import exit_on_setup_error, fail, require_settings, resolve_node_name, warn
+from ringrift.cli.shared.target import (
+    exit_on_setup_error,
+    fail,
+    require_settings,
+    resolve_node_name,
+    warn,
+)
 from ringrift.client import ClientError, NotRunningError, RefusedError, request_join
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.create import build_join_request, complete_join, prepare_to_join
@@ -23,6 +28,7 @@ from ringrift.node.runtime.directory import (
     lock_data_directory,
     read_identity,
 )
+from ringrift.ops.join_token import TokenSource
 from ringrift.wire.join import JoinReply, Token
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.text import printable

@@ -24,8 +24,8 @@ from ringrift.capacity.providers import (
     ProviderInstance,
     find_accounts,
 )
-from ringrift.cli.fleet_findings import format_finding, publish_report
-from ringrift.cli.target import (
+from ringrift.cli.fleet.findings import format_finding, publish_report
+from ringrift.cli.shared.target import (
     LOCAL_NODE,
     AsJson,
     Target,

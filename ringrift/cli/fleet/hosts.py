@@ -10,7 +10,7 @@ from typing import Annotated, Final
 
 from cyclopts import Parameter
 
-from ringrift.cli.target import fail, flag, parse_duration, print_json
+from ringrift.cli.shared.target import fail, flag, parse_duration, print_json
 from ringrift.deploy.fleet import Fleet, FleetError, HostReport, RefusedRequestError, Runtime
 from ringrift.deploy.inventory import Inventory, InventoryError
 from ringrift.deploy.inventory_file import load_inventory

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, cast
 
 from ringrift.base.writing import scratch_directory
-from ringrift.cli.export_file import check_output_path, create_output_file
-from ringrift.cli.submit import parse_config_name
-from ringrift.cli.target import fail, warn
+from ringrift.cli.shared.submit import parse_config_name
+from ringrift.cli.shared.target import fail, warn
+from ringrift.ops.exports.output_file import check_output_path, create_output_file
 from ringrift.present.game_report import NO_GAMES
 from ringrift.registry import ModelRegistry
 from ringrift.registry.errors import FileUnavailableError

@@ -5,7 +5,7 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from ringrift.build import PACKAGE
-from ringrift.cli.fleet_hosts import (
+from ringrift.cli.fleet.hosts import (
     DEFAULT_INVENTORY,
     DEFAULT_TIMEOUT,
     DryRun,
@@ -17,7 +17,7 @@ from ringrift.cli.fleet_hosts import (
     require_inventory,
     run_and_report,
 )
-from ringrift.cli.target import AsJson, flag, print_json
+from ringrift.cli.shared.target import AsJson, flag, print_json
 from ringrift.deploy.fleet import Fleet, RefusedRequestError
 from ringrift.deploy.inventory import Inventory
 from ringrift.deploy.provision import Deployment

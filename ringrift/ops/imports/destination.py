@@ -5,12 +5,12 @@ import time
 from pathlib import Path
 from typing import Protocol
 
-from ringrift.cli.import_report import ProgressLine
-from ringrift.cli.importer import RETRYABLE, Importer, NotImportedError
 from ringrift.client import ClientError
-from ringrift.node.data.import_index import ImportIndex, IndexedShard
 from ringrift.node.pipeline.training.archive import MAX_ARCHIVE_SHARDS, is_archive
 from ringrift.node.state.shards import Shard
+from ringrift.ops.imports.counts import ProgressLine
+from ringrift.ops.imports.importer import RETRYABLE, Importer, NotImportedError
+from ringrift.ops.imports.index import ImportIndex, IndexedShard
 from ringrift.train.data.archive.batches import Batch
 from ringrift.train.data.archive.conversion import compute_fingerprint
 from ringrift.train.data.shards import RecordError, read_moves

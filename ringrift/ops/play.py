@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, NoReturn
 
 from ringrift import builtin
 from ringrift.base.bounded import open_bounded
-from ringrift.cli.model_file import open_registry
-from ringrift.cli.target import Target
+from ringrift.cli.shared.models import open_registry
+from ringrift.cli.shared.target import Target
 from ringrift.engine.config import CONFIGS, EngineError
 from ringrift.wire.views import ModelQuery
 

@@ -17,8 +17,6 @@ import psutil
 from ringrift.base.bounded import MIB, open_bounded
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.build import build_id
-from ringrift.cli.local_logs import LocalLogs
-from ringrift.cli.support_archive import CollectionError, SupportArchive, sanitize_file_name
 from ringrift.client import Address, Client, ClientError, NotRunningError, Remote
 from ringrift.node.runtime.directory import read_identity, read_profile_name
 from ringrift.node.runtime.log_files import OUTPUT_LOG
@@ -26,6 +24,8 @@ from ringrift.node.runtime.log_reader import read_log
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import redact_settings
 from ringrift.node.state.formats import NEWEST
+from ringrift.ops.local_logs import LocalLogs
+from ringrift.ops.support.archive import CollectionError, SupportArchive, sanitize_file_name
 from ringrift.wire.logs import MAX_LOG_LINES, LogLineView
 from ringrift.wire.redaction import REDACTOR, find_secrets
 from ringrift.wire.views import StatusView, WorkView

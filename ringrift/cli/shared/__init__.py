@@ -1,0 +1,1 @@
+"""The options, output and node selection that several commands share."""

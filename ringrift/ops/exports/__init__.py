@@ -1,0 +1,1 @@
+"""Export a cluster's games and models to files."""

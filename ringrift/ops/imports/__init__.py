@@ -1,0 +1,1 @@
+"""Import games and models into a cluster. `run` is the entry point."""

@@ -1,0 +1,1 @@
+"""Write a support archive: `sources` lists its contents, and `archive` redacts them."""
