@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from ringrift.base.bounded import KIB
+from ringrift.base.errors import UserError
 from ringrift.base.paths import expand_home
 from ringrift.base.text import read_text
 
@@ -18,7 +19,7 @@ KEY_VARIABLES: Final = {
 MAX_KEY_BYTES: Final = 8 * KIB
 
 
-class ApiKeyError(ValueError):
+class ApiKeyError(UserError, ValueError):
     """An API key is missing, unreadable or malformed. The message never contains the key."""
 
 

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.errors import UserError
 from ringrift.base.writing import create_directory
 from ringrift.capacity.ledger import Ledger, create_ledger
 from ringrift.capacity.pool import Pool
@@ -21,7 +22,7 @@ LEDGER_NAME: Final = "ledger.json"
 MAX_LEDGER_BYTES: Final = 16 * MIB
 
 
-class LedgerError(Exception):
+class LedgerError(UserError):
     """The ledger cannot be read, locked or written, or does not match the pool."""
 
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from ringrift.base.bounded import KIB
+from ringrift.base.errors import UserError
 from ringrift.base.format import parse_duration
 from ringrift.base.paths import resolve_fields, resolve_path
 from ringrift.base.text import read_text
@@ -42,7 +43,7 @@ RESERVED_TASK_FIELDS: Final = (
 _TABLES: Final = {"": Pool, "budget": Budget, "slurm": SlurmSettings, "dstack": DstackSettings}
 
 
-class PoolError(ValueError):
+class PoolError(UserError, ValueError):
     """A pool file is unreadable or invalid."""
 
 

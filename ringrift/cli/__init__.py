@@ -1,6 +1,8 @@
-"""The command-line interface, with one lazily loaded module for each command or command group.
+"""The command-line interface: one lazily loaded module for each command or command group.
 
-`main` lists the commands without importing them. Command modules import heavy dependencies
-(Textual, the engine, the node) inside functions. A failure prints a short message to stderr and
-exits with code 2 if the request was invalid, or 1 if it could not be completed.
+`commands` lists the commands, `main` runs one, and `shared/` has their common options and output.
+A command parses its options, calls an operation in `ringrift.ops` and prints the result. It imports
+heavy dependencies (Textual, httpx, the engine, the node) inside its function.
+
+The command lines in a module's docstring are its examples in docs/reference/cli.md.
 """

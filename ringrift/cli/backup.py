@@ -1,42 +1,25 @@
-"""`ringrift backup now | status | list | verify`."""
+"""`ringrift backup now | status | list | verify`.
 
-import datetime as dt
-import os
-import sys
-import time
-from collections.abc import Generator, Sequence
-from contextlib import contextmanager
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+ringrift backup now --verify
+ringrift backup status --json
+ringrift backup list s3://my-bucket/ringrift
+ringrift backup verify /mnt/backup
+"""
+
+from functools import partial
+from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.shared.target import (
-    DEFAULT_PROFILE,
-    LOCAL_NODE,
-    AsJson,
-    DataDirectory,
-    Profile,
-    Target,
-    fail,
-    flag,
-    open_client,
-    print_json,
-    resolve_directory,
-    resolve_proxy,
-)
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, DataDirectory, Profile, flag
+from ringrift.cli.shared.output import Console, print_json, warn
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
+from ringrift.connection import DEFAULT_PROFILE
 from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.text import printable
 
-if TYPE_CHECKING:
-    from ringrift.client import Client
-    from ringrift.node.data.backup.catalog import SnapshotSummary
-    from ringrift.node.data.backup.repository import Repository
-
-POLL_INTERVAL_S = 0.25
-MAX_LISTED_ERRORS = 10
-
-app = App(name="backup")
+app = App(name="backup", help="Run, monitor, list and verify backups.")
 
 Location = Annotated[
     str | None,
@@ -60,27 +43,21 @@ def now(
     target: Target = LOCAL_NODE,
 ) -> None:
     """Back up a running node and wait for the result. Exits 1 unless the backup is complete."""
-    with _open_backup_client(target) as client:
-        view = client.backup()
-        if view.state == "disabled":
-            fail(view.message, 2)
-        request = BackupRequest(verify=verify, accept_destination=accept_destination)
-        view = started = client.start_backup(request)
-        while view.served < started.requested:
-            time.sleep(POLL_INTERVAL_S)
-            view = client.backup()
-            if view.boot != started.boot:
-                fail("The node restarted during the backup. Run the command again.", 1)
-            show_progress(view.files_stored or 0, view.files_needed or 0)
-    show_progress(0, 0)
+    from ringrift.ops.backups import run_backup
+
+    request = BackupRequest(verify=verify, accept_destination=accept_destination)
+    with open_client(target) as client, Console() as console:
+        view = run_backup(client, request, console)
     _print_status(view, as_json)
 
 
 @app.command
 def status(*, as_json: AsJson = False, target: Target = LOCAL_NODE) -> None:
     """Show a running node's backup status. Exits 1 unless its last backup was complete."""
-    with _open_backup_client(target) as client:
-        _print_status(client.backup(), as_json)
+    from ringrift.ops.backups import fetch_backup_status
+
+    with open_client(target) as client:
+        _print_status(fetch_backup_status(client), as_json)
 
 
 @app.command(name="list")
@@ -96,11 +73,11 @@ def list_snapshots(
 ) -> None:
     """List the snapshots in a backup. Does not need a running node."""
     from ringrift.node.data.backup.catalog import Catalog
+    from ringrift.ops.backups import format_snapshots, open_backup
 
-    with exit_on_backup_error():
-        repository, named = _open_repository(location, machine_role, profile, data)
-        catalog = Catalog(repository)
-        rows = catalog.summaries(catalog.matching(cluster, named))
+    repository, named = open_backup(location, profile, data, warn, machine_role=machine_role)
+    catalog = Catalog(repository)
+    rows = catalog.summaries(catalog.matching(cluster, named))
     if as_json:
         print_json({"location": repository.location, "snapshots": rows})
     else:
@@ -124,108 +101,34 @@ def verify(
     Does not need a running node and does not modify the backup.
     """
     from ringrift.node.data.backup.catalog import Catalog
+    from ringrift.ops.backups import format_snapshots, open_backup, report_errors, report_files
 
-    with exit_on_backup_error():
-        repository, named = _open_repository(location, machine_role, profile, data)
-        catalog = Catalog(repository, verify=True, on_progress=show_progress)
+    repository, named = open_backup(location, profile, data, warn, machine_role=machine_role)
+    with Console() as console:
+        catalog = Catalog(repository, verify=True, on_progress=partial(report_files, console))
         rows = catalog.summaries(catalog.matching(cluster, named if snapshot is None else snapshot))
     damage, files = list(catalog.damage.values()), len(catalog.checked_files)
     if not rows:
-        fail("The snapshots were deleted during verification. Run the command again.", 1)
+        raise UserError(
+            "The snapshots were deleted during verification. Run the command again.", exit_code=1
+        )
     if as_json:
         result = {"ok": not damage, "files": files, "snapshots": rows, "damage": damage}
         print_json({"location": repository.location, **result})
     else:
         print(format_snapshots(rows))
-        print(f"Checked {len(rows)} snapshot(s) and {files} file(s): {len(damage)} damaged.")
-        print_errors([each.message for each in damage])
+        console.info(f"Checked {len(rows)} snapshot(s) and {files} file(s): {len(damage)} damaged.")
+        report_errors(console, [each.message for each in damage])
     if damage:
-        fail("To repair the backup, run `ringrift backup now --verify` on a node that writes it", 1)
-
-
-def format_time(unix_time: float) -> str:
-    """Format a time in UTC."""
-    return f"{dt.datetime.fromtimestamp(unix_time, dt.UTC):%Y-%m-%d %H:%M:%S} UTC"
-
-
-def format_snapshots(snapshots: Sequence["SnapshotSummary"]) -> str:
-    """Format snapshots as a table."""
-    rows = [("SNAPSHOT", "TIME", "CLUSTER", "GAMES", "STATUS")]
-    for each in snapshots:
-        games = "unknown" if each.games is None else f"{each.games:,}"
-        missing = f": {each.missing_files} file(s) unavailable" if each.missing_files else ""
-        rows.append((each.id, format_time(each.at), each.cluster[:8], games, each.status + missing))
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
-
-
-def print_errors(messages: Sequence[str]) -> None:
-    """Print up to `MAX_LISTED_ERRORS` errors, followed by the number omitted."""
-    sys.stdout.flush()
-    for message in messages[:MAX_LISTED_ERRORS]:
-        print(printable(message), file=sys.stderr)
-    if len(messages) > MAX_LISTED_ERRORS:
-        print(f"... and {len(messages) - MAX_LISTED_ERRORS} more", file=sys.stderr)
-
-
-def show_progress(done: int, total: int) -> None:
-    """Show a file counter on a terminal, and clear it at the end."""
-    if sys.stderr.isatty():
-        line = f"{done} of {total} files" if done < total else ""
-        print(f"{line:<30}\r", end="", file=sys.stderr, flush=True)
-
-
-@contextmanager
-def exit_on_backup_error() -> Generator[None]:
-    """Exit with code 2 for invalid input, or 1 if the backup cannot be read."""
-    from ringrift.node.data.backup.store import BackupError, BackupUsageError
-
-    try:
-        yield
-    except BackupError as error:
-        fail(str(error), 2 if isinstance(error, BackupUsageError) else 1)
-
-
-@contextmanager
-def _open_backup_client(target: Target) -> Generator["Client"]:
-    from ringrift.client import RefusedError
-
-    with open_client(target) as client:
-        try:
-            yield client
-        except RefusedError as error:
-            if error.status == 404:
-                fail("This node's version does not support `ringrift backup`. Upgrade it.", 1)
-            raise
-
-
-def _open_repository(
-    location: str | None, machine_role: bool, profile: str, data: Path | None
-) -> tuple["Repository", str | None]:
-    from ringrift.node.data.backup.location import find_backup
-    from ringrift.node.data.backup.receipt import read_last_location
-    from ringrift.node.runtime.directory import NodePaths, read_profile_name
-    from ringrift.node.runtime.profile import load_settings
-    from ringrift.node.runtime.settings import SettingsError
-
-    if location is None:
-        directory = resolve_directory(profile, data)
-        if profile == DEFAULT_PROFILE:
-            profile = read_profile_name(NodePaths(directory)) or profile
-        try:
-            settings = load_settings(profile, os.environ).backup
-        except SettingsError as error:
-            fail(str(error), 2)
-        location = settings.to or read_last_location(directory)
-        machine_role = machine_role or settings.machine_role
-        if location is None:
-            fail("No backup is configured. Pass a backup directory or s3://BUCKET/PREFIX.", 2)
-    return find_backup(
-        location, os.environ, machine_role=machine_role, proxy=resolve_proxy(profile)
-    )
+        raise UserError(
+            "To repair the backup, run `ringrift backup now --verify` on a node that writes it",
+            exit_code=1,
+        )
 
 
 def _print_status(view: BackupView, as_json: bool) -> None:
+    from ringrift.ops.backups import format_time
+
     if as_json:
         print_json(view)
     elif view.state == "disabled":

@@ -1,4 +1,7 @@
-"""`ringrift completion`: print a shell completion script."""
+"""`ringrift completion`: print a shell completion script.
+
+ringrift completion bash
+"""
 
 from typing import Annotated, Literal
 
@@ -18,7 +21,10 @@ def completion(
     shell: Annotated[Literal["bash", "zsh", "fish"], Parameter(help="The shell to complete in.")],
     /,
 ) -> None:
-    """Print a script that completes commands, options and choices without running ringrift."""
+    """Print a completion script for bash, zsh or fish.
+
+    Save the script where your shell loads completions, and again after an upgrade.
+    """
     print(build_parser().generate_completion(shell=shell))
     if shell == "zsh":
         print(ZSH_REGISTRATION)

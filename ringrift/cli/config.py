@@ -1,4 +1,12 @@
-"""`ringrift config`: cluster-wide settings."""
+"""`ringrift config`: cluster-wide settings.
+
+ringrift config show
+ringrift config set pipeline.batch_size=128 pipeline.learning_rate=0.002
+ringrift config import experiment.toml
+ringrift config undo pipeline.batch_size
+ringrift config unset pipeline.batch_size
+ringrift config history pipeline.batch_size
+"""
 
 import difflib
 from collections.abc import Mapping
@@ -7,35 +15,19 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, Profile
+from ringrift.cli.shared.output import print_json
 from ringrift.cli.shared.submit import require_upgraded_node, submit_action
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
-    AsJson,
-    Profile,
-    Target,
-    fail,
-    open_client,
-    print_json,
-)
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.present import text
 from ringrift.present.nodes import build_display_names
 from ringrift.present.table import format_table
 from ringrift.wire.actions import ShareSettings
-from ringrift.wire.setting_names import (
-    DuplicateSettingError,
-    display_name,
-    stored_name,
-    with_stored_names,
-)
-from ringrift.wire.views import (
-    ADOPTED,
-    FROM_PROFILE,
-    SettingChangeView,
-    SettingsView,
-    SettingView,
-)
+from ringrift.wire.setting_names import display_name, stored_name, with_stored_names
+from ringrift.wire.views import ADOPTED, FROM_PROFILE, SettingChangeView, SettingsView, SettingView
 
-app = App(name="config")
+app = App(name="config", help="Show and change cluster settings.")
 
 
 @app.command
@@ -61,7 +53,7 @@ def set_values(
 ) -> None:
     """Change cluster settings. The values persist across restarts and leader changes."""
     if not settings:
-        fail("Expected at least one setting, such as pipeline.learning_rate=0.002", 2)
+        raise UserError("Expected at least one setting, such as pipeline.learning_rate=0.002")
     _submit_settings(target, dict(map(_parse_assignment, settings)), as_json)
 
 
@@ -72,17 +64,13 @@ def import_profile(
     """Apply a profile's [pipeline] and [promotion] settings to the cluster."""
     from ringrift.node.pipeline.shared import list_shared_values
     from ringrift.node.runtime.profile import load_settings, read_setting_origins
-    from ringrift.node.runtime.settings import SettingsError
 
-    try:
-        origins = read_setting_origins(profile)
-        values = {
-            n: value for n, value in list_shared_values(load_settings(profile, {})) if n in origins
-        }
-    except SettingsError as error:
-        fail(str(error), 2)
+    origins = read_setting_origins(profile)
+    values = {
+        n: value for n, value in list_shared_values(load_settings(profile, {})) if n in origins
+    }
     if not values:
-        fail(f"{profile} has no cluster settings in [pipeline] or [promotion]", 2)
+        raise UserError(f"{profile} has no cluster settings in [pipeline] or [promotion]")
     _submit_settings(target, values, as_json)
 
 
@@ -95,7 +83,9 @@ def undo(name: SettingName, /, *, target: Target = LOCAL_NODE, as_json: AsJson =
     with open_client(target) as client:
         setting = _find_setting(client.settings(), name)
     if setting.undo_value is None:
-        fail(f"{display_name(setting.name)} has no previous value to restore", 1)
+        raise UserError(
+            f"{display_name(setting.name)} has no previous value to restore", exit_code=1
+        )
     _submit_settings(target, {setting.name: setting.undo_value}, as_json)
 
 
@@ -107,7 +97,7 @@ def unset(*settings: SettingName, target: Target = LOCAL_NODE, as_json: AsJson =
     adopts the current value from the profile of the voter that receives the command.
     """
     if not settings:
-        fail("Expected at least one setting, such as pipeline.learning_rate", 2)
+        raise UserError("Expected at least one setting, such as pipeline.learning_rate")
     require_upgraded_node(target)
     with open_client(target) as client:
         view = client.settings()
@@ -125,7 +115,9 @@ def history(
         view, member_names = client.settings(), build_display_names(client.status())
     settings = view.settings if name is None else (_find_setting(view, name),)
     if any(setting.history is None for setting in settings):
-        fail("This node's version does not report setting history. Upgrade it", 1)
+        raise UserError(
+            "This node's version does not report setting history. Upgrade it", exit_code=1
+        )
     if as_json:
         print_json({setting.name: setting.history for setting in settings})
         return
@@ -152,15 +144,12 @@ def _find_setting(view: SettingsView, name: str) -> SettingView:
     """Look up a setting by its display name or stored name, or exit with code 2."""
     settings, key = {setting.name: setting for setting in view.settings}, stored_name(name.lower())
     if key not in settings:
-        fail(f"Unknown cluster setting {name!r}{_suggest_name(name, list(settings))}", 2)
+        raise UserError(f"Unknown cluster setting {name!r}{_suggest_name(name, list(settings))}")
     return settings[key]
 
 
 def _submit_settings(target: Target, values: dict[str, str], as_json: bool) -> None:
-    try:
-        stored = with_stored_names(values.items())
-    except DuplicateSettingError as error:
-        fail(str(error), 2)
+    stored = with_stored_names(values.items())
     submit_action(target, ShareSettings(values=tuple(stored.items())), as_json=as_json)
 
 
@@ -173,15 +162,15 @@ def _parse_assignment(assignment: str) -> tuple[str, str]:
     name, equals, value = assignment.partition("=")
     name = name.strip().lower()
     if not equals:
-        fail(f"Invalid assignment {assignment!r}: expected section.field=value", 2)
+        raise UserError(f"Invalid assignment {assignment!r}: expected section.field=value")
     known = [each for each, _ in list_shared_values(Settings(profile=""))]
     if stored_name(name) not in known:
-        fail(f"Unknown cluster setting {name!r}{_suggest_name(name, known)}", 2)
+        raise UserError(f"Unknown cluster setting {name!r}{_suggest_name(name, known)}")
     try:
         section, _, field = name.partition(".")
         return name, msgspec.json.encode(parse_setting_value(section, field, value)).decode()
     except InvalidValueError as error:
-        fail(f"{name}: {error.reason}", 2)
+        raise UserError(f"{name}: {error.reason}") from error
 
 
 def _suggest_name(name: str, known: list[str]) -> str:

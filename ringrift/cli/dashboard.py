@@ -1,29 +1,28 @@
-"""The `tui` command."""
+"""The `tui` command.
+
+ringrift tui --screen models
+"""
 
 import os
 import re
 import shutil
 import sys
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
-    Target,
-    fail,
-    flag,
-    open_client,
-    print_json,
-    resolve_addresses,
-    resolve_proxy,
-)
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import flag
+from ringrift.cli.shared.output import print_json
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_connection
 from ringrift.cli.status import print_status
+from ringrift.connection.addresses import load_proxy
 from ringrift.tui.screen_names import ScreenName
 
 if TYPE_CHECKING:
-    from ringrift.client import Address, Client, Remote
+    from ringrift.client import Address
 
 REPORT_WIDTH_WITHOUT_TERMINAL = 160
 
@@ -44,21 +43,26 @@ def tui(
         str, Parameter(help="Screenshot size as COLUMNSxROWS, such as 200x60.")
     ] = "120x40",
 ) -> None:
-    """Open the dashboard for a running node. Quitting does not stop the node."""
+    """Open the dashboard for a running node.
+
+    Quitting the dashboard does not stop the node.
+    """
     import asyncio
 
+    from ringrift.connection.failover import find_node
     from ringrift.tui import run
 
     if as_json and not once:
-        fail("--json requires --once.", 2)
+        raise UserError("--json requires --once.")
     dimensions = _parse_size(size)
     is_interactive = not once and screenshot is None
     is_dumb = os.environ.get("TERM") == "dumb"
     if is_interactive and not is_dumb and not (sys.stdin.isatty() and sys.stdout.isatty()):
-        fail("The dashboard needs a terminal; use --once for one frame of text.", 2)
+        raise UserError("The dashboard needs a terminal; use --once for one frame of text.")
     if screenshot is not None and not screenshot.parent.is_dir():
-        fail(f"--screenshot {screenshot}: directory {screenshot.parent} does not exist.", 2)
-    with open_client(target) as client:
+        raise UserError(f"--screenshot {screenshot}: directory {screenshot.parent} does not exist.")
+    with open_connection(target) as connection:
+        client = connection.connect()
         if as_json:
             print_json(run.collect_responses(client, screen))
         elif is_interactive and is_dumb and screen == "overview":
@@ -71,7 +75,9 @@ def tui(
                 run.save_screenshot(client.address, screenshot, size=dimensions, screen=screen)
             )
         else:
-            asyncio.run(_attach(client, target, screen, readonly=readonly))
+            client.status()  # Fail before opening the dashboard if no node is reachable.
+            find = partial(find_node, connection.addresses, load_proxy(target.profile))
+            asyncio.run(run.attach(client.address, find, readonly=readonly, screen=screen))
 
 
 async def _render_text(address: "Address", screen: ScreenName) -> str:
@@ -83,32 +89,8 @@ async def _render_text(address: "Address", screen: ScreenName) -> str:
         return await render_text(client, screen, width)
 
 
-async def _attach(client: "Client", target: Target, screen: ScreenName, *, readonly: bool) -> None:
-    from ringrift.tui.run import attach
-
-    client.status()  # Fail before opening the dashboard if no node is reachable.
-    await attach(
-        client.address,
-        readonly=readonly,
-        screen=screen,
-        fallbacks=resolve_addresses(target),
-        credentials=find_failover_credentials(client.address, target.profile),
-    )
-
-
-def find_failover_credentials(address: "Address", profile: str) -> "Remote | None":
-    """Return the credentials for failing over. A node's own certificate grants read access."""
-    from ringrift.client import Remote
-
-    if isinstance(address, Remote):
-        return address
-    if isinstance(address, Path) and (address.parent / "tls").is_dir():
-        return Remote("", address.parent, resolve_proxy(profile))
-    return None
-
-
 def _parse_size(text: str) -> tuple[int, int]:
     found = re.fullmatch(r"(\d{2,3})x(\d{2,3})", text)
     if found is None:
-        fail(f"Invalid --size {text!r}: expected COLUMNSxROWS, such as 200x60.", 2)
+        raise UserError(f"Invalid --size {text!r}: expected COLUMNSxROWS, such as 200x60.")
     return int(found[1]), int(found[2])

@@ -1,6 +1,11 @@
-"""The `doctor` command."""
+"""The `doctor` command.
 
-import os
+ringrift doctor
+ringrift doctor --list
+ringrift doctor --fix
+ringrift doctor clocks voters --url https://gpu-3:8775
+"""
+
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -8,19 +13,12 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.shared.target import (
-    DEFAULT_PROFILE,
-    AsJson,
-    DataDirectory,
-    PortOffset,
-    Target,
-    fail,
-    flag,
-    print_json,
-    resolve_addresses,
-    warn,
-)
-from ringrift.connection.addresses import is_user_directory
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, DataDirectory, PortOffset, flag
+from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.target import Target
+from ringrift.connection import DEFAULT_PROFILE
+from ringrift.connection.addresses import choose_directory, is_user_directory
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
@@ -49,19 +47,23 @@ def doctor(
     port_offset: PortOffset = 0,
     as_json: AsJson = False,
 ) -> None:
-    """Run diagnostic checks and print the results."""
+    """Diagnose a machine and its cluster, and suggest fixes.
+
+    Exits 1 if a check or repair fails. Repairs nothing without --fix. The first run compiles the
+    game engine, which takes about two minutes.
+    """
     from ringrift.doctor.report import format_report
     from ringrift.doctor.runner import all_passed, build_checks, run_and_repair, run_checks
 
     _require_known_checks(checks)
     if list_checks:
         if fix:
-            fail("--list runs no checks, so it cannot be combined with --fix", 2)
+            raise UserError("--list runs no checks, so it cannot be combined with --fix")
         _print_catalog(checks, as_json)
         return
     installation = _resolve_installation(profile, data, url, port_offset)
     if installation.url is not None and port_offset:
-        fail("--port-offset applies only to a local node; put the port in --url instead", 2)
+        raise UserError("--port-offset applies only to a local node; put the port in --url instead")
     _print_progress(f"Checking {installation.url or 'this machine'} …")
     if fix:
         results = run_and_repair(
@@ -93,7 +95,7 @@ def _require_known_checks(ids: Sequence[str]) -> None:
         if given not in known:
             close = difflib.get_close_matches(given, known, n=1)
             hint = f"did you mean {close[0]!r}?" if close else "see `ringrift doctor --list`"
-            fail(f"Unknown check {given!r}; {hint}", 2)
+            raise UserError(f"Unknown check {given!r}; {hint}")
 
 
 def _print_catalog(ids: Sequence[str], as_json: bool) -> None:
@@ -114,19 +116,12 @@ def _resolve_installation(
     """Select a node as other commands do, but accept an unusable directory so it can be checked."""
     from ringrift.client import Remote
     from ringrift.doctor.runner import resolve_installation
-    from ringrift.node.lifecycle.locate import locate
-    from ringrift.node.runtime.directory import PathError
 
     target = Target(profile or DEFAULT_PROFILE, data, url)
-    try:
-        directory = locate(target.profile, data, remote=url is not None).data
-        if data is None and not os.access(directory / "identity.json", os.F_OK):
-            directory = locate(target.profile, None, remote=True).data
-    except PathError as error:
-        fail(str(error), 2)
+    directory = choose_directory(target.profile, data, remote=url is not None).data
     if url is None and not is_user_directory(directory):
         return resolve_installation(directory, profile, port_offset)
-    address = _choose_address(resolve_addresses(target))
+    address = _choose_address(target.locate())
     if isinstance(address, Remote):
         return resolve_installation(address.data, profile, port_offset, address)
     return resolve_installation(directory, profile, port_offset, str(address))
@@ -139,8 +134,8 @@ def _choose_address(addresses: "Sequence[Address]") -> "Address":
 
     try:
         client = connect_to_any(addresses, warn)[0] if len(addresses) > 1 else Client(addresses[0])
-    except AddressError as error:
-        fail(str(error), 2)
+    except AddressError:
+        raise
     except ClientError:
         return addresses[0]  # The checks report the cause.
     with client:

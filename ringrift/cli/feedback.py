@@ -1,12 +1,20 @@
-"""`ringrift feedback`: show, enable and disable the training feedback loops."""
+"""`ringrift feedback`: show, enable and disable the training feedback loops.
+
+ringrift feedback
+ringrift feedback on velocity
+ringrift feedback off velocity
+"""
 
 from collections.abc import Mapping
 from typing import Annotated
 
 from cyclopts import App, Parameter
 
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson
+from ringrift.cli.shared.output import print_json
 from ringrift.cli.shared.submit import submit_action
-from ringrift.cli.shared.target import LOCAL_NODE, AsJson, Target, fail, open_client, print_json
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.present import text
 from ringrift.present.feedback import describe_effect
 from ringrift.present.nodes import build_display_names
@@ -15,7 +23,7 @@ from ringrift.wire.text import printable
 from ringrift.wire.views import FEEDBACK_SETTING, FeedbackName, FeedbackView
 from ringrift.wire.views.models import STANDARD_ERRORS_95
 
-app = App(name="feedback")
+app = App(name="feedback", help="Show, enable or disable training feedback loops.")
 LoopName = Annotated[FeedbackName, Parameter(help="Name of the feedback loop.")]
 
 
@@ -26,7 +34,9 @@ def show_feedback(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> No
         status = client.status()
     found, member_names = status.feedback, build_display_names(status)
     if found is None:
-        fail("This node's version does not support feedback loops. Upgrade it", 1)
+        raise UserError(
+            "This node's version does not support feedback loops. Upgrade it", exit_code=1
+        )
     if as_json:
         print_json(found)
         return

@@ -1,30 +1,35 @@
-"""`ringrift games`: list, summarize and export games, or exclude them from training."""
+"""`ringrift games`: list, summarize and export games, or exclude them from training.
+
+ringrift games list --model hex8_2p:champion
+ringrift games stats --config hex8_2p
+ringrift games export games.jsonl.gz --newest 1000
+ringrift games export games.npz --config hex8_2p --model 12
+ringrift games drop --node gpu-3 --dry-run
+ringrift games undrop --import old-node
+"""
 
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 from cyclopts import App, Parameter
 
+from ringrift.base.errors import UserError
 from ringrift.base.format import format_size, plural
-from ringrift.cli.shared.models import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
-from ringrift.cli.shared.submit import (
-    parse_config_name,
-    parse_hash_prefix,
-    require_upgraded_node,
-    submit_action,
-)
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
+from ringrift.cli.shared.options import (
+    MODEL_HELP,
     AsJson,
-    Target,
-    fail,
+    Force,
+    ModelName,
     flag,
     number,
-    open_client,
-    print_json,
+    parse_config_name,
+    parse_hash_prefix,
 )
-from ringrift.ops.exports.output_file import Force
+from ringrift.cli.shared.output import Console, print_json
+from ringrift.cli.shared.submit import require_upgraded_node, resolve_hash_prefix, submit
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client, open_registry
 from ringrift.wire.actions import DropGames
 from ringrift.wire.views import ModelQuery
 
@@ -35,7 +40,7 @@ if TYPE_CHECKING:
 LISTED_SHARDS = 20
 """The number of shards that `games list` shows by default."""
 
-app = App(name="games")
+app = App(name="games", help="List and export games, or drop them from training.")
 
 GamesModel = Annotated[
     ModelName | None, Parameter(help=f"Games played by this model: {MODEL_HELP}.")
@@ -99,7 +104,7 @@ def stats(
     configs = [each for each in known if name in (None, each.name)]
     if name is not None and not configs:
         available = ", ".join(each.name for each in known) or "none"
-        fail(f"This cluster does not train {name}. Its configurations: {available}", 2)
+        raise UserError(f"This cluster does not train {name}. Its configurations: {available}")
     if as_json:
         print_json({each.name: each.game_stats for each in configs})
     else:
@@ -129,9 +134,10 @@ def export(
     from ringrift.ops.exports.games import check_export_path, export_games
 
     check_export_path(out, force=force)
-    with open_registry(target) as registry:
+    with open_registry(target) as registry, Console() as console:
+        selected = filters.select(registry)
         result = export_games(
-            registry, filters.select(registry), out, force=force, skip_missing=skip_missing
+            registry, selected, out, console, force=force, skip_missing=skip_missing
         )
     if as_json:
         print_json(result)
@@ -150,7 +156,10 @@ class Selection:
     run: Annotated[str | None, Parameter(help="Games of this self-play run (ID prefix).")] = None
     source: Annotated[
         str | None,
-        Parameter(name="--import", help="Games from this source, as `ringrift import` printed it."),
+        Parameter(
+            name="--import",
+            help="Games with this label from `ringrift import`, or from this directory.",
+        ),
     ] = None
     model: GamesModel = None
     config: GamesConfig = None
@@ -172,9 +181,7 @@ def drop(
 
     The games are kept for pipeline.undo_grace_s (one day by default), then removed permanently.
     """
-    request = _build_drop_request(target, selection, undo=False, dry_run=dry_run)
-    require_upgraded_node(target)
-    submit_action(target, request, as_json=as_json)
+    _submit_drop(target, selection, undo=False, dry_run=dry_run, as_json=as_json)
 
 
 @app.command
@@ -186,24 +193,27 @@ def undrop(
     as_json: AsJson = False,
 ) -> None:
     """Return dropped games to training, if their grace period has not ended."""
-    request = _build_drop_request(target, selection, undo=True, dry_run=dry_run)
-    require_upgraded_node(target)
-    submit_action(target, request, as_json=as_json)
+    _submit_drop(target, selection, undo=True, dry_run=dry_run, as_json=as_json)
 
 
-def _build_drop_request(
-    target: Target, selection: Selection, *, undo: bool, dry_run: bool
-) -> DropGames:
+def _submit_drop(
+    target: Target, selection: Selection, *, undo: bool, dry_run: bool, as_json: bool
+) -> None:
+    from ringrift.ops.imports.labels import resolve_label
+
     run, model = selection.run, selection.model
     config = None if selection.config is None else parse_config_name(selection.config)
     if not (selection.node or run or selection.source or model):
-        fail("Select games with --node, --run, --import or --model", 2)
-    return DropGames(
+        raise UserError("Select games with --node, --run, --import or --model")
+    request = DropGames(
         node=selection.node,
         run=None if run is None else parse_hash_prefix(run, "run ID"),
-        source=selection.source,
         model=None if model is None else resolve_hash_prefix(target, model, config),
         config=config,
         undo=undo,
         dry_run=dry_run,
     )
+    require_upgraded_node(target)
+    with open_client(target) as client:
+        source = selection.source and resolve_label(client, selection.source)
+        submit(client, msgspec.structs.replace(request, source=source), as_json=as_json)

@@ -1,21 +1,21 @@
-"""`ringrift health` and `ringrift circuits`: cluster health and circuit breakers."""
+"""`ringrift health` and `ringrift circuits`: cluster health and circuit breakers.
+
+ringrift health --explain
+ringrift circuits
+ringrift circuits gpu-3
+ringrift circuits reset gpu-3
+"""
 
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.identifiers import resolve_node_id
-from ringrift.cli.shared.submit import NodeName, select_node, submit_all
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
-    AsJson,
-    Target,
-    fail,
-    flag,
-    open_client,
-    print_json,
-)
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, NodeName, flag
+from ringrift.cli.shared.output import print_json
+from ringrift.cli.shared.submit import resolve_node_id, select_node, submit_all
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.node.health.codes import BACKUP_CIRCUIT, is_peer_circuit
 from ringrift.node.runtime.circuits import scoped_circuit_name
 from ringrift.present.nodes import build_display_names
@@ -36,14 +36,14 @@ def health(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Show the health score of the cluster, and each problem with its fix.
+    """Show cluster health, problems and suggested fixes.
 
     Exits 1 if there is a problem, there is no leader or health is not known yet. Warnings exit 0.
     """
     with open_client(target) as client:
         status = client.status()
     if status.health is None or status.problems is None:
-        fail(UNSUPPORTED_MESSAGE, 1)
+        raise UserError(UNSUPPORTED_MESSAGE, exit_code=1)
     condition = find_unsettled_reason(status)
     if as_json:
         scores = {"health": status.health, "resilience": status.resilience}
@@ -72,7 +72,7 @@ def format_health_score(health: HealthView) -> str:
     return f"{100 * health.score:.0f} of 100: {health.level.lower()}"
 
 
-circuits = App(name="circuits")
+circuits = App(name="circuits", help="List or reset any node's circuit breakers.")
 
 
 @circuits.default
@@ -102,16 +102,18 @@ def _fetch_circuits(client: "Client", status: StatusView, node_id: str) -> tuple
 
     if node_id == status.node_id:
         if status.circuits is None:
-            fail(UNSUPPORTED_MESSAGE, 1)
+            raise UserError(UNSUPPORTED_MESSAGE, exit_code=1)
         return status.circuits
     try:
         detail = client.node(node_id)
     except RefusedError as error:
         if error.status == HTTPStatus.NOT_FOUND:
-            fail(UNSUPPORTED_MESSAGE, 1)
+            raise UserError(UNSUPPORTED_MESSAGE, exit_code=1) from error
         raise
     if detail.circuits is None:
-        fail(f"Cannot list the circuit breakers of {detail.node.name}: {detail.error}", 1)
+        raise UserError(
+            f"Cannot list the circuit breakers of {detail.node.name}: {detail.error}", exit_code=1
+        )
     return detail.circuits
 
 
@@ -134,7 +136,7 @@ def reset(
     """Reset a node's circuit breakers so that it retries immediately."""
 
     if node is not None and everywhere:
-        fail("Specify either a node or --all, not both.", 2)
+        raise UserError("Specify either a node or --all, not both.")
     with open_client(target) as client:
         status = client.status()
         if only is not None:
@@ -159,4 +161,4 @@ def _check_circuit_name(status: StatusView, name: str) -> None:
     if name not in known | scoped and not is_peer_circuit(name):
         example = f", or a kind of work and a configuration, as in {max(scoped)}" if scoped else ""
         available = ", ".join(sorted(known))
-        fail(f"Unknown circuit breaker {name!r}. Available: {available}{example}", 2)
+        raise UserError(f"Unknown circuit breaker {name!r}. Available: {available}{example}")

@@ -1,29 +1,22 @@
-"""`ringrift import`: add games and models from files to a running cluster."""
+"""`ringrift import`: add games and models from files to a running cluster.
+
+ringrift import /mnt/old-node --from old-node
+ringrift import --dry-run /mnt/archive
+"""
 
 import os
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.json_result import json_result
-from ringrift.cli.shared.target import (
-    DEFAULT_PROFILE,
-    AsJson,
-    DataDirectory,
-    Profile,
-    Target,
-    fail,
-    format_target_options,
-    open_client,
-    resolve_directory,
-)
-from ringrift.connection.addresses import is_user_directory
-
-if TYPE_CHECKING:
-    from ringrift.client import Client
-    from ringrift.ops.imports.importer import Importer
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, DataDirectory, Profile
+from ringrift.cli.shared.output import Console, json_result, warn
+from ringrift.cli.shared.target import Target, open_client
+from ringrift.connection import DEFAULT_PROFILE, format_target_options
+from ringrift.connection.addresses import is_user_directory, locate_directory
 
 
 def import_files(
@@ -50,43 +43,36 @@ def import_files(
     data: DataDirectory = None,
     as_json: AsJson = False,
 ) -> None:
-    """Import games and models through a node on this machine."""
-    from ringrift.ops.imports.run import ImportRun, normalize_label
+    """Import games and models from shards, databases or records.
+
+    Run it on a machine with a running node, or use --dry-run. Accepts shards, models, game records,
+    the SQLite and JSONL files of the RingRift AI service, and directories of these. Every game is
+    replayed, games that the cluster already has are skipped, and an interrupted import resumes. A
+    model becomes a candidate, and keeps its optimizer state if that is imported with it. Exits 2 if
+    a file is unusable and 1 if retrying may help; the other files are still imported.
+    """
+    from ringrift.node.runtime.profile import load_settings
+    from ringrift.ops.imports.importer import Importer
+    from ringrift.ops.imports.labels import normalize_label
+    from ringrift.ops.imports.run import ImportRun
 
     if not files:
-        fail("Specify at least one file or directory to import", 2)
+        raise UserError("Specify at least one file or directory to import")
     if source is not None and not normalize_label(source):
-        fail("--from is empty. Provide a label or omit the option", 2)
-    with json_result(as_json) as result, ExitStack() as stack:
+        raise UserError("--from is empty. Provide a label or omit the option")
+    with json_result(as_json) as result, Console() as console, ExitStack() as stack:
         importer = None
         if not dry_run:
-            directory = resolve_directory(profile, data)
+            directory = locate_directory(profile, data, warn)
             if is_user_directory(directory):
-                fail(
-                    f"{directory} holds no node. Run the import on a machine with a running node", 2
+                raise UserError(
+                    f"{directory} holds no node. Run the import on a machine with a running node"
                 )
             client = stack.enter_context(open_client(Target(profile, directory)))
+            floor_bytes = load_settings(profile, os.environ).node.disk_floor_bytes
             options = format_target_options(profile, data)
-            importer = _create_importer(client, directory, profile, options)
-        run = ImportRun(importer, source)
+            importer = Importer(client, directory, floor_bytes, options)
+        run = ImportRun(importer, source, console)
         result.update(run.execute(files))
     if run.exit_code:
         raise SystemExit(run.exit_code)
-
-
-def _create_importer(client: "Client", directory: Path, profile: str, options: str) -> "Importer":
-    from ringrift.node.lifecycle.recovery import RecoveryError
-    from ringrift.node.runtime.profile import load_settings
-    from ringrift.node.runtime.settings import SettingsError
-    from ringrift.ops.imports.importer import Importer, fetch_state
-
-    try:
-        floor_bytes = load_settings(profile, os.environ).node.disk_floor_bytes
-        state = fetch_state(client)
-    except SettingsError as error:
-        fail(str(error), 2)
-    except (RecoveryError, OSError) as error:
-        fail(f"Cannot load the node's state to check for duplicates: {error}", 1)
-    if directory.stat().st_uid != os.geteuid():
-        fail(f"The node in {directory} belongs to another user. Run the import as that user", 2)
-    return Importer(client, state, directory, floor_bytes, options)

@@ -1,4 +1,7 @@
-"""`ringrift learn`: run the whole training pipeline on one machine, in one terminal."""
+"""`ringrift learn`: run the whole training pipeline on one machine, in one terminal.
+
+ringrift learn --config hex8_2p --minutes 60
+"""
 
 import os
 import signal
@@ -9,7 +12,8 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import Parameter
 
-from ringrift.cli.shared.target import fail, parse_directory
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import parse_directory
 
 if TYPE_CHECKING:
     from ringrift.learn.events import Event
@@ -49,35 +53,41 @@ def learn(
     ] = None,
     json: Annotated[bool, Parameter(help="Print each event as a line of JSON.")] = False,
 ) -> None:
-    """Start or resume a run of self-play, training, evaluation and promotion."""
+    """Train one game configuration on this machine.
+
+    Runs its own standalone node. Starts from random weights, or resumes the run in --out. Ctrl-C
+    stops it and saves unfinished games for the next run.
+    """
     import trio
 
-    from ringrift.learn.journal import Journal, JournalError
+    from ringrift.learn.journal import Journal
     from ringrift.learn.run import LearnError, LearningRun
-    from ringrift.learn.start import StartError, build_run_settings, create_or_resume_run
+    from ringrift.learn.start import build_run_settings, create_or_resume_run
     from ringrift.node.runtime.clock import EventLoopClock, WorkingClock
     from ringrift.node.runtime.limits import detect_usable_cores
 
     if minutes is not None and not 0 < minutes < 1e6:
-        fail(f"--minutes must be above 0 and below 1,000,000, got {minutes:g}.", 2)
+        raise UserError(f"--minutes must be above 0 and below 1,000,000, got {minutes:g}.")
     count = detect_usable_cores() if cores is None else cores
     if count < 1:
-        fail(f"--cores must be at least 1, got {count}.", 2)
+        raise UserError(f"--cores must be at least 1, got {count}.")
     config = config.lower()
     try:
         # The path must be absolute because job processes have their own working directory.
         directory = (out or Path.home() / ".local/share/ringrift/learn" / config).absolute()
     except RuntimeError:
-        fail("Cannot determine the home directory. Specify a directory with --out", 2)
+        raise UserError(
+            "Cannot determine the home directory. Specify a directory with --out"
+        ) from None
     try:
         baseline = "heuristic-3" if warm_start == "heuristic" else warm_start or ""
         settings = build_run_settings(config, seed, learning_rate, baseline)
         journal = Journal(directory / "journal", time.sleep)
         progress = create_or_resume_run(journal, settings, explicit_rate=learning_rate is not None)
-    except (JournalError, StartError) as error:
-        fail(str(error), 2)
     except OSError as error:
-        fail(f"Cannot write to {directory} ({error.strerror}); choose another --out.", 2)
+        raise UserError(
+            f"Cannot write to {directory} ({error.strerror}); choose another --out."
+        ) from error
     limit_s = None if minutes is None else 60 * minutes
     learning = LearningRun(
         directory, journal, progress, count, WorkingClock(), limit_s, lambda event: None, once
@@ -92,7 +102,7 @@ def learn(
     finally:
         display.close()
     if problem is not None:
-        fail(problem, 1)
+        raise UserError(problem, exit_code=1)
     if display.pipe_closed:
         raise BrokenPipeError
 

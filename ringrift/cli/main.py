@@ -7,10 +7,13 @@ import codecs
 import io
 import os
 import sys
+from collections.abc import Generator
+from contextlib import contextmanager
 from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from ringrift.base.errors import UserError
 from ringrift.cli.commands import COMMAND_GROUPS, COMMANDS
 
 if TYPE_CHECKING:
@@ -53,7 +56,7 @@ def build_parser() -> "cyclopts.App":
         help_format="plaintext",  # Parsing Markdown would double the startup time.
     )
     for command in COMMANDS:
-        app.command(f"ringrift.cli.{command.target}", name=command.name, help=command.help)
+        app.command(f"ringrift.cli.{command.target}", name=command.name)
     return app
 
 
@@ -95,13 +98,26 @@ def configure_streams() -> None:
 
 
 def require_working_directory() -> None:
-    """Exit with code 2 if the working directory was deleted."""
+    """Raise `UserError` if the working directory was deleted."""
     try:
         Path.cwd()
     except FileNotFoundError:
-        from ringrift.cli.shared.target import fail
+        raise UserError(
+            "The working directory was deleted. Change to an existing directory and retry."
+        ) from None
 
-        fail("The working directory was deleted. Change to an existing directory and retry.", 2)
+
+@contextmanager
+def exit_on_error() -> Generator[None]:
+    """Print a `UserError` as a sentence, and exit with its code."""
+    try:
+        yield
+    except UserError as error:
+        from ringrift.cli.shared.output import print_note
+
+        message = str(error)
+        print_note(message if message.endswith((".", "`", "?")) else f"{message}.")
+        raise SystemExit(error.exit_code) from None
 
 
 def main() -> None:
@@ -118,9 +134,10 @@ def main() -> None:
             from ringrift.cli.shared.streams import filter_echoed_input
 
             filter_echoed_input()
-            if sys.argv[1] in PYTORCH_COMMANDS:
-                require_working_directory()
-            build_parser()(sys.argv[1:])
+            with exit_on_error():
+                if sys.argv[1] in PYTORCH_COMMANDS:
+                    require_working_directory()
+                build_parser()(sys.argv[1:])
     except KeyboardInterrupt:
         raise SystemExit(130) from None
     except BrokenPipeError:

@@ -1,24 +1,24 @@
-"""`ringrift models verify`: check the promotion certificate in an exported model, offline."""
+"""`ringrift models verify`: check the promotion certificate in an exported model, offline.
+
+ringrift models verify champion.safetensors --root root.pem --members members.json
+"""
 
 import datetime as dt
-import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 from cyclopts import Parameter
 
-from ringrift.base.text import read_text
-from ringrift.cli.shared.target import AsJson, fail, print_json
+from ringrift.cli.shared.options import AsJson
+from ringrift.cli.shared.output import print_json
 from ringrift.present.table import format_fields, format_table
 
 if TYPE_CHECKING:
     from ringrift.registry.verification import Verification
     from ringrift.wire.endorsements import Endorsement
     from ringrift.wire.panels import Certificate
-    from ringrift.wire.views import MemberView
 
-MAX_MEMBER_LIST_BYTES = 8 << 20
-MAX_ROOT_BYTES = 64 << 10
 GUARANTEES = {
     "root": "the cluster chose this panel and its terms",
     "members": "weaker; the signers belong to the cluster, but may have chosen the panel and its "
@@ -53,42 +53,21 @@ def verify(
 
     Exits with code 1 if the model is uncertified or its certificate is invalid.
     """
-    import msgspec
+    from ringrift.ops.verification import NotCertifiedError, verify_model
 
-    from ringrift.registry.verification import verify_promotion
-    from ringrift.train.base.header import HeaderError
-    from ringrift.train.base.model_export import inspect_model_file
-    from ringrift.wire.votes import CertificateError
-
-    trusted_root = None if root is None else _read_root(root)
-    listed = None if members is None else _read_members(members)
     try:
-        model = inspect_model_file(file)
-    except OSError as error:
-        fail(f"Cannot read {file}: {error.strerror or error}", 2)
-    except HeaderError as error:
-        fail(f"{file} is not a valid ringrift model ({error})", 2)
-    if model.export is None or model.export.certificate is None:
-        fail(
-            f"{file} is uncertified. Only exports of models that a panel promoted are certified", 1
-        )
-    certificate = model.export.certificate
-    endorsement = model.export.endorsement
-    terms = certificate.evidence.terms
-    try:
-        if (terms.candidate, terms.config) != (model.sha256, model.config):
-            raise CertificateError(f"It certifies another model, {terms.candidate[:12]}.")
-        verification = verify_promotion(
-            certificate, endorsement=endorsement, root=trusted_root, members=listed
-        )
-    except CertificateError as error:
-        fail(f"The certificate in {file} is not accepted. {error}", 1)
+        certificate, endorsement, verification = verify_model(file, root, members)
+    except NotCertifiedError as error:
+        if as_json:
+            print_json({"ok": False, "sha256": error.sha256, "error": str(error)})
+        raise
     if as_json:
         print_json(
             {
-                "sha256": model.sha256,
+                "ok": True,
+                "sha256": certificate.evidence.terms.candidate,
                 "keys_checked": verification.guarantee != "signatures",
-                "revocations_checked": listed is not None,
+                "revocations_checked": members is not None,
                 **msgspec.to_builtins(verification),
                 "certificate": certificate,
                 "endorsement": endorsement,
@@ -96,48 +75,6 @@ def verify(
         )
     else:
         print(*_format_result(certificate, endorsement, verification, members), sep="\n")
-
-
-def _read_root(path: Path) -> bytes:
-    """Return the PEM root certificate in a data directory, PEM file or token file, or exit."""
-    from ringrift.node.net import certificates
-    from ringrift.node.runtime.directory import NodePaths
-    from ringrift.wire.join import PREFIX, read_token
-
-    exists = os.access(path, os.F_OK)  # Tolerates invalid names.
-    if not exists and str(path).lower().startswith(PREFIX):
-        fail("--root takes a file. Save the join token in one, because it contains a secret", 2)
-    if exists and path.is_dir():
-        path = NodePaths(path).tls / "root.pem"
-    try:
-        text = read_text(path, MAX_ROOT_BYTES)
-        pem = (text if "-----BEGIN" in text else read_token(text).root).encode(errors="replace")
-        certificates.read_root(pem)
-    except OSError as error:
-        fail(f"Cannot read the root certificate {path}: {error.strerror or error}", 2)
-    except ValueError:
-        fail(
-            f"Invalid --root {path}: expected a cluster member's data directory, its "
-            "tls/root.pem, or a file that holds a whole join token",
-            2,
-        )
-    return pem
-
-
-def _read_members(path: Path) -> "list[MemberView]":
-    from ringrift.base.bounded import open_bounded
-    from ringrift.wire.decoding import json_decoder
-    from ringrift.wire.views import MemberView
-
-    try:
-        with open_bounded(path, MAX_MEMBER_LIST_BYTES) as file:
-            return json_decoder(list[MemberView]).decode(file.read())
-    except OSError as error:
-        fail(f"Cannot read {path}: {error.strerror or error}", 2)
-    except (ValueError, RecursionError) as error:
-        fail(
-            f"Invalid --members file {path}: expected `ringrift members --json` output ({error})", 2
-        )
 
 
 def _format_result(

@@ -1,39 +1,51 @@
-"""`ringrift models`, `promote` and `rollback`: inspect and export models, and set the champion."""
+"""`ringrift models`, `promote` and `rollback`: inspect and export models, and set the champion.
 
-import os
+ringrift promote hex8_2p 3f9a1c
+ringrift promote hex8_2p 12
+ringrift rollback hex8_2p
+ringrift models list --config hex8_2p --all
+ringrift models show hex8_2p:12
+ringrift models show square8_3p:builtin
+ringrift models transfer square19_2p --from hex8_2p:champion
+ringrift models export champion --config hex8_2p --out champion.safetensors
+"""
+
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from cyclopts import App, Parameter
 
 from ringrift import builtin
+from ringrift.base.errors import UserError, as_user_error
 from ringrift.base.format import format_size
-from ringrift.cli.model_transfer import transfer
 from ringrift.cli.model_verify import verify
-from ringrift.cli.shared.models import MODEL_HELP, ModelName, open_registry, resolve_hash_prefix
-from ringrift.cli.shared.submit import ConfigName, parse_config_name, submit
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
+from ringrift.cli.shared.options import (
+    MODEL_HELP,
     AsJson,
-    Target,
-    fail,
+    ConfigName,
+    Force,
+    ModelName,
     flag,
-    open_client,
-    print_json,
-    warn,
+    parse_config_name,
 )
-from ringrift.ops.exports.output_file import Force, create_output_file
+from ringrift.cli.shared.output import Console, print_json, warn
+from ringrift.cli.shared.submit import resolve_hash_prefix, submit
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client, open_registry
 from ringrift.wire import actions
+from ringrift.wire.actions import TransferModel
 from ringrift.wire.views import ModelQuery, ModelView
-
-if TYPE_CHECKING:
-    from ringrift.train.base.model_export import ModelFile
 
 RECENT_MODELS = 5
 """The number of recent models that `models list` shows for each configuration by default."""
 
-app = App(name="models")
+app = App(
+    name="models",
+    help="List, inspect and export trained models.\n\n"
+    "Every command names a model in the same way: champion, latest, builtin, a generation (12, or"
+    " gen1234 from four digits), a hash prefix of at least four digits, or a file. To select a "
+    "game configuration, write hex8_2p:champion.",
+)
 
 Model = Annotated[ModelName, Parameter(help=f"Model: {MODEL_HELP}.")]
 ModelConfig = Annotated[
@@ -141,66 +153,45 @@ def export(
     the operator role. If the local node is stopped, reads its data directory. A built-in model
     needs no node, and is saved unchanged as CONFIG-builtin.safetensors.
     """
-    import msgspec
-
+    from ringrift.ops.exports.models import export_model
     from ringrift.registry import parse_reference
-    from ringrift.registry.evidence import obtain_certificate
-    from ringrift.registry.lineage import build_export_metadata
-    from ringrift.registry.registry import read_model_file
-    from ringrift.train.base.header import HeaderError
-    from ringrift.train.base.model_export import stream_export
 
     with open_registry(target) as registry:
-        reference = parse_reference(model, config)
-        if reference.kind == "builtin":
-            _export_builtin(read_model_file(reference), out, force=force, as_json=as_json)
-            return
-        found = obtain_certificate(registry, registry.find(reference))
-        metadata = build_export_metadata(found, registry.list_models(ModelQuery(details=False)))
-        path = _choose_output_path(out, f"{parse_config_name(found.config)}-gen{found.generation}")
-        with create_output_file(path, force=force) as file:
-            try:
-                file.writelines(stream_export(registry.read_file(found.sha256), metadata))
-            except HeaderError as error:
-                fail(f"Model {found.sha256[:12]} is not a ringrift weights file ({error})", 1)
-            size = file.tell()
-    if metadata.certificate is not None and metadata.endorsement is None:
-        warn(
-            "No voter has endorsed the certificate yet, so `models verify --root` rejects this "
-            "file. Export it again once all nodes are upgraded and a signing voter is running."
-        )
+        saved = export_model(registry, parse_reference(model, config), out, Console(), force=force)
     if as_json:
-        print_json({"path": str(path.absolute()), "bytes": size, **msgspec.to_builtins(metadata)})
+        print_json({"path": str(saved.path.absolute()), "bytes": saved.size, **saved.fields})
     else:
-        print(
-            f"Exported {found.config} generation {found.generation} ({found.sha256[:8]}) to "
-            f"{path} ({format_size(size)})."
-        )
+        print(f"Exported {saved.label} to {saved.path} ({format_size(saved.size)}).")
 
 
-app.command(transfer)
+@app.command
+def transfer(
+    config: Annotated[str, Parameter(help="Game configuration that receives the model.")],
+    /,
+    *,
+    source: Annotated[
+        str | None,
+        Parameter(
+            name="--from",
+            help="Source model, such as hex8_2p:champion or a hash prefix. Default: the champion "
+            "of the most closely related configuration.",
+        ),
+    ] = None,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
+    """Convert a scout model to another board or player count, as a candidate for promotion."""
+    from ringrift.registry import parse_reference
+
+    name, source_hash = parse_config_name(config), None
+    if source is not None:
+        with as_user_error(UserError, option="--from"), open_registry(target) as registry:
+            source_hash = registry.find(parse_reference(source, None), live_only=True).sha256
+    with open_client(target) as client:
+        submit(client, TransferModel(config=name, source=source_hash), as_json=as_json)
+
+
 app.command(verify)
-
-
-def _export_builtin(model: "ModelFile", out: Path | None, *, force: bool, as_json: bool) -> None:
-
-    path = _choose_output_path(out, f"{model.config}-{builtin.NAME}")
-    with create_output_file(path, force=force) as file:
-        size = file.write(model.path.read_bytes())
-    if as_json:
-        identity = {"sha256": model.sha256, "config": model.config}
-        print_json({"path": str(path.absolute()), "bytes": size, **identity})
-    else:
-        print(
-            f"Exported {model.config}:{builtin.NAME} ({model.sha256[:8]}) to {path} "
-            f"({format_size(size)})."
-        )
-
-
-def _choose_output_path(out: Path | None, stem: str) -> Path:
-    if out is None or (os.access(out, os.F_OK) and out.is_dir()):
-        return (out or Path()) / f"{stem}.safetensors"
-    return out
 
 
 def promote(
@@ -211,12 +202,14 @@ def promote(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Make a model the champion without evaluating it. A built-in model is imported first."""
+    """Promote a model without evaluating it.
+
+    Self-play and training continue from it. `ringrift rollback` undoes this.
+    """
     from ringrift.registry import parse_reference
 
     name = parse_config_name(config)
-    with open_registry(target):
-        is_builtin = parse_reference(model, name).kind == "builtin"
+    is_builtin = parse_reference(model, name).kind == "builtin"
     selected = builtin.NAME if is_builtin else resolve_hash_prefix(target, model, name)
     _change_champion(target, actions.SetChampion(config=name, model=selected), as_json)
 
@@ -224,7 +217,11 @@ def promote(
 def rollback(
     config: ConfigName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
 ) -> None:
-    """Restore the previous champion."""
+    """Undo the latest promotion.
+
+    Rejects the champion and its descendants, and cancels jobs that use them. Self-play and training
+    continue from the previous champion. To undo a rollback, promote the model again.
+    """
     _change_champion(target, actions.SetChampion(config=parse_config_name(config)), as_json)
 
 

@@ -1,41 +1,23 @@
-"""`ringrift drain`, `undrain` and `restart`."""
+"""`ringrift drain`, `undrain` and `restart`.
 
-import sys
-import time
-from contextlib import redirect_stdout
-from typing import TYPE_CHECKING, Annotated
+ringrift drain gpu-3 --deadline 30m
+ringrift undrain gpu-3
+ringrift restart gpu-3
+ringrift restart --all --parallel 10
+"""
+
+from typing import Annotated
 
 import msgspec
 from cyclopts import Parameter
 
-from ringrift.cli.json_result import json_result
-from ringrift.cli.shared.submit import (
-    NodeName,
-    Yes,
-    confirm_warnings,
-    select_node,
-    submit,
-    submit_with_warnings,
-)
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
-    AsJson,
-    Target,
-    fail,
-    flag,
-    number,
-    open_client,
-    parse_duration,
-    print_json,
-)
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, NodeName, Yes, flag, number, parse_duration
+from ringrift.cli.shared.output import Console, json_result
+from ringrift.cli.shared.submit import confirm_warnings, select_node, submit, submit_with_warnings
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.wire import actions
 
-if TYPE_CHECKING:
-    from ringrift.client import Client
-
-
-POLL_INTERVAL_S = 0.5
-STALE_POLL_INTERVAL_S = 0.1
 DEFAULT_RESTART_TIMEOUT = "5m"
 
 
@@ -58,7 +40,13 @@ def drain(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Stop a node from claiming work and wait for its jobs to submit their results."""
+    """Stop a node's jobs and prevent it from claiming work.
+
+    Waits until the jobs have submitted their results and the node's files are replicated. Ctrl-C
+    stops waiting but does not cancel the drain.
+    """
+    from ringrift.ops.drain import await_drained
+
     deadline_s = (
         None
         if deadline is None
@@ -74,32 +62,8 @@ def drain(
         request = actions.SetNodeMode(node=node_id, mode="draining", deadline_s=deadline_s)
         reply = submit_with_warnings(client, request)
         if not detach:
-            _await_drained(client, node_id, reply.index, timeout_s)
+            await_drained(client, node_id, reply.index, timeout_s, Console())
         result.update(msgspec.structs.asdict(reply))
-
-
-def _await_drained(client: "Client", node: str, log_index: int, timeout_s: int | None) -> None:
-    """Print progress until the node is drained. An interruption does not cancel the drain."""
-    last_count, started = -1, time.monotonic()
-    while True:
-        status = client.status()
-        if status.applied_index < log_index:  # The cached status predates the drain request.
-            time.sleep(STALE_POLL_INTERVAL_S)
-            continue
-        found = [view for view in status.nodes if view.id == node]
-        if not found or found[0].mode == "active":
-            fail(f"The drain was cancelled, or {node} left the cluster", 1)
-        if found[0].mode == "drained":
-            print(f"{node} is drained.")
-            return
-        items = found[0].items
-        waiting = f"{items} items left on {node}" if items else f"Copying files from {node}"
-        if timeout_s is not None and time.monotonic() - started >= timeout_s:
-            fail(f"Timed out after {timeout_s} s; the drain continues. {waiting}", 1)
-        if items != last_count:
-            last_count = items
-            print(f"{waiting}; press Ctrl-C to stop waiting.", file=sys.stderr)
-        time.sleep(POLL_INTERVAL_S)
 
 
 def undrain(
@@ -137,16 +101,16 @@ def restart(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Shut down a node gracefully so that its sentinel restarts it."""
+    """Restart a node gracefully."""
     if all_nodes:
         if node is not None:
-            fail("Specify either a node or --all, not both", 2)
+            raise UserError("Specify either a node or --all, not both")
         duration = DEFAULT_RESTART_TIMEOUT if timeout is None else timeout
         timeout_s = parse_duration(duration, "--timeout", minimum="1s", maximum="1d")
         _restart_all(target, timeout_s, parallel or 1, yes=yes, as_json=as_json)
         return
     if parallel is not None or timeout is not None:
-        fail("--parallel and --timeout require --all", 2)
+        raise UserError("--parallel and --timeout require --all")
     with open_client(target) as client:
         node_id = select_node(client, client.status(), target, node)
         submit_with_warnings(client, actions.RestartNode(node=node_id), yes=yes, as_json=as_json)
@@ -156,33 +120,23 @@ def _restart_all(
     target: Target, timeout_s: int, parallel: int, *, yes: bool, as_json: bool
 ) -> None:
     """Run a rolling restart. Exit with code 1 unless every node was restarted."""
-    from ringrift.ops.restart import RollingRestart, RollingRestartError, check_cluster
+    from ringrift.ops.restart import RollingRestart, check_cluster
 
-    with open_client(target) as client:
+    failure = None
+    with open_client(target) as client, json_result(as_json) as result:
         status = client.status()
+        confirm_warnings(check_cluster(status), yes=yes)
+        rolling = RollingRestart(client, Console(), timeout_s, parallel)
         try:
-            confirm_warnings(check_cluster(status), yes=yes)
-        except RollingRestartError as error:
-            fail(f"{error} No node was restarted", 1)
-        rolling, failure = RollingRestart(client, timeout_s, parallel), None
-        try:
-            with redirect_stdout(sys.stderr if as_json else sys.stdout):
-                rolling.run(status)
-        except RollingRestartError as error:
-            failure = str(error)
-    if as_json:
-        print_json(
-            {
-                "restarted": rolling.restarted,
-                "skipped": rolling.skipped,
-                "remaining": sorted(rolling.remaining),
-                "error": failure,
-            }
-        )
+            rolling.run(status)
+        except UserError as error:
+            failure = f"{str(error).rstrip('.')}."
+        result.update(restarted=rolling.restarted, skipped=rolling.skipped)
+        result.update(remaining=sorted(rolling.remaining), error=failure)
     summary = f"Restarted {len(rolling.restarted)} of {len(status.nodes)} nodes"
     if failure is not None:
-        fail(f"{failure} {summary}", 1)
+        raise UserError(f"{failure} {summary}", exit_code=1)
     if rolling.skipped:
-        fail(f"{summary}; unreachable: {', '.join(rolling.skipped)}", 1)
+        raise UserError(f"{summary}; unreachable: {', '.join(rolling.skipped)}", exit_code=1)
     if not as_json:
         print(f"{summary}.")

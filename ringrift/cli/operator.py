@@ -1,36 +1,38 @@
-"""`ringrift operator`: manage voters, roles and timing."""
+"""`ringrift operator`: manage voters, roles and timing.
+
+ringrift operator raft list
+ringrift operator raft transfer gpu-1
+ringrift operator raft add-voter gpu-2
+ringrift operator raft remove-peer gpu-2
+ringrift operator role gpu-2 node
+ringrift operator release gpu-9
+ringrift operator revoke gpu-9
+ringrift operator timing wan
+"""
 
 import sys
 from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.identifiers import expand_display_name
-from ringrift.cli.shared.submit import Yes, submit, submit_action, submit_with_warnings
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
-    AsJson,
-    Target,
-    open_client,
-    print_json,
-    require_confirmation,
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, Yes
+from ringrift.cli.shared.output import Console, print_json
+from ringrift.cli.shared.submit import (
+    expand_display_name,
+    submit,
+    submit_action,
+    submit_with_warnings,
 )
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.wire import actions
 from ringrift.wire.join import Role, Timing
 
-operator = App(name="operator")
+operator = App(name="operator", help="Manage voters, roles, timing and disaster recovery.")
 raft = App(name="raft", help="List or change the Raft voters and leader.")
 operator.command(raft)
-for command, description in {
-    "snapshot": "Save, inspect or restore a snapshot of the cluster state.",
-    "recover": "Recover a cluster from this stopped voter's Raft log.\n\n"
-    "Use this only if a majority of voters is permanently lost. The cluster gets a new ID, with "
-    "this node as its only voter until others rejoin.",
-    "rejoin": "Move a stopped node to a recovered or restored cluster.",
-    "authority": "Use the root key to authorize this voter to sign certificates.\n\n"
-    "A signing voter can admit new members. On any node, this also renews an expired certificate.",
-}.items():
-    operator.command(f"ringrift.cli.recovery:{command}", name=command, help=description)
+for command in ("snapshot", "recover", "rejoin", "authority"):
+    operator.command(f"ringrift.cli.recovery:{command}", name=command)
 
 MemberName = Annotated[
     str, Parameter(help="Member ID, or name if it is unique.", allow_leading_hyphen=True)
@@ -124,11 +126,11 @@ def revoke(
         name = members[0].name if len(members) == 1 else member
         for warning in members[0].warnings if len(members) == 1 else ():
             print(warning, file=sys.stderr)
-        question = f"This permanently revokes {name}. Type {name} to continue: "
-        refusal = f"type {name}, or pass --confirm {name}"
         # Do not prompt without a terminal: existing scripts do not pass --confirm.
-        if confirm is not None or sys.stdin.isatty():
-            require_confirmation(confirm, [name, member, given], question, refusal)
+        if confirm is None and sys.stdin.isatty():
+            confirm = Console().ask(f"This permanently revokes {name}. Type {name} to continue: ")
+        if confirm is not None and confirm.strip() not in (name, member, given):
+            raise UserError(f"Nothing was changed: type {name}, or pass --confirm {name}")
         submit(client, actions.RevokeMember(member=member), as_json=as_json)
 
 

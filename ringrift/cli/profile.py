@@ -1,20 +1,27 @@
-"""`ringrift profile`: list, inspect, validate and create machine profiles."""
+"""`ringrift profile`: list, inspect, validate and create machine profiles.
+
+ringrift profile list
+ringrift profile show h100 --origin
+ringrift profile check worker.toml
+ringrift profile new worker.toml --extends cpu
+"""
 
 import json
 import os
-import sys
 from pathlib import Path
 from typing import Annotated
 
 import msgspec
 from cyclopts import App, Parameter
 
+from ringrift.base.errors import UserError
 from ringrift.base.writing import atomic_write
-from ringrift.cli.shared.target import AsJson, Profile, fail, flag, print_json
+from ringrift.cli.shared.options import AsJson, Profile, flag
+from ringrift.cli.shared.output import print_json, warn
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import printable
 
-app = App(name="profile")
+app = App(name="profile", help="List, show, validate and create machine profiles.")
 
 
 @app.command(name="list")
@@ -43,13 +50,10 @@ def show(
 ) -> None:
     """Show a profile's effective settings, including environment overrides."""
     from ringrift.node.runtime.profile import load_settings, read_setting_origins
-    from ringrift.node.runtime.settings import SettingsError, redact_settings
+    from ringrift.node.runtime.settings import redact_settings
     from ringrift.node.runtime.variables import find_setting_variables
 
-    try:
-        settings, given = load_settings(profile, os.environ), read_setting_origins(profile)
-    except SettingsError as error:
-        fail(str(error), 2)
+    settings, given = load_settings(profile, os.environ), read_setting_origins(profile)
     values = redact_settings(settings)
     overrides = find_setting_variables(os.environ)
     origins = given | {".".join(field): f"variable {name}" for name, field in overrides.items()}
@@ -73,14 +77,10 @@ def check(profile: Profile, /, *, as_json: AsJson = False) -> None:
     """Validate a profile. Exits 2 if a setting is invalid or conflicts with another."""
     from ringrift.node.runtime.conflicts import find_conflicts
     from ringrift.node.runtime.profile import load_settings
-    from ringrift.node.runtime.settings import SettingsError
 
-    try:
-        settings = load_settings(profile, os.environ)
-    except SettingsError as error:
-        fail(str(error), 2)
+    settings = load_settings(profile, os.environ)
     for conflict in find_conflicts(settings):
-        fail(f"{profile}: {conflict}", 2)
+        raise UserError(f"{profile}: {conflict}")
     _warn_about_variables()
     if as_json:
         print_json({"profile": profile, "valid": True})
@@ -92,7 +92,7 @@ def _warn_about_variables() -> None:
     from ringrift.node.runtime.variables import list_variable_warnings
 
     for warning in list_variable_warnings(os.environ):
-        print(f"Warning: {warning}", file=sys.stderr)
+        warn(warning)
 
 
 @app.command
@@ -105,10 +105,9 @@ def new(
 ) -> None:
     """Create a profile file from a template."""
     from ringrift.node.runtime.profile import is_path, resolve_profile_path
-    from ringrift.node.runtime.settings import SettingsError
 
     if not is_path(str(path)):
-        fail(f"{path}: the file name must end in .toml", 2)
+        raise UserError(f"{path}: the file name must end in .toml")
     try:
         parent = resolve_profile_path(extends)
         if is_path(extends):  # The node may start in another working directory.
@@ -121,12 +120,10 @@ def new(
         )
         with atomic_write(path, exclusive=True) as file:
             file.write(template.encode())
-    except SettingsError as error:
-        fail(str(error), 2)
     except FileExistsError:
-        fail(f"{path} already exists; choose another name", 2)
+        raise UserError(f"{path} already exists; choose another name") from None
     except OSError as error:
-        fail(f"Cannot write {path}: {error.strerror}", 1)
+        raise UserError(f"Cannot write {path}: {error.strerror}", exit_code=1) from error
     if as_json:
         print_json({"path": str(path), "extends": extends})
     else:

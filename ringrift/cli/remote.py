@@ -1,26 +1,28 @@
-"""`ringrift remote`: show or change the node that an operator or viewer connects to."""
+"""`ringrift remote`: show or change the node that an operator or viewer connects to.
+
+ringrift remote
+ringrift remote set https://gpu-1:8775
+"""
 
 from pathlib import Path
 from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.shared.target import (
-    DEFAULT_PROFILE,
-    AsJson,
-    DataDirectory,
-    Profile,
-    Target,
-    fail,
-    open_client,
-    print_json,
-    resolve_directory,
-    resolve_known_urls,
-)
-from ringrift.connection.addresses import is_user_directory
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, DataDirectory, Profile
+from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.target import Target, open_client
+from ringrift.connection import DEFAULT_PROFILE
+from ringrift.connection.addresses import is_user_directory, load_known_urls, locate_directory
 from ringrift.present.table import format_fields
 
-app = App(name="remote")
+app = App(
+    name="remote",
+    help="Show or change the node that an operator or viewer connects to.\n\n"
+    "Without --url, commands use the last address that worked. If that node is unavailable, they "
+    "try the cluster's other nodes.",
+)
 
 
 @app.default
@@ -44,30 +46,31 @@ def set_address(
     from ringrift.node.lifecycle.known_nodes import save_urls
 
     if not url.startswith("https://"):
-        fail(f"Invalid address {url!r}: expected https://HOST:8775", 2)
+        raise UserError(f"Invalid address {url!r}: expected https://HOST:8775")
     directory = _resolve_user_directory(profile, data)
     with open_client(Target(profile, directory, url)) as client:
         status = client.status()
     try:
         save_urls(directory, str(client.address), status)
     except OSError as error:
-        fail(f"Cannot save the address in {directory}: {error.strerror}", 1)
+        raise UserError(
+            f"Cannot save the address in {directory}: {error.strerror}", exit_code=1
+        ) from error
     _print_addresses(directory, as_json)
 
 
 def _resolve_user_directory(profile: str, data: Path | None) -> Path:
-    directory = resolve_directory(profile, data, remote=True)
+    directory = locate_directory(profile, data, warn, remote=True)
     if not is_user_directory(directory):
-        fail(
+        raise UserError(
             f"{directory} holds no operator or viewer credentials. Create a token on a voter with "
-            "`ringrift token create --role operator`, then run `ringrift join TOKEN` here",
-            2,
+            "`ringrift token create --role operator`, then run `ringrift join TOKEN` here"
         )
     return directory
 
 
 def _print_addresses(directory: Path, as_json: bool) -> None:
-    url, *failover = resolve_known_urls(directory)
+    url, *failover = load_known_urls(directory)
     if as_json:
         print_json({"url": url, "failover": failover, "data": str(directory)})
         return

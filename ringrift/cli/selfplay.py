@@ -1,26 +1,28 @@
-"""`ringrift selfplay`: run a self-play job without a node."""
+"""`ringrift selfplay`: run a self-play job without a node.
+
+ringrift selfplay --games 100 --out games
+"""
 
 import hashlib
 import secrets
-import shutil
-import signal
-import sys
 import tempfile
+import threading
 import time
-from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
-from types import FrameType
-from typing import Annotated, TextIO
+from typing import Annotated
 
 import msgspec
 from cyclopts import Parameter
 
 from ringrift.base.bounded import UnsuitableFileError, read_bounded
-from ringrift.cli.shared.models import MODEL_HELP, ModelName, load_model
-from ringrift.cli.shared.target import LOCAL_NODE, AsJson, Target, fail, print_json
+from ringrift.base.errors import UserError, as_user_error
+from ringrift.base.signals import defer_interrupts
+from ringrift.cli.shared.options import MODEL_HELP, AsJson, ModelName, parse_config_name
+from ringrift.cli.shared.output import Console, print_json
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_registry
 from ringrift.present import text
-from ringrift.train.base.context import JobContext, StopFlag
+from ringrift.train.base.context import JobContext
 from ringrift.wire.decoding import convert
 from ringrift.wire.job import (
     ENDLESS_GAMES,
@@ -32,8 +34,6 @@ from ringrift.wire.job import (
     ShardWritten,
     Weights,
 )
-
-_PROGRESS_INTERVAL_S = 10.0
 
 
 def selfplay(
@@ -66,13 +66,17 @@ def selfplay(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Generate games, showing progress on stderr, and print a summary."""
+    """Generate self-play games without a node.
+
+    Ctrl-C or SIGTERM saves both finished and unfinished games; run it again with the same --out to
+    resume. The first run compiles the game engine, which takes about two minutes.
+    """
     from ringrift.train.base.process import limit_cpu_usage
 
     if (games is None) == (minutes is None):
-        fail("Specify either --games N or --minutes M.", 2)
+        raise UserError("Specify either --games N or --minutes M.")
     if minutes is not None and not 0 < minutes <= 1_000_000:
-        fail(f"--minutes must be above 0 and at most 1,000,000, got {minutes:g}.", 2)
+        raise UserError(f"--minutes must be above 0 and at most 1,000,000, got {minutes:g}.")
     limit_cpu_usage(threads=1)
     seed = secrets.randbits(31) if seed is None else seed
     options: dict[str, object] = {
@@ -86,14 +90,16 @@ def selfplay(
         "opponent_share": 0.0 if opponent is None else opponent_share,
     }
     if model is None:
-        weights, config = None, "hex8_2p" if config is None else config.lower()
+        weights, config = None, "hex8_2p" if config is None else parse_config_name(config)
     else:
-        weights, config = load_model("--model", model, config, target)
+        from ringrift.ops.models import load_model
+
+        with open_registry(target) as registry:
+            weights, config = load_model(registry, "--model", model, config, Console())
     job = _build_job(config, out, weights, seed, options)
-    view = ProgressDisplay(job, sys.stderr, time.monotonic, live=sys.stderr.isatty())
-    with _stop_on_signals() as stop:
+    with Console() as console, defer_interrupts() as stop:
+        view = ProgressDisplay(job, console.progress, time.monotonic)
         end = _run_selfplay_job(job, view, stop, None if minutes is None else 60 * minutes)
-    view.close()
     summary = view.summary(end, seed)
     if as_json:
         print_json(summary)
@@ -125,20 +131,18 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 class ProgressDisplay:
-    """A progress line, redrawn on a terminal or printed every ten seconds otherwise.
+    """Describes a job's progress, and counts its shards for the summary.
 
     Attributes:
         ends_at: The time on `clock` at which self-play stops, if there is a time limit.
     """
 
     def __init__(
-        self, job: SelfplayJob, stream: TextIO, clock: Callable[[], float], *, live: bool
+        self, job: SelfplayJob, show: Callable[[str], None], clock: Callable[[], float]
     ) -> None:
         self._job = job
-        self._stream = stream
+        self._show = show
         self._clock = clock
-        self._live = live
-        self._last_shown: float | None = None
         self._shards = 0
         self._full_rows = 0
         self.ends_at: float | None = None
@@ -150,12 +154,6 @@ class ProgressDisplay:
             self._full_rows += line.full_rows
         elif isinstance(line, Progress):
             self._show(self._format_progress(line))
-
-    def close(self) -> None:
-        """End the progress line, if one is displayed."""
-        if self._live and self._last_shown is not None:
-            self._stream.write("\n")
-            self._stream.flush()
 
     def summary(self, end: Finished, seed: int) -> Summary:
         """Summarize the finished job."""
@@ -194,27 +192,13 @@ class ProgressDisplay:
             ]
         )
 
-    def _show(self, line: str) -> None:
-        now = self._clock()
-        if self._live:
-            columns = shutil.get_terminal_size((100, 24)).columns
-            self._stream.write(f"\r\x1b[2K{line[: columns - 1]}")
-        elif self._last_shown is None or now - self._last_shown >= _PROGRESS_INTERVAL_S:
-            self._stream.write(line + "\n")
-        else:
-            return
-        self._last_shown = now
-        self._stream.flush()
-
 
 def _build_job(
     config: str, out: Path, weights: Weights | None, seed: int, options: dict[str, object]
 ) -> SelfplayJob:
-    from ringrift.engine.config import Config, EngineError
     from ringrift.train.data.run_ids import derive_run_id
 
     try:
-        Config.parse(config)
         job = convert(
             {
                 "kind": "selfplay",
@@ -230,17 +214,19 @@ def _build_job(
         out.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=out):
             return msgspec.structs.replace(job, run_id=derive_run_id(job), seed=job.run_id)
-    except EngineError as error:
-        fail(str(error), 2)
     except msgspec.ValidationError as error:
         problem, _, field = str(error).partition(" - at `$.")
         option = {"parallel_games": "parallel", "full_simulations": "simulations"}
         name = field.rstrip("`")
-        fail(f"--{option.get(name, name)}: {problem[:1].lower() + problem[1:]}.", 2)
+        raise UserError(
+            f"--{option.get(name, name)}: {problem[:1].lower() + problem[1:]}."
+        ) from error
     except UnsuitableFileError as error:
-        fail(f"Cannot resume unfinished games from {error}. Move it or choose another --out.", 2)
+        raise UserError(
+            f"Cannot resume unfinished games from {error}. Move it or choose another --out."
+        ) from error
     except OSError as error:
-        fail(f"--out: cannot write to {out} ({error.strerror}).", 2)
+        raise UserError(f"--out: cannot write to {out} ({error.strerror}).") from error
 
 
 def _unfinished_games_path(out: Path, config: str) -> Path:
@@ -259,7 +245,7 @@ def _derive_seed(out: Path, config: str, seed: int) -> str:
 
 
 def _run_selfplay_job(
-    job: SelfplayJob, view: ProgressDisplay, stop: StopFlag, seconds: float | None
+    job: SelfplayJob, view: ProgressDisplay, stop: threading.Event, seconds: float | None
 ) -> Finished:
     from ringrift.train.job import run_job
     from ringrift.train.runner.precompile import compile_kernels, required_kernels
@@ -275,29 +261,8 @@ def _run_selfplay_job(
         JobContext(time.monotonic, view.update, stop.is_set), time.sleep, required_kernels(job)
     )
     context = JobContext(time.monotonic, view.update, should_stop)
-    try:
+    with as_user_error(ValueError):
         return run_job(job, context)
-    except ValueError as error:
-        view.close()
-        fail(str(error), 2)
-
-
-@contextmanager
-def _stop_on_signals() -> Generator[StopFlag]:
-    # The first signal requests a graceful stop. The second interrupts immediately.
-    stop = StopFlag()
-
-    def on_signal(number: int, _frame: FrameType | None) -> None:
-        if stop.is_set():
-            raise KeyboardInterrupt
-        stop.set()
-
-    before = {n: signal.signal(n, on_signal) for n in (signal.SIGINT, signal.SIGTERM)}
-    try:
-        yield stop
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
 
 
 def _format_summary(summary: Summary, out: Path) -> str:

@@ -1,4 +1,9 @@
-"""`ringrift serve`: return a model's moves over HTTP."""
+"""`ringrift serve`: return a model's moves over HTTP.
+
+ringrift serve
+ringrift serve hex8_2p:champion square8_2p:champion --port 9000
+ringrift serve champion.safetensors --host 0.0.0.0 --token-file serve.token
+"""
 
 import errno
 import ipaddress
@@ -11,11 +16,12 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from ringrift.base.bounded import KIB
+from ringrift.base.errors import UserError
 from ringrift.base.text import read_text
-from ringrift.cli.engine import announce_compilation
-from ringrift.cli.shared.models import MODEL_HELP, ModelName, open_registry
-from ringrift.cli.shared.target import LOCAL_NODE, Target, fail, flag, number, print_json
-from ringrift.ops.play import exit_without_cleanup, load_resolved_model
+from ringrift.cli.shared.options import MODEL_HELP, ModelName, flag, number
+from ringrift.cli.shared.output import Console, print_json
+from ringrift.cli.shared.streams import exit_without_cleanup
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_registry
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
 
 TOKEN_VARIABLE = "RINGRIFT_SERVE_TOKEN"
@@ -59,10 +65,15 @@ def serve(
         bool, flag("When ready, print the URL and models as JSON.", "--json")
     ] = False,
 ) -> None:
-    """Serve a model's moves over HTTP."""
+    """Serve a model's moves over HTTP for game servers.
+
+    Follows promotions and rollbacks without a restart, and keeps serving while the node is down.
+    Listens on loopback unless --host is set, which requires a token. Ctrl-C or SIGTERM finishes
+    accepted requests first.
+    """
     max_simulations = max_simulations or max(simulations, DEFAULT_MAX_SIMULATIONS)
     if simulations > max_simulations:
-        fail(f"--simulations {simulations} exceeds --max-simulations {max_simulations}.", 2)
+        raise UserError(f"--simulations {simulations} exceeds --max-simulations {max_simulations}.")
     token = read_token(token_file)
     host = check_host(host, has_token=token is not None)
 
@@ -75,6 +86,7 @@ def serve(
 
     from ringrift.node.runtime.limits import raise_open_file_limit
     from ringrift.node.runtime.reporting import logging_to
+    from ringrift.ops.models import announce_compilation, load_resolved_model
     from ringrift.serve.follower import ModelFollower
     from ringrift.serve.messages import Limits
     from ringrift.serve.run import run_server
@@ -94,7 +106,7 @@ def serve(
                 print(f"""  curl{header} {url}/move -d '{{"config": "{min(follower.models)}"}}'""")
             sys.stdout.flush()
 
-        announce_compilation()
+        announce_compilation(Console())
         limits = Limits(simulations, max_simulations, max_queue)
         with listener, logging_to(None, "info"):
             trio.run(run_server, listener, follower, limits, token, report_ready)
@@ -102,33 +114,36 @@ def serve(
 
 
 def read_token(file: Path | None) -> str | None:
-    """Return the token from `file` or the environment, if any. Exit with code 2 if invalid."""
+    """Return the token from `file` or the environment, if any."""
     if file is not None:
         try:
             token = read_text(file, 4 * KIB).strip()
         except OSError as error:
-            fail(f"--token-file: {file} cannot be read ({error.strerror}).", 2)
+            raise UserError(f"--token-file: {file} cannot be read ({error.strerror}).") from error
     elif TOKEN_VARIABLE in os.environ:
         token = os.environ[TOKEN_VARIABLE].strip()
     else:
         return None
     if len(token) < MIN_TOKEN_LENGTH or not all("!" <= letter <= "~" for letter in token):
-        fail(
+        raise UserError(
             f"Invalid token in {file or TOKEN_VARIABLE}: expected at least {MIN_TOKEN_LENGTH} "
-            "ASCII characters without spaces. Generate one with `openssl rand -hex 32`",
-            2,
+            "ASCII characters without spaces. Generate one with `openssl rand -hex 32`"
         )
     return token
 
 
 def check_host(host: str, *, has_token: bool) -> str:
-    """Return the IP address to listen on. Exit with code 2 if it is invalid or needs a token."""
+    """Return the IP address to listen on. Any but loopback requires a token."""
     try:
         address = str(ipaddress.ip_address("127.0.0.1" if host == "localhost" else host))
     except ValueError:
-        fail(f"Invalid --host {host!r}: expected an IP address, such as 127.0.0.1 or 0.0.0.0.", 2)
+        raise UserError(
+            f"Invalid --host {host!r}: expected an IP address, such as 127.0.0.1 or 0.0.0.0."
+        ) from None
     if address != "127.0.0.1" and not has_token:
-        fail(f"--host {host} requires a token. Pass --token-file FILE or set {TOKEN_VARIABLE}.", 2)
+        raise UserError(
+            f"--host {host} requires a token. Pass --token-file FILE or set {TOKEN_VARIABLE}."
+        )
     return address
 
 
@@ -139,5 +154,7 @@ def _listen(host: str, port: int) -> socket.socket:
         return bind(host, port)
     except BindError as error:
         if isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EADDRINUSE:
-            fail(f"Port {port} of {host} is already in use. Choose another with --port.", 1)
-        fail(str(error), 2)
+            raise UserError(
+                f"Port {port} of {host} is already in use. Choose another with --port.", exit_code=1
+            ) from error
+        raise UserError(str(error)) from error

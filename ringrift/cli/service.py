@@ -1,40 +1,97 @@
-"""`ringrift service`: run a node under systemd or launchd."""
+"""`ringrift service`: run a node under systemd or launchd.
+
+ringrift service install
+ringrift service install --account ringrift --data /srv/ringrift --join-file /etc/ringrift/token
+ringrift service print --manager launchd
+ringrift service status
+ringrift service uninstall
+"""
 
 import os
 import sys
 from collections.abc import Generator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.shared.submit import Yes
-from ringrift.cli.shared.target import AsJson, fail, print_json, warn
-from ringrift.cli.stop import confirm_stop
+from ringrift.base.errors import UserError
+from ringrift.base.processes import absolute_path
+from ringrift.cli.shared.options import (
+    AsJson,
+    AutoProfile,
+    DataDirectory,
+    PortOffset,
+    Yes,
+    parse_directory,
+)
+from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.submit import confirm_stop
+from ringrift.connection import DEFAULT_PROFILE
+from ringrift.connection.addresses import locate_directory
 from ringrift.deploy import service
 from ringrift.deploy.service_spec import (
     DEFAULT_NAME,
-    ManagerError,
     ManagerName,
     Scope,
-    ServiceError,
-    ServiceManager,
+    ServiceSpec,
     ServiceStatus,
+    get_own_account,
     validate_name,
 )
 from ringrift.ops.node_processes import find_node_processes
 from ringrift.ops.service import (
-    DEFAULT_OPTIONS,
-    Name,
-    ServiceOptions,
-    build_spec,
     check_membership,
     check_startable,
+    find_installed,
+    require_manager,
+    require_permission,
+    use_home_of,
 )
+from ringrift.wire.join import PREFIX
 from ringrift.wire.text import printable
 
-app = App(name="service")
+Name = Annotated[str, Parameter(help="Name of the service. Each node on a machine needs its own.")]
+
+
+def _path_option(description: str) -> Parameter:
+    return Parameter(help=description, converter=parse_directory)
+
+
+@Parameter(name="*")
+@dataclass(frozen=True, slots=True)
+class ServiceOptions:
+    """The options that define a service."""
+
+    name: Name = DEFAULT_NAME
+    scope: Annotated[
+        Scope | None,
+        Parameter(help="Run as a system or user service. Default: system for root, else user."),
+    ] = None
+    account: Annotated[
+        str | None,
+        Parameter(help="Account of a system service. Default: the user who ran sudo, or you."),
+    ] = None
+    executable: Annotated[
+        Path | None,
+        _path_option("The ringrift program to run. Links are kept. Default: this installation."),
+    ] = None
+    profile: AutoProfile = None
+    data: DataDirectory = None
+    port_offset: PortOffset = 0
+    join_file: Annotated[
+        Path | None, _path_option("File with a join token, which the service reads to join.")
+    ] = None
+    env_file: Annotated[
+        Path | None, _path_option("File with NAME=VALUE lines for the node (systemd only).")
+    ] = None
+
+
+DEFAULT_OPTIONS = ServiceOptions()
+
+app = App(name="service", help="Run the node under systemd or launchd, so that it starts at boot.")
 
 InstalledScope = Annotated[
     Scope | None, Parameter(help="Scope of the service. Default: wherever it is installed.")
@@ -49,11 +106,11 @@ def install(
     as_json: AsJson = False,
 ) -> None:
     """Install, enable and start the service. Never restarts a running node."""
-    with _exit_on_error():
+    with _explain_file_errors():
         spec = build_spec(options)
-        manager = service.build_manager(_require_manager(), spec.scope)
-        _require_permission(manager)
-        check_startable(spec)
+        manager = service.build_manager(require_manager(), spec.scope)
+        require_permission(manager)
+        check_startable(spec, warn)
         if start:
             check_membership(spec)
         was_running = any(find_node_processes(spec.data))
@@ -85,7 +142,7 @@ def print_definition(
     as_json: AsJson = False,
 ) -> None:
     """Print the unit file or property list that `install` would write."""
-    with _exit_on_error():
+    with _explain_file_errors():
         spec = build_spec(options)
         driver = service.build_manager(manager or service.detect_manager() or "systemd", spec.scope)
         definition = driver.render(spec)
@@ -101,10 +158,12 @@ def status(
     *, name: Name = DEFAULT_NAME, scope: InstalledScope = None, as_json: AsJson = False
 ) -> None:
     """Show whether the service is running and starts at boot. Exits 1 if it is not running."""
-    with _exit_on_error():
-        manager = _find_installed(name, scope)
+    with _explain_file_errors():
+        manager = find_installed(name, scope)
         if manager is None:
-            fail(f"The service {name} is not installed. Run `ringrift service install`", 1)
+            raise UserError(
+                f"The service {name} is not installed. Run `ringrift service install`", exit_code=1
+            )
         current = service.query_status(manager, name)
     if as_json:
         print_json(current)
@@ -124,10 +183,10 @@ def uninstall(
 ) -> None:
     """Stop and remove the service. The node keeps its data and its cluster membership."""
     data = None
-    with _exit_on_error():
-        manager = _find_installed(name, scope)
+    with _explain_file_errors():
+        manager = find_installed(name, scope)
         if manager is not None:
-            _require_permission(manager)
+            require_permission(manager)
             current = service.query_status(manager, name)
             data = current.data
             if current.running and data is not None:
@@ -158,41 +217,52 @@ def _format_status(current: ServiceStatus) -> str:
     return "\n".join(f"{label:<8} {printable(value)}" for label, value in rows.items())
 
 
-def _require_manager() -> ManagerName:
-    manager = service.detect_manager()
-    if manager is None:
-        fail(
-            "This machine runs neither systemd nor launchd. Start `ringrift node --no-create` from "
-            "its init system or, in a container, set a restart policy",
-            2,
-        )
-    return manager
-
-
-def _require_permission(manager: ServiceManager) -> None:
-    if manager.scope == "system" and os.geteuid() != 0:
-        fail("Only root can change a system service. Run the command with sudo", 2)
-
-
-def _find_installed(name: str, scope: Scope | None) -> ServiceManager | None:
-    validate_name(name)
-    scopes: tuple[Scope, ...] = ("system", "user") if os.geteuid() == 0 else ("user", "system")
-    for candidate in scopes if scope is None else (scope,):
-        manager = service.build_manager(_require_manager(), candidate)
-        if os.path.lexists(service.get_definition_path(manager, name)):
-            return manager
-    return None
-
-
 @contextmanager
-def _exit_on_error() -> Generator[None]:
+def _explain_file_errors() -> Generator[None]:
     try:
         yield
-    except ServiceError as error:
-        fail(str(error), 2)
-    except ManagerError as error:
-        fail(str(error), 1)
     except UnicodeEncodeError:
-        fail("A path or name is not valid UTF-8. Rename it", 2)
+        raise UserError("A path or name is not valid UTF-8. Rename it") from None
     except OSError as error:
-        fail(f"Cannot use {error.filename or 'the service definition'}: {error.strerror}", 2)
+        raise UserError(
+            f"Cannot use {error.filename or 'the service definition'}: {error.strerror}"
+        ) from error
+
+
+def build_spec(options: ServiceOptions) -> ServiceSpec:
+    """Apply the defaults and make all paths absolute."""
+    from ringrift.node.runtime.profile import absolute_profile
+
+    scope = options.scope or ("system" if os.geteuid() == 0 else "user")
+    if scope == "user" and options.account is not None:
+        raise UserError(
+            "A user service always runs as its owner. Omit --account, or pass --scope system"
+        )
+    join_file = options.join_file
+    if join_file is not None and (str(join_file) == "-" or join_file.name.startswith(PREFIX)):
+        raise UserError(
+            "--join-file expects the path of a file that the service can read when it starts"
+        )
+    account = options.account
+    if account is None:
+        is_sudo = scope == "system" and os.geteuid() == 0
+        account = (is_sudo and os.environ.get("SUDO_USER")) or get_own_account()
+    if not account:
+        raise UserError("--account is empty: expected the name of an account")
+    try:
+        with use_home_of(account if scope == "system" and options.data is None else None):
+            data = locate_directory(options.profile or DEFAULT_PROFILE, options.data, warn)
+        executable = options.executable
+        return ServiceSpec(
+            name=validate_name(options.name),
+            scope=scope,
+            command=(str(absolute_path(executable)),) if executable else service.find_own_command(),
+            account=account,
+            data=data,
+            profile=None if options.profile is None else absolute_profile(options.profile),
+            port_offset=options.port_offset,
+            join_file=join_file and absolute_path(join_file),
+            env_file=options.env_file and absolute_path(options.env_file),
+        )
+    except (OSError, RuntimeError) as error:
+        raise UserError(f"Cannot resolve a relative path ({error}). Pass absolute paths") from error

@@ -1,4 +1,8 @@
-"""`ringrift sim`: deterministic cluster simulation with virtual time and fault injection."""
+"""`ringrift sim`: deterministic cluster simulation with virtual time and fault injection.
+
+ringrift sim --seeds 100 --nodes 5
+ringrift sim --tier pipeline --seeds 1 --nodes 50 --hours 48
+"""
 
 import sys
 import time
@@ -7,13 +11,14 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 import msgspec
 from cyclopts import Parameter
 
-from ringrift.cli.shared.target import AsJson, fail, flag, number
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, flag, number
+from ringrift.cli.shared.output import Console
 
 if TYPE_CHECKING:
     from ringrift.node.sim.runner import Summary
     from ringrift.node.sim.simulation import Tier
 
-_PROGRESS_INTERVAL_S = 5.0
 _DEFAULT_VOTERS, _MAX_VOTERS = 5, 7
 
 
@@ -55,14 +60,18 @@ def sim(
     replay: Annotated[int | None, number("Run only this seed and print its trace.", 0)] = None,
     verbose: Annotated[bool, flag("With --replay, also trace every message and request.")] = False,
 ) -> None:
-    """Run simulations and report coverage and invariant violations."""
+    """Simulate clusters with injected faults and check invariants.
+
+    Exits 1 if an invariant is violated or fault coverage is insufficient. `ringrift sim --replay
+    SEED --nodes 5` prints the trace of one seed.
+    """
     setup = _validate_setup(tier, nodes, hours)
     if replay is not None:
         if as_json:
-            fail("--json cannot be combined with --replay.", 2)
+            raise UserError("--json cannot be combined with --replay.")
         _replay(setup, replay, verbose=verbose)
     if verbose:
-        fail("--verbose requires --replay SEED.", 2)
+        raise UserError("--verbose requires --replay SEED.")
     from ringrift.node.runtime.limits import detect_usable_cores
 
     started = time.monotonic()
@@ -81,12 +90,14 @@ def _validate_setup(tier: "Tier", nodes: int | None, hours: int | None) -> _Setu
 
     if tier == "pipeline":
         if nodes is not None and nodes <= VOTERS:
-            fail(f"--tier pipeline needs a worker besides its {VOTERS} voters. Raise --nodes.", 2)
+            raise UserError(
+                f"--tier pipeline needs a worker besides its {VOTERS} voters. Raise --nodes."
+            )
         return _Setup(tier, nodes, hours or DEFAULT_HOURS)
     if hours is not None:
-        fail("--hours requires --tier pipeline.", 2)
+        raise UserError("--hours requires --tier pipeline.")
     if nodes is not None and nodes > _MAX_VOTERS:
-        fail(f"--nodes must be at most {_MAX_VOTERS} in the {tier} tier, got {nodes}.", 2)
+        raise UserError(f"--nodes must be at most {_MAX_VOTERS} in the {tier} tier, got {nodes}.")
     return _Setup(tier, nodes or _DEFAULT_VOTERS, DEFAULT_HOURS)
 
 
@@ -108,20 +119,17 @@ def _run_campaign(setup: _Setup, seeds: range, jobs: int) -> "Summary":
     from ringrift.node.sim.runner import Summary, run_seeds
 
     summary = Summary()
-    last_report = time.monotonic()
     try:
-        for result in run_seeds(setup.tier, seeds, setup.nodes, jobs, setup.hours):
-            summary.add(result)
-            if time.monotonic() - last_report >= _PROGRESS_INTERVAL_S:
-                last_report = time.monotonic()
+        with Console() as console:
+            for result in run_seeds(setup.tier, seeds, setup.nodes, jobs, setup.hours):
+                summary.add(result)
                 failures = len(summary.failures)
-                print(
-                    f"  {summary.seeds} of {len(seeds)} seeds, {failures} failed", file=sys.stderr
-                )
+                console.progress(f"{summary.seeds} of {len(seeds)} seeds, {failures} failed")
     except BrokenProcessPool:
-        fail(
-            "A simulation process was killed, possibly because memory ran out. Try fewer --jobs.", 1
-        )
+        raise UserError(
+            "A simulation process was killed, possibly because memory ran out. Try fewer --jobs.",
+            exit_code=1,
+        ) from None
     return summary
 
 

@@ -1,4 +1,13 @@
-"""Monitoring commands: `status`, `members`, `events` and `audit`."""
+"""Monitoring commands: `status`, `members`, `events` and `audit`.
+
+ringrift status
+ringrift status --all
+ringrift status --json
+ringrift status --url https://gpu-1:8775 --data ~/operator
+ringrift members
+ringrift events --follow --match model_promoted
+ringrift audit --limit 20
+"""
 
 import re
 import shutil
@@ -8,18 +17,10 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from cyclopts import Parameter
 
-from ringrift.cli.closed_output import exit_when_output_closes
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
-    AsJson,
-    Target,
-    flag,
-    number,
-    open_client,
-    open_connection,
-    print_json,
-    warn,
-)
+from ringrift.cli.shared.options import AsJson, flag, number
+from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.streams import exit_when_output_closes
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client, open_connection
 from ringrift.present import text
 from ringrift.present.events import event_matches
 from ringrift.present.fleet import (
@@ -51,7 +52,10 @@ def status(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Show the cluster's health, throughput, problems and work on one screen."""
+    """Show health, throughput, problems and work on one screen.
+
+    The last line counts anything that did not fit.
+    """
     with open_client(target) as client:
         if as_json:
             print_json(client.status())
@@ -76,7 +80,7 @@ def print_status(client: "Client", *, show_all: bool = False) -> None:
 
 
 def members(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """List the cluster's nodes and users, with their roles and Raft status."""
+    """List cluster members."""
     with open_client(target) as client:
         status = client.status()
     if as_json:
@@ -147,7 +151,7 @@ def events(
     limit: Annotated[int, number("Number of past events to show.", 1, 1000)] = 50,
     match: Annotated[str, Parameter(help="Show only events that contain all of these words.")] = "",
 ) -> None:
-    """Show recent events, oldest first."""
+    """Show or follow events."""
     from ringrift.connection.events import follow_events
 
     if follow:
@@ -175,7 +179,7 @@ def audit(
     limit: Annotated[int, number("Number of recent entries to show.", 1, 1000)] = 50,
     as_json: AsJson = False,
 ) -> None:
-    """Show changes made by operators or the leader, with their results."""
+    """Show the audit log of cluster changes."""
     with open_client(target) as client:
         lines = client.audit(limit)
         names = build_display_names(client.status())

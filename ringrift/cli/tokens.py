@@ -1,4 +1,10 @@
-"""`ringrift token`: create, list and revoke join tokens."""
+"""`ringrift token`: create, list and revoke join tokens.
+
+ringrift token create --role voter
+ringrift token create --reusable --ephemeral --lifetime 7d  # for rented workers
+ringrift token list
+ringrift token revoke 5c1e07ab
+"""
 
 import datetime as dt
 import hashlib
@@ -7,21 +13,15 @@ from typing import Annotated
 from cyclopts import App, Parameter
 from msgspec import UNSET
 
-from ringrift.cli.shared.submit import parse_hash_prefix, require_upgraded_node, submit_action
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
-    AsJson,
-    Target,
-    fail,
-    flag,
-    open_client,
-    parse_duration,
-    print_json,
-)
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import AsJson, flag, parse_duration, parse_hash_prefix
+from ringrift.cli.shared.output import print_json
+from ringrift.cli.shared.submit import require_upgraded_node, submit_action
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.wire.actions import CreateToken, RevokeToken
-from ringrift.wire.join import Role, TokenFormatError, read_token
+from ringrift.wire.join import Role, read_token
 
-app = App(name="token")
+app = App(name="token", help="Create, list and revoke join tokens.")
 
 
 @app.command
@@ -47,7 +47,9 @@ def create(
     """Create a join token and print it. By default it can be used once."""
     seconds = parse_duration(lifetime, "--lifetime", minimum="1s", maximum="30d")
     if (reusable or ephemeral) and role != "node":
-        fail(f"--reusable and --ephemeral require --role node. Create one token for each {role}", 2)
+        raise UserError(
+            f"--reusable and --ephemeral require --role node. Create one token for each {role}"
+        )
     # Earlier releases reject these fields, so they are sent only when set.
     request = CreateToken(
         role=role,
@@ -96,10 +98,7 @@ def revoke(
 ) -> None:
     """Revoke a join token. Members that already joined are not affected."""
     if "." in token:
-        try:
-            token = hashlib.sha256(read_token(token).secret).hexdigest()
-        except TokenFormatError as error:
-            fail(str(error), 2)
+        token = hashlib.sha256(read_token(token).secret).hexdigest()
     request = RevokeToken(token=parse_hash_prefix(token, "token ID"))
     require_upgraded_node(target)
     submit_action(target, request, as_json=as_json)

@@ -1,4 +1,15 @@
-"""`ringrift work`, `pause` and `resume`."""
+"""`ringrift work`, `pause` and `resume`.
+
+ringrift work list --state failed
+ringrift work show 1234
+ringrift work add hex8_2p --games 64
+ringrift work add hex8_2p --kind evaluation --against heuristic-3
+ringrift work add hex8_2p --kind evaluation --round-robin 4
+ringrift work cancel 1234 1235
+ringrift work retry 1234
+ringrift pause hex8_2p
+ringrift resume hex8_2p
+"""
 
 import shlex
 import sys
@@ -9,25 +20,20 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import App, Parameter
 
-from ringrift.cli.identifiers import parse_work_ids
-from ringrift.cli.shared.models import MODEL_HELP, ModelName, resolve_hash_prefix
-from ringrift.cli.shared.submit import (
-    ConfigName,
-    parse_config_name,
-    submit_action,
-    submit_all,
-)
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.options import (
+    MODEL_HELP,
     AsJson,
-    Target,
-    fail,
-    format_target_options,
+    ConfigName,
+    ModelName,
     number,
-    open_client,
-    print_json,
-    warn,
+    parse_config_name,
+    parse_work_ids,
 )
+from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.submit import resolve_hash_prefix, submit_action, submit_all
+from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
+from ringrift.connection import format_target_options
 from ringrift.present.nodes import build_display_names
 from ringrift.present.work_report import fetch_work, format_work_detail, format_work_list
 from ringrift.wire import actions
@@ -41,7 +47,7 @@ if TYPE_CHECKING:
 MAX_ROUND_ROBIN_MODELS = 9
 """The champion and the former champions whose files the cluster keeps."""
 
-work = App(name="work")
+work = App(name="work", help="List, inspect, add, cancel and retry work items.")
 
 ItemId = Annotated[str, Parameter(help="Work item IDs, such as 9 or '#9'.")]
 
@@ -103,7 +109,9 @@ def _fetch_detail(client: "Client", status: StatusView, item_id: int) -> WorkDet
     is_older_node = status.wait_reasons is None
     item = next((each for each in status.work if each.id == item_id), None)
     if item is None or not is_older_node:
-        fail(f"Work item {item_id} was not found. List the items with `ringrift work list`", 2)
+        raise UserError(
+            f"Work item {item_id} was not found. List the items with `ringrift work list`"
+        )
     warn("this node's version does not report placement or attempts.")
     return WorkDetailView(at=status.at, item=item, placement=(), attempts=(), parameters={})
 
@@ -163,10 +171,10 @@ def add(
         ("--openings", openings, "evaluation"),
     ):
         if value is not None and kind != required_kind:
-            fail(f"{option} requires --kind {required_kind}, but the kind is {kind}.", 2)
+            raise UserError(f"{option} requires --kind {required_kind}, but the kind is {kind}.")
     if round_robin is not None:
         if against is not None or model is not None:
-            fail("--round-robin chooses its own players. Omit --model and --against.", 2)
+            raise UserError("--round-robin chooses its own players. Omit --model and --against.")
         with open_client(target) as client:
             requests = [
                 actions.AddEvaluation(
@@ -208,8 +216,8 @@ def _pair_champions(models: Sequence[ModelView], config: str, count: int) -> lis
 
     champions = [model.sha256 for model in models if model.config == config and was_champion(model)]
     if len(champions) < count:
-        fail(
-            f"--round-robin {count} needs {count} champions, but {config} has {len(champions)}.", 2
+        raise UserError(
+            f"--round-robin {count} needs {count} champions, but {config} has {len(champions)}."
         )
     return list(combinations(reversed(champions[-count:]), 2))
 
@@ -224,10 +232,9 @@ def _resolve_opponent(target: Target, value: str, config: str) -> str:
     if value in baselines:
         return value
     if not is_model_reference(value):
-        fail(
+        raise UserError(
             f"Invalid opponent {value!r}: expected a model ({MODEL_HELP}), or one of "
-            f"{', '.join(baselines)}",
-            2,
+            f"{', '.join(baselines)}"
         )
     return resolve_hash_prefix(target, value, config)
 
@@ -249,12 +256,15 @@ def retry(*items: ItemId, target: Target = LOCAL_NODE, as_json: AsJson = False) 
 
 
 def pause(config: ConfigName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Stop queueing work for a game configuration. Running jobs finish."""
+    """Stop queueing work for a game configuration.
+
+    Running jobs finish normally.
+    """
     request = actions.SetConfigMode(config=parse_config_name(config), mode="paused")
     submit_action(target, request, as_json=as_json)
 
 
 def resume(config: ConfigName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Resume queueing work for a paused game configuration."""
+    """Resume a paused game configuration."""
     request = actions.SetConfigMode(config=parse_config_name(config), mode="active")
     submit_action(target, request, as_json=as_json)

@@ -1,12 +1,18 @@
 """The errors that clients raise. Their messages are suitable for display."""
 
+from ringrift.base.errors import UserError
 
-class ClientError(Exception):
+
+class ClientError(UserError):
     """The base class for errors in communicating with a node."""
+
+    exit_code = 1
 
 
 class AddressError(ClientError):
     """The node address is invalid. No request was sent."""
+
+    exit_code = 2
 
 
 class CredentialsError(ClientError):

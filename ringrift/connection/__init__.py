@@ -1,6 +1,22 @@
 """Reach a node from a command or a program: locate it, renew the certificate and fail over."""
 
+import shlex
 from collections.abc import Callable
+from pathlib import Path
+from typing import Final
 
 Warn = Callable[[str], None]
 """Receives a message for the user about something that did not keep the request from working."""
+
+
+DEFAULT_PROFILE = "laptop"
+
+
+def format_target_options(profile: str, data: Path | None) -> str:
+    """Format `--profile` and `--data` for use in a suggested command."""
+    named = "" if profile == DEFAULT_PROFILE else f" --profile {shlex.quote(profile)}"
+    return named if data is None else f"{named} --data {shlex.quote(str(data))}"
+
+
+MAX_CONNECTION_AGE_S: Final = 6 * 3_600.0
+"""Reconnecting renews the certificate, which a program that runs for weeks would outlive."""

@@ -6,8 +6,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from ringrift.base.errors import as_user_error
 from ringrift.connection import Warn
-from ringrift.node.lifecycle.locate import holds_user_credentials, locate
+from ringrift.node.lifecycle.locate import Location, holds_user_credentials, locate
 from ringrift.node.runtime.directory import NodePaths, PathError, resolve_data_directory
 from ringrift.wire.proxy import Proxy, parse_proxy
 
@@ -16,14 +17,6 @@ if TYPE_CHECKING:  # Commands that contact no node must not pay for importing ht
     from ringrift.wire.views import StatusView
 
 PROXY_VARIABLE: Final = "RINGRIFT_PEERS_PROXY"
-
-
-class ProxySettingError(ValueError):
-    """The proxy in the environment or the profile is invalid."""
-
-
-LOCATE_ERRORS: Final = (PathError, ProxySettingError)
-"""The errors of this module, which are all mistakes in the user's options or files."""
 
 
 def locate_addresses(
@@ -49,21 +42,20 @@ def locate_addresses(
 
 def locate_directory(profile: str, data: Path | None, warn: Warn, *, remote: bool = False) -> Path:
     """Return the local node's data directory or, with `remote`, one that has credentials."""
-    location = locate(profile, data, remote=remote)
-    for member in location.hidden:
-        warn(
-            f"using the standalone node in {location.data}, which hides this machine's cluster "
-            f"membership. To use the member, add `--data {shlex.quote(str(member))}`"
-        )
-    return resolve_data_directory(profile, location.data)
+    return _accept(locate(profile, data, remote=remote), profile, warn)
 
 
 def locate_node_or_user(profile: str, data: Path | None, warn: Warn) -> Path:
     """Return the local node's directory or, if there is no node, an operator's or viewer's."""
-    directory = locate_directory(profile, data, warn)
-    if data is None and not os.access(NodePaths(directory).identity, os.F_OK):
-        return locate_directory(profile, None, warn, remote=True)
-    return directory
+    return _accept(choose_directory(profile, data), profile, warn)
+
+
+def choose_directory(profile: str, data: Path | None, *, remote: bool = False) -> Location:
+    """Like `locate_node_or_user`, but accept an unusable directory, so that it can be diagnosed."""
+    location = locate(profile, data, remote=remote)
+    if data is None and not os.access(NodePaths(location.data).identity, os.F_OK):
+        return locate(profile, None, remote=True)
+    return location
 
 
 def is_user_directory(directory: Path) -> bool:
@@ -104,14 +96,18 @@ def remember_address(address: "Address", status: "StatusView | None" = None) -> 
 def load_proxy(profile: str) -> Proxy | None:
     """Return `peers.proxy` from the environment or the profile."""
     from ringrift.node.runtime.profile import is_path, load_settings
-    from ringrift.node.runtime.settings import SettingsError
 
-    try:
-        if PROXY_VARIABLE in os.environ:
+    if PROXY_VARIABLE in os.environ:
+        with as_user_error(ValueError, option=PROXY_VARIABLE):
             return parse_proxy(os.environ[PROXY_VARIABLE])
-        # Built-in profiles never set a proxy, so only profile files need to be loaded.
-        return parse_proxy(load_settings(profile, {}).peers.proxy) if is_path(profile) else None
-    except SettingsError as error:
-        raise ProxySettingError(str(error)) from error
-    except ValueError as error:
-        raise ProxySettingError(f"{PROXY_VARIABLE}: {error}") from error
+    # Built-in profiles never set a proxy, so only profile files need to be loaded.
+    return parse_proxy(load_settings(profile, {}).peers.proxy) if is_path(profile) else None
+
+
+def _accept(location: Location, profile: str, warn: Warn) -> Path:
+    for member in location.hidden:
+        warn(
+            f"using the standalone node in {location.data}, which hides this machine's cluster "
+            f"membership. To use the member, add `--data {shlex.quote(str(member))}`"
+        )
+    return resolve_data_directory(profile, location.data)

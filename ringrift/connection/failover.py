@@ -2,18 +2,18 @@
 
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
-from typing import Final, TypeVar
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import TypeVar
 
 from ringrift.client import Address, Client, ClientError, NotRunningError, RefusedError, Remote
-from ringrift.connection import Warn
+from ringrift.connection import MAX_CONNECTION_AGE_S, Warn
 from ringrift.connection.addresses import remember_address
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.wire.proxy import Proxy
 from ringrift.wire.views import StatusView
 
 T = TypeVar("T")
-
-MAX_CONNECTION_AGE_S: Final = 6 * 3_600.0
-"""Reconnecting renews the certificate, which a program that runs for weeks would outlive."""
 
 
 class NodeConnection:
@@ -24,6 +24,7 @@ class NodeConnection:
         warn: Receives a message for each failover, and for a failed renewal.
         probe: Check a remote node before it is used, and remember the cluster's addresses. This is
             implied by several addresses.
+        failed: An address that has just failed, which is therefore tried last.
         now: Returns monotonic seconds.
     """
 
@@ -33,11 +34,13 @@ class NodeConnection:
         warn: Warn,
         *,
         probe: bool = False,
+        failed: Address | None = None,
         now: Callable[[], float] = time.monotonic,  # noqa: TID251 - runs outside the node
     ) -> None:
         self.addresses = list(addresses)
         self._warn = warn
         self._probe = len(addresses) > 1 or (probe and isinstance(addresses[0], Remote))
+        self._failed = failed
         self._now = now
         self._client: Client | None = None
         self._connected_at = 0.0
@@ -59,7 +62,8 @@ class NodeConnection:
 
             renew_if_due(preferred, self._warn)
         if self._probe:
-            client, status = connect_to_any(self.addresses, self._warn)
+            client, status = connect_to_any(self.addresses, self._warn, self._failed)
+            self._failed = None
             self.addresses.sort(key=lambda address: address != client.address)
             remember_address(client.address, status)
         else:
@@ -86,6 +90,7 @@ class NodeConnection:
         """Drop the client if `error` shows that its node failed and another address is known."""
         has_failed = not isinstance(error, RefusedError) or error.status == 503
         if has_failed and len(self.addresses) > 1:
+            self._failed = self.addresses[0]
             self.close()
             return True
         return False
@@ -97,14 +102,43 @@ class NodeConnection:
             self._client = None
 
 
-def connect_to_any(addresses: Sequence[Address], warn: Warn) -> tuple[Client, StatusView]:
+def find_node(
+    addresses: Sequence[Address],
+    proxy: Proxy | None,
+    status: StatusView | None,
+    failed: Address | None,
+    warn: Warn,
+) -> Address:
+    """Connect as `NodeConnection` does, and return the address for a caller's own client.
+
+    The nodes in `status` are further candidates. A local node's certificate grants read access to
+    them.
+    """
+    first = addresses[0]
+    data = first.data if isinstance(first, Remote) else None
+    if isinstance(first, Path) and NodePaths(first.parent).tls.is_dir():
+        data = first.parent
+    if status is not None and data is not None:
+        from ringrift.node.lifecycle.known_nodes import list_candidate_urls
+
+        peers = (Remote(url, data, proxy) for url in list_candidate_urls(status))
+        addresses = list(dict.fromkeys([*addresses, *peers]))
+    with closing(NodeConnection(addresses, warn, failed=failed)) as connection:
+        return connection.connect().address
+
+
+def connect_to_any(
+    addresses: Sequence[Address], warn: Warn, failed: Address | None = None
+) -> tuple[Client, StatusView]:
     """Return a client for the first node that reports its status, which the caller must close.
+
+    `failed` is tried last, because a frozen node would cost a second timeout.
 
     Raises:
         ClientError: The credentials are unusable or rejected, or no node is available.
     """
     errors: list[ClientError] = []
-    for address in addresses:
+    for address in sorted(addresses, key=lambda address: address == failed):
         with ExitStack() as on_failure:
             client = on_failure.enter_context(Client(address))
             try:
@@ -114,7 +148,7 @@ def connect_to_any(addresses: Sequence[Address], warn: Warn) -> tuple[Client, St
                     raise  # Every node would reject these credentials.
                 errors.append(error)
                 continue
-            if errors:
+            if address != addresses[0]:
                 warn(f"{addresses[0]} is unavailable; using {status.name} at {address}.")
             on_failure.pop_all()
             return client, status

@@ -8,6 +8,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from ringrift.base.errors import UserError
 from ringrift.deploy.host import HostError, HostState, Transport, UnreachableError
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.decoding import convert
@@ -21,12 +22,16 @@ TIMEOUTS_S: Final = {"inspect": 60.0, "install": 7_500.0}
 Outcome = Literal["unchanged", "changed", "pending", "failed", "unreachable"]
 
 
-class FleetError(Exception):
+class FleetError(UserError):
     """A command cannot continue."""
+
+    exit_code = 1
 
 
 class RefusedRequestError(FleetError):
     """A request is invalid for this fleet, and repeating it will not help."""
+
+    exit_code = 2
 
 
 class HostReport(msgspec.Struct):

@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal, cast, get_args
 
 import msgspec
 
+from ringrift.base.errors import UserError
 from ringrift.base.paths import IsPath, resolve_fields, resolve_path
 from ringrift.base.text import normalize_keyword
 from ringrift.node.runtime.profile import is_path, load_settings, sanitize_name
@@ -31,7 +32,7 @@ _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 Table = dict[str, object]
 
 
-class InventoryError(ValueError):
+class InventoryError(UserError, ValueError):
     """An inventory is invalid. Each line of the message names a host and a field."""
 
 

@@ -10,6 +10,7 @@ from ringrift.base.text import decode_text
 from ringrift.base.writing import write_private_file
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
+from ringrift.deploy.host_rollout import await_ready, restart_hosts
 from ringrift.deploy.inventory import Inventory
 from ringrift.deploy.provision_plan import (
     Plan,
@@ -19,7 +20,6 @@ from ringrift.deploy.provision_plan import (
     plan_deployment,
 )
 from ringrift.deploy.release import Release
-from ringrift.deploy.rollout import await_ready, restart_hosts
 from ringrift.deploy.staging import fetch_release, install_release
 from ringrift.wire.actions import CreateToken
 

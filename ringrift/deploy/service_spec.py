@@ -10,6 +10,7 @@ from typing import Literal, Protocol
 
 import msgspec
 
+from ringrift.base.errors import UserError
 from ringrift.base.subprocesses import RunError, RunResult, run_command
 
 Scope = Literal["system", "user"]
@@ -22,12 +23,14 @@ STOP_TIMEOUT_S = 90
 COMMAND_TIMEOUT_S = START_TIMEOUT_S + STOP_TIMEOUT_S
 
 
-class ServiceError(Exception):
+class ServiceError(UserError):
     """The request is invalid or unsupported on this machine. The message includes the fix."""
 
 
-class ManagerError(Exception):
+class ManagerError(UserError):
     """The service manager failed to carry out a valid request."""
+
+    exit_code = 1
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,8 @@ from typing import Final
 
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, UnreachableError, find_cluster_status
+from ringrift.deploy.host_rollout import await_ready, order_hosts, roll_hosts
 from ringrift.deploy.release import Release
-from ringrift.deploy.rollout import await_ready, roll
-from ringrift.deploy.rollout_plan import order_hosts
 from ringrift.deploy.staging import install_release
 
 FINALIZE_TIMEOUT_S: Final = 60.0
@@ -64,7 +63,9 @@ class Upgrade:
         missing = [host for host in pending if name not in states[host].installed]
         fleet.run_on(missing, partial(install_release, fleet, release=self._release))
         self._run_self_tests(order_hosts(states, fleet.usable(pending)), states)
-        roll(fleet, pending, self._switch_batch, f"upgrade to {name}", self._count_max_workers)
+        roll_hosts(
+            fleet, pending, self._switch_batch, f"upgrade to {name}", self._count_max_workers
+        )
 
     def _check_format(self, states: Mapping[str, HostState]) -> None:
         formats = [state.status.active_format for state in states.values() if state.status]

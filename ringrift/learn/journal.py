@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from ringrift.base.bounded import GIB, read_bounded
+from ringrift.base.errors import UserError
 from ringrift.base.writing import create_directory, fsync_descriptor, fsync_path
 from ringrift.learn.events import Event
 from ringrift.wire.decoding import json_decoder
@@ -29,7 +30,7 @@ _TORN = re.compile(rb"[0-9a-f]{1,8}")
 _decoder: msgspec.json.Decoder[Event] = json_decoder(Event)
 
 
-class JournalError(ValueError):
+class JournalError(UserError, ValueError):
     """A journal cannot be used. The message names the file and the fix."""
 
 

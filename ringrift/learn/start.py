@@ -5,6 +5,7 @@ from typing import Literal
 import msgspec
 
 from ringrift import __version__
+from ringrift.base.errors import UserError
 from ringrift.engine.config import Config, EngineError
 from ringrift.learn.events import RunCreated, Settings
 from ringrift.learn.journal import Journal, JournalError
@@ -14,7 +15,7 @@ from ringrift.wire.job import Teacher
 from ringrift.wire.presets import TRUNKS
 
 
-class StartError(ValueError):
+class StartError(UserError, ValueError):
     """The options are invalid or conflict with the existing run."""
 
 

@@ -1,22 +1,19 @@
-"""Enroll in a cluster with a join token. Shared by `join`, `node` and `up`."""
+"""Enroll in a cluster with a join token."""
 
+import os
 import random
 import shlex
-import sys
+import socket
 import time
 from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
+from pathlib import Path
 
 from ringrift.base.backoff import compute_backoff_s
-from ringrift.cli.shared.target import (
-    exit_on_setup_error,
-    fail,
-    require_settings,
-    resolve_node_name,
-    warn,
-)
+from ringrift.base.errors import UserError
 from ringrift.client import ClientError, NotRunningError, RefusedError, request_join
+from ringrift.connection import Warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.create import build_join_request, complete_join, prepare_to_join
 from ringrift.node.lifecycle.known_nodes import save_join_urls
@@ -28,10 +25,12 @@ from ringrift.node.runtime.directory import (
     lock_data_directory,
     read_identity,
 )
+from ringrift.node.runtime.profile import load_settings, sanitize_name
+from ringrift.ops import Reporter
 from ringrift.ops.join_token import TokenSource
-from ringrift.wire.join import JoinReply, Token
+from ringrift.ops.startup import explain_setup_errors
+from ringrift.wire.join import JoinReply, Token, TokenFormatError
 from ringrift.wire.proxy import parse_proxy
-from ringrift.wire.text import printable
 
 MIN_BACKOFF_S = 2.0
 MAX_BACKOFF_S = 30.0
@@ -54,7 +53,7 @@ def begin_join(paths: NodePaths, source: TokenSource) -> Token:
     return source.read()
 
 
-def find_existing_member(paths: NodePaths, token: Token) -> Identity | None:
+def find_existing_member(paths: NodePaths, token: Token, reporter: Reporter) -> Identity | None:
     """Return the directory's identity in the token's cluster, or None if it has no identity.
 
     Raises:
@@ -75,7 +74,7 @@ def find_existing_member(paths: NodePaths, token: Token) -> Identity | None:
             f"Join in another directory, for example with `--data {elsewhere}`"
         )
     if identity.incarnation != token.incarnation:
-        warn(
+        reporter.warn(
             f"the cluster ID of this node ({identity.incarnation[:8]}) and of the token "
             f"({token.incarnation[:8]}) differ because of a recovery. If the token is newer, run "
             "the rejoin command that the recovery printed."
@@ -84,24 +83,36 @@ def find_existing_member(paths: NodePaths, token: Token) -> Identity | None:
 
 
 def enroll(
-    paths: NodePaths, token: Token, profile: str, name: str | None, *, retry: bool
+    paths: NodePaths,
+    token: Token,
+    profile: str,
+    name: str | None,
+    reporter: Reporter,
+    *,
+    retry: bool,
 ) -> JoinReply:
     """Join the token's cluster and store the issued credentials.
 
-    Exits with code 2 on a permanent failure. A transient failure is retried if `retry` is set,
-    and exits with code 1 otherwise.
+    A transient failure is retried if `retry` is set, and raises `UserError` with exit code 1
+    otherwise.
     """
-    proxy = parse_proxy(require_settings(profile).peers.proxy)
+    proxy = parse_proxy(load_settings(profile, os.environ).peers.proxy)
     name = resolve_node_name(profile, name)
-    with exit_on_setup_error(), lock_data_directory(paths):
+    with lock_data_directory(paths):
         prepare_to_join(paths)
         request = partial(request_join, token, build_join_request(paths, token, name), proxy)
         try:
-            reply = with_backoff(request, time.sleep, random.Random()) if retry else request()
+            reply = (
+                with_backoff(request, time.sleep, random.Random(), reporter.note)
+                if retry
+                else request()
+            )
         except ClientError as error:
             if is_transient(error):
-                fail(f"Could not join: {error}", 1)
-            fail(f"Could not join: {error} Get a new token from `ringrift token create`", 2)
+                raise UserError(f"Could not join: {error}", exit_code=1) from error
+            raise UserError(
+                f"Could not join: {error} Get a new token from `ringrift token create`"
+            ) from error
         complete_join(paths, token, reply)
         if reply.role in ("operator", "viewer"):
             save_join_urls(paths.data, token, reply)
@@ -118,7 +129,7 @@ def is_transient(error: ClientError) -> bool:
 
 
 def with_backoff(
-    request: Callable[[], JoinReply], sleep: Callable[[float], None], rng: random.Random
+    request: Callable[[], JoinReply], sleep: Callable[[float], None], rng: random.Random, note: Warn
 ) -> JoinReply:
     """Repeat a request until it succeeds or fails permanently, with jittered backoff."""
     failures = 0
@@ -131,6 +142,35 @@ def with_backoff(
             failures += 1
             ceiling_s = compute_backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S)
             delay_s = rng.uniform(ceiling_s / 4, ceiling_s)
-            message = f"Could not join, retrying in {delay_s:.1f} s: {error}"
-            print(printable(message), file=sys.stderr, flush=True)
+            note(f"Could not join, retrying in {delay_s:.1f} s: {error}")
         sleep(delay_s)
+
+
+def resolve_node_name(profile: str, name: str | None) -> str:
+    """Return the validated `--name`, the profile's node name or the host name."""
+    if name is None:
+        return sanitize_name(
+            load_settings(profile, os.environ).node.name or socket.gethostname().split(".")[0]
+        )
+    sanitized = sanitize_name(name)
+    if sanitized != name:
+        raise UserError(
+            f"--name {name!r}: use up to 48 letters, digits, - and _, as in {sanitized!r}"
+        )
+    return name
+
+
+@explain_setup_errors()
+def join_if_needed(directory: Path, source: TokenSource, profile: str, reporter: Reporter) -> None:
+    """Join the token's cluster unless already a member, and retry while it is unreachable."""
+    paths = NodePaths(directory)
+    try:
+        token = begin_join(paths, source)
+    except TokenFormatError as error:
+        if not has_joined(paths):
+            raise
+        reporter.warn(f"ignoring the token because this node has already joined a cluster. {error}")
+        return
+    if find_existing_member(paths, token, reporter) is None:
+        reply = enroll(paths, token, profile, None, reporter, retry=True)
+        reporter.info(f"Joined cluster {reply.incarnation[:8]} as {reply.node} ({reply.role}).")

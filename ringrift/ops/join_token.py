@@ -8,9 +8,6 @@ import re
 import sys
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated
-
-from cyclopts import Parameter
 
 from ringrift.base.bounded import KIB
 from ringrift.base.text import decode_text, read_text
@@ -19,14 +16,6 @@ from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, Token, TokenFormatError, 
 MAX_FILE_BYTES = 64 * KIB
 _TOKEN_LIKE = re.compile(r"rr1\.[\w-]{20}|[\w-]{64}", re.IGNORECASE)
 _OPTION = re.compile(r"(?:^| )(--[a-z][a-z_-]{2,19})(?:[ =]|$)")
-
-JoinFile = Annotated[
-    str | None,
-    Parameter(
-        help=f"File that holds a join token, or - for standard input. Default: ${TOKEN_VARIABLE}.",
-        allow_leading_hyphen=True,
-    ),
-]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,10 +1,12 @@
-"""Find the sentinel and node processes that run in a data directory.
+"""Find and stop the sentinel and node processes that run in a data directory.
 
 Processes are identified by their command line. A recorded PID could be stale, and there is no node
 process to record one while the sentinel waits to restart it.
 """
 
-from collections.abc import Sequence
+import socket
+import time
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -12,8 +14,14 @@ from typing import Final, NamedTuple
 
 import psutil
 
+from ringrift.base.errors import UserError
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.ops import Reporter
+
 SENTINEL_MODULE: Final = "ringrift.node.lifecycle.sentinel"
 NODE_MODULE: Final = "ringrift.node"
+CONNECT_TIMEOUT_S = 2.0
+POLL_INTERVAL_S = 0.1
 
 
 class NodeProcesses(NamedTuple):
@@ -21,6 +29,29 @@ class NodeProcesses(NamedTuple):
 
     sentinels: list[psutil.Process]
     nodes: list[psutil.Process]
+
+
+def stop_node(
+    directory: Path, timeout_s: int, confirm: Callable[[], None], reporter: Reporter
+) -> bool:
+    """Stop a node and its sentinel gracefully. Return False if neither was running.
+
+    `confirm` is called before the node is signalled, and cancels the stop by raising an error.
+    """
+    sentinels, nodes = find_node_processes(directory)
+    if not (sentinels or nodes):
+        if _is_socket_in_use(directory):
+            raise UserError(
+                f"A node is running in {directory}, but its sentinel was not found. If it belongs "
+                "to another user, a container or `ringrift learn`, stop it there",
+                exit_code=1,
+            )
+        return False
+    confirm()
+    _terminate(sentinels or nodes)
+    reporter.note("Stopping the node; running jobs are saving their results.")
+    _wait_for_exit([*sentinels, *nodes], timeout_s)
+    return True
 
 
 def find_node_processes(directory: Path) -> NodeProcesses:
@@ -59,3 +90,46 @@ def _resolve_path(process: psutil.Process, path: Path) -> Path:
     if psutil.LINUX:
         return Path(f"/proc/{process.pid}/root", *path.parts[1:])
     return path
+
+
+def _is_socket_in_use(directory: Path) -> bool:
+    """Return whether any process listens on the node's socket, even if it does not respond."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.settimeout(CONNECT_TIMEOUT_S)
+        try:
+            probe.connect(str(NodePaths(directory).socket))
+        except (FileNotFoundError, NotADirectoryError, ConnectionRefusedError):
+            return False
+        except (BlockingIOError, TimeoutError):  # The listener's queue is full.
+            return True
+        except OSError as error:
+            raise UserError(
+                f"Cannot check {directory}: {error.strerror}. Run the command as its owner",
+                exit_code=1,
+            ) from error
+    return True
+
+
+def _terminate(processes: list[psutil.Process]) -> None:
+    for process in processes:
+        try:
+            process.terminate()
+        except psutil.NoSuchProcess:
+            continue
+        except psutil.AccessDenied:
+            raise UserError(
+                f"Process {process.pid} belongs to another user. Run the command as that user",
+                exit_code=1,
+            ) from None
+
+
+def _wait_for_exit(processes: list[psutil.Process], timeout_s: int) -> None:
+    deadline = time.monotonic() + timeout_s
+    while running := [process for process in processes if not has_exited(process)]:
+        if time.monotonic() >= deadline:
+            raise UserError(
+                f"Timed out after {timeout_s} s; process {running[0].pid} is still shutting down. "
+                "Run the command again to keep waiting",
+                exit_code=1,
+            )
+        time.sleep(POLL_INTERVAL_S)

@@ -1,24 +1,34 @@
 """Prepare a `ringrift play` session: load its game, and resolve its models."""
 
 import os
-import sys
+import secrets
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING
 
 from ringrift import builtin
 from ringrift.base.bounded import open_bounded
-from ringrift.cli.shared.models import open_registry
-from ringrift.cli.shared.target import Target
+from ringrift.base.errors import as_user_error
 from ringrift.engine.config import CONFIGS, EngineError
+from ringrift.engine.game import Game
+from ringrift.engine.trace import Trace, new_start
+from ringrift.ops import Reporter
+from ringrift.ops.models import load_resolved_model
+from ringrift.play.advisors import Advice
+from ringrift.play.session import BUILT_IN_PLAYERS, RECORDED, Session, parse_seats, split_seats
+from ringrift.player.positions import check_position
+from ringrift.registry import (
+    ModelError,
+    ModelRegistry,
+    ResolvedModel,
+    is_model_reference,
+    parse_reference,
+)
+from ringrift.train.data.shards import RecordError, read_shard
 from ringrift.wire.views import ModelQuery
 
 if TYPE_CHECKING:
-    from ringrift.engine.game import Game
-    from ringrift.engine.trace import Trace
-    from ringrift.play.advisors import Advice
     from ringrift.player.model import Model
-    from ringrift.registry import ModelRegistry, ResolvedModel
 
 _SHARD_MAGIC = b"RRSHARD\n"
 
@@ -34,18 +44,14 @@ def is_shard(path: Path) -> bool:
         return False  # Loading it as a saved game reports the error.
 
 
-def load_shard_game(path: Path, number: int | None) -> "Trace":
+def load_shard_game(path: Path, number: int | None, reporter: Reporter) -> Trace:
     """Load a shard's game by its position, starting at 1, for replay. Raises EngineError."""
-    from ringrift.engine.trace import Trace, new_start
-    from ringrift.play.session import RECORDED
-    from ringrift.train.data.shards import RecordError, read_shard
-
     try:
         header, records = read_shard(path)
     except RecordError as error:
         raise EngineError(str(error)) from error
     if number is None and len(records) > 1:
-        print(f"Loading game 1 of {len(records)}. Select another with --game N.", file=sys.stderr)
+        reporter.note(f"Loading game 1 of {len(records)}. Select another with --game N.")
     number = number or 1
     if number > len(records):
         raise EngineError(f"Game {number} does not exist in {path}: expected 1 to {len(records)}.")
@@ -60,14 +66,44 @@ def load_shard_game(path: Path, number: int | None) -> "Trace":
     return Trace(start, moves, ",".join([RECORDED] * game.tables.players), None)
 
 
-def resolve_models(
-    references: Sequence[str], config: str | None, seats: int, target: Target
-) -> "dict[str, ResolvedModel]":
-    """Resolve references that must share a game configuration, in order. Exits on failure."""
-    from ringrift.registry import parse_reference
+def create_session(
+    trace: Trace | None,
+    config: str | None,
+    swap: bool,
+    seats: str | None,
+    seed: int | None,
+    simulations: int,
+    registry: ModelRegistry,
+) -> Session:
+    """Resolve the players, and start a new game unless `trace` is given. Raises EngineError."""
+    if trace is not None:
+        config = trace.start.game().config
+        seats = trace.seats if seats is None else seats
+        seed = trace.seed if seed is None else seed
+    names = () if seats is None else split_seats(seats, is_model_reference)
+    if RECORDED in names and (trace is None or set(names) != {RECORDED}):
+        raise EngineError(f"The player {RECORDED} requires --load FILE and must be in every seat.")
+    references = [name for name in dict.fromkeys(names) if name not in BUILT_IN_PLAYERS]
+    models = resolve_models(references, config, len(names), registry) if references else {}
+    if trace is None:
+        default = choose_default_config(len(names))
+        config = next((model.config for model in models.values()), config or default)
+        trace = Trace(new_start(config.lower(), swap), (), None, None)
+    start = trace.start.game()
+    players = parse_seats(seats, start.tables.players, is_model_reference)
+    for model in models.values():
+        check_position(start, model.config)
+    advisors = {name: ModelAdvisor(model) for name, model in models.items()}
+    seed = secrets.randbits(31) if seed is None else seed
+    return Session(trace.start, trace.moves, players, seed, advisors, simulations)
 
+
+def resolve_models(
+    references: Sequence[str], config: str | None, seats: int, registry: ModelRegistry
+) -> dict[str, ResolvedModel]:
+    """Resolve references that must share a game configuration, in order."""
     resolved: dict[str, ResolvedModel] = {}
-    with open_registry(target, "--seats") as registry:
+    with as_user_error(ModelError, option="--seats"):
         for text in references:
             reference = parse_reference(text, config)
             if reference.kind in ("path", "hash"):
@@ -89,7 +125,7 @@ def choose_default_config(seats: int) -> str:
     return f"hex8_{min(max(seats, 2), 4)}p"
 
 
-def _find_trained_config(registry: "ModelRegistry", seats: int) -> str | None:
+def _find_trained_config(registry: ModelRegistry, seats: int) -> str | None:
     """Return the only configuration with this number of seats that has models, or None."""
     trained = {
         model.config for model in registry.list_models(ModelQuery(limit=1, details=False)).models
@@ -98,17 +134,10 @@ def _find_trained_config(registry: "ModelRegistry", seats: int) -> str | None:
     return found[0] if len(found) == 1 else None
 
 
-def load_resolved_model(resolved: "ResolvedModel") -> "Model":
-    """Import PyTorch, which takes seconds, and load a model. Raises `ModelError`."""
-    from ringrift.player.model import load_resolved
-
-    return load_resolved(resolved)
-
-
 class ModelAdvisor:
     """A model as a player in the terminal. It is loaded when it is first needed."""
 
-    def __init__(self, resolved: "ResolvedModel") -> None:
+    def __init__(self, resolved: ResolvedModel) -> None:
         self._resolved = resolved
         self._model: Model | None = None
 
@@ -123,20 +152,10 @@ class ModelAdvisor:
     def is_loaded(self) -> bool:
         return self._model is not None
 
-    def advise(self, game: "Game", simulations: int, seed: int | None) -> "Advice":
-        from ringrift.play.advisors import Advice
-        from ringrift.registry import ModelError
-
+    def advise(self, game: Game, simulations: int, seed: int | None) -> Advice:
         try:
             self._model = self._model or load_resolved_model(self._resolved)
         except ModelError as error:
             raise EngineError(str(error)) from error
         analysis = self._model.analyze(game, simulations=simulations, seed=seed)
         return Advice(analysis.moves[0].move, analysis.win_probabilities)
-
-
-def exit_without_cleanup(code: int) -> NoReturn:
-    """Exit immediately. A normal exit can abort while a daemon thread is inside PyTorch."""
-    sys.stdout.flush()
-    sys.stderr.flush()
-    os._exit(code)

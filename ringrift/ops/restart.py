@@ -1,44 +1,45 @@
-"""Restart every node in turn without losing the quorum: `ringrift restart --all`."""
+"""Restart every node through the API, with the driver in `deploy.rollout`."""
 
-import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from ringrift.base.errors import UserError
 from ringrift.client import Client, ClientError, OutcomeUnknownError, RefusedError
+from ringrift.deploy.fleet import Runtime
+from ringrift.deploy.rollout import roll
+from ringrift.deploy.rollout_plan import Observation, Restart
+from ringrift.ops import Reporter
 from ringrift.wire.actions import ActionRequest, RestartNode, TransferLeadership
 from ringrift.wire.impact import ActionWarning
-from ringrift.wire.rolling import check_restart, choose_successor, has_restarted, order_restarts
+from ringrift.wire.rolling import check_restart, has_restarted, order_restarts
 from ringrift.wire.views import NodeView, StatusView
 
 POLL_INTERVAL_S = 0.25
 UNKNOWN_OUTCOME_STATUS = 503
 
 
-class RollingRestartError(Exception):
-    """The restart cannot start or continue safely."""
-
-
 def check_cluster(status: StatusView) -> list[ActionWarning]:
     """Return the warnings to confirm before any node is restarted.
 
     Raises:
-        RollingRestartError: The restart could not be completed in the cluster's current state.
+        UserError: The restart could not be completed in the cluster's current state.
     """
     warnings: list[ActionWarning] = []
     for node in order_restarts(status):
         if node.alive is False:
             continue
         if node.boot is None or (node.readiness is None and node.version != status.build):
-            raise RollingRestartError(
+            raise UserError(
                 f"{node.name} does not report its readiness, probably because it runs an earlier "
-                "release. Upgrade it, or restart the nodes individually."
+                "release. Upgrade it, or restart the nodes individually. No node was restarted",
+                exit_code=1,
             )
         if (blocker := check_restart(status, node.id)) is None:
             continue
         if blocker.code != "no_fault_tolerance":
-            raise RollingRestartError(blocker.message)
+            raise UserError(f"{blocker.message} No node was restarted", exit_code=1)
         if len(status.nodes) > 1:
             warnings.append(ActionWarning("quorum", blocker.message))
     return warnings
@@ -46,7 +47,7 @@ def check_cluster(status: StatusView) -> list[ActionWarning]:
 
 @dataclass(slots=True)
 class RollingRestart:
-    """Restarts the non-voters, then the followers, then the leader.
+    """One rolling restart. Its attributes describe how far it got, even after a failure.
 
     Attributes:
         client: A client for any node, which may itself be restarted.
@@ -58,6 +59,7 @@ class RollingRestart:
     """
 
     client: Client
+    reporter: Reporter
     timeout_s: float
     parallel: int = 1
     now: Callable[[], float] = time.monotonic
@@ -67,95 +69,72 @@ class RollingRestart:
     remaining: set[str] = field(default_factory=set[str])
 
     def run(self, status: StatusView) -> None:
-        """Restart the nodes in `status`. Raises `RollingRestartError` at the first failure."""
+        """Restart the nodes in `status`. Raises `UserError` at the first failure."""
         self.remaining = {node.id for node in status.nodes}
-        while self.remaining:
-            status = self._wait_until(self._find_obstacle)
-            self.remaining &= {node.id for node in status.nodes}
-            batch = self._select_batch(status)
-            if unreachable := [node for node in batch if node.alive is False]:
-                for node in unreachable:
-                    self.remaining.remove(node.id)
-                    self.skipped.append(node.id)
-                    print(f"Skipping {node.name}: it is unreachable.", flush=True)
-            elif batch:
-                self._restart(batch, status)
+        roll(
+            sorted(self.remaining),
+            self._observe,
+            self._restart,
+            self._transfer if status.node_id in status.voters else None,  # Only a voter may ask.
+            Runtime(self.now, self.sleep, self.reporter.note),
+            self.timeout_s,
+            lambda: self.parallel,
+        )
 
-    def _select_batch(self, status: StatusView) -> list[NodeView]:
-        queue = order_restarts(status, self.remaining)
-        non_voters = [node for node in queue if node.id not in status.voters]
-        return non_voters[: self.parallel] or queue[:1]
+    def _observe(self) -> Observation:
+        try:
+            status = self.client.status()
+        except ClientError as error:  # The connected node may be restarting.
+            return Observation(None, {each: each for each in self.remaining}, problem=str(error))
+        self.remaining &= {node.id for node in status.nodes}
+        has_leader = status.leader_id is not None and status.voter_quorum_ok
+        return Observation(status if has_leader else None, {each: each for each in self.remaining})
 
-    def _find_obstacle(self, status: StatusView) -> str | None:
-        for node in self._select_batch(status):
-            blocker = check_restart(status, node.id)
-            if blocker is not None and blocker.code != "no_fault_tolerance":
-                return blocker.message
-        return None
+    def _transfer(self, _leader: str, successor: str) -> None:
+        self._submit(TransferLeadership(to=successor))
 
-    def _restart(self, batch: Sequence[NodeView], status: StatusView) -> None:
-        if batch[0].id == status.leader_id:
-            self._transfer_leadership(batch[0], status)
+    def _restart(self, step: Restart, observation: Observation) -> None:
+        status = observation.status
+        assert status is not None
+        batch = order_restarts(status, step.targets)
         started_at = self.now()
         # The connected node goes last, because it must accept the requests for the others.
         for node in sorted(batch, key=lambda node: node.id == status.node_id):
-            print(f"Restarting {node.name}...", flush=True)
-            self._submit(RestartNode(node=node.id))
+            if node.alive is False:
+                batch.remove(node)
+                self.remaining.remove(node.id)
+                self.skipped.append(node.id)
+                self.reporter.info(f"Skipping {node.name}: it is unreachable.")
+            else:
+                self.reporter.info(f"Restarting {node.name}...")
+                self._submit(RestartNode(node=node.id))
         for node in batch:
             self._wait_for_restart(node)
             self.remaining.remove(node.id)
             self.restarted.append(node.id)
-            print(f"{node.name} is ready after {self.now() - started_at:.0f} s.", flush=True)
-
-    def _transfer_leadership(self, leader: NodeView, status: StatusView) -> None:
-        successor = choose_successor(status)
-        # A non-voter may not request a transfer. The leader then transfers it while it stops.
-        if successor is None or status.node_id not in status.voters:
-            return
-        print(f"Transferring leadership from {leader.name} to {successor.name}...", flush=True)
-        self._submit(TransferLeadership(to=successor.id))
-        self._wait_until(
-            lambda latest: (
-                f"{leader.name} is still the leader."
-                if latest.leader_id == leader.id
-                else self._find_obstacle(latest)
-            )
-        )
+            self.reporter.info(f"{node.name} is ready after {self.now() - started_at:.0f} s.")
 
     def _wait_for_restart(self, node: NodeView) -> None:
-        def find_obstacle(status: StatusView) -> str | None:
-            has_left = any(member.id == node.id and member.left for member in status.members)
-            if has_left or has_restarted(status, node.id, node.boot or 0):
-                return None
-            return f"{node.name} is not ready; check `ringrift health` and its log."
-
-        self._wait_until(find_obstacle, quiet=True)
+        deadline = self.now() + self.timeout_s
+        while True:
+            obstacle = f"{node.name} is not ready; check `ringrift health` and its log."
+            try:
+                status = self.client.status()
+            except ClientError as error:
+                obstacle = str(error)
+            else:
+                has_left = any(member.id == node.id and member.left for member in status.members)
+                if has_left or has_restarted(status, node.id, node.boot or 0):
+                    return
+            if self.now() >= deadline:
+                raise UserError(f"Timed out after {self.timeout_s:g} s: {obstacle}", exit_code=1)
+            self.sleep(POLL_INTERVAL_S)
 
     def _submit(self, request: ActionRequest) -> None:
         """Submit an action. If its outcome is unknown, the wait that follows detects a failure."""
         try:
             with suppress(OutcomeUnknownError):
                 self.client.act(request)
-        except ClientError as error:
-            if not isinstance(error, RefusedError) or error.status != UNKNOWN_OUTCOME_STATUS:
-                raise RollingRestartError(f"{str(error).rstrip('.')}.") from error
-
-    def _wait_until(
-        self, find_obstacle: Callable[[StatusView], str | None], *, quiet: bool = False
-    ) -> StatusView:
-        """Poll until `find_obstacle` returns None, and return that status."""
-        deadline, is_reported = self.now() + self.timeout_s, quiet
-        while True:
-            try:
-                status = self.client.status()
-            except ClientError as error:  # The connected node may be restarting.
-                obstacle = f"{str(error).rstrip('.')}."
-            else:
-                if (obstacle := find_obstacle(status)) is None:
-                    return status
-            if self.now() >= deadline:
-                raise RollingRestartError(f"Timed out after {self.timeout_s:g} s: {obstacle}")
-            if not is_reported:
-                is_reported = True
-                print(f"Waiting: {obstacle}", file=sys.stderr)
-            self.sleep(POLL_INTERVAL_S)
+        except RefusedError as error:
+            if error.status != UNKNOWN_OUTCOME_STATUS:
+                raise

@@ -1,41 +1,20 @@
-"""Implementation of the restore commands, imported lazily so that `--help` loads no node code."""
+"""Restore a cluster from a backup or a snapshot file."""
 
 import datetime as dt
 import os
 import secrets
 import shlex
-import sys
 import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
-from ringrift.cli.backup import (
-    exit_on_backup_error,
-    format_snapshots,
-    format_time,
-    print_errors,
-    show_progress,
-)
-from ringrift.cli.shared.recovery import (
-    RestoreFlags,
-    confirm_cluster,
-    exit_on_recovery_error,
-    expand_home,
-    load_root,
-    parse_addresses,
-    print_next_steps,
-)
-from ringrift.cli.shared.target import (
-    fail,
-    format_target_options,
-    resolve_directory,
-    resolve_node_name,
-    resolve_profile_directory,
-    resolve_proxy,
-    warn,
-)
+from ringrift.base.errors import UserError
+from ringrift.connection import format_target_options
+from ringrift.connection.addresses import load_proxy, locate_directory
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
 from ringrift.node.data.backup.contents import list_required_files
 from ringrift.node.data.backup.location import find_backup
@@ -53,68 +32,102 @@ from ringrift.node.lifecycle.restore import (
     restore_files,
 )
 from ringrift.node.lifecycle.restore_target import Journal, TargetInUseError
-from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
+from ringrift.node.runtime.directory import (
+    NodePaths,
+    PathError,
+    lock_data_directory,
+    resolve_data_directory,
+)
 from ringrift.node.state.state import ClusterState
+from ringrift.ops import Reporter
+from ringrift.ops.backups import format_snapshots, format_time, report_errors, report_files
+from ringrift.ops.enrollment import resolve_node_name
+from ringrift.ops.recovery import (
+    confirm_cluster,
+    expand_home,
+    explain_storage_errors,
+    format_next_steps,
+    load_root,
+    parse_addresses,
+)
 from ringrift.wire.text import printable
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoreRequest:
+    """Where and how to restore. The fields are the options of `ringrift restore`."""
+
+    root: Path | None
+    name: str | None
+    at: tuple[str, ...]
+    replace: bool
+    allow_missing: bool
+    confirm: str | None
+    profile: str
+    data: Path | None
 
 
 def run_backup_restore(
     place: str,
     cluster: str | None,
     snapshot: str | None,
-    flags: RestoreFlags,
+    request: RestoreRequest,
+    reporter: Reporter,
     *,
     machine_role: bool,
 ) -> dict[str, object]:
     """Restore a snapshot and its files from the backup at `place`, and return a summary."""
-    paths = NodePaths(resolve_profile_directory(flags.profile, flags.data))
-    with _lock_for_restore(paths, flags):
+    paths = NodePaths(resolve_data_directory(request.profile, request.data))
+    with _lock_for_restore(paths, request):
         repository, named = find_backup(
-            place, os.environ, machine_role=machine_role, proxy=resolve_proxy(flags.profile)
+            place, os.environ, machine_role=machine_role, proxy=load_proxy(request.profile)
         )
         if named is not None and snapshot is not None:
-            fail("Pass either a snapshot file or --snapshot, not both", 2)
+            raise UserError("Pass either a snapshot file or --snapshot, not both")
         snapshot = named or snapshot
         catalog = Catalog(repository)
-        job = _Restore(paths, flags, Path(repository.location), catalog, machine_role)
+        job = _Restore(paths, request, reporter, Path(repository.location), catalog, machine_role)
         job.from_backup(cluster, snapshot)
     return job.summary
 
 
-def run_snapshot_restore(file: Path, flags: RestoreFlags) -> dict[str, object]:
+def run_snapshot_restore(
+    file: Path, request: RestoreRequest, reporter: Reporter
+) -> dict[str, object]:
     """Restore cluster state from a local snapshot file, and return a summary."""
-    paths = NodePaths(resolve_directory(flags.profile, flags.data))
-    with _lock_for_restore(paths, flags):
+    paths = NodePaths(locate_directory(request.profile, request.data, reporter.warn))
+    with _lock_for_restore(paths, request):
         file = expand_home(file)
         if file.is_dir() or file.parts[0] == "s3:":
-            fail("Expected a local snapshot file. To restore a backup, use `ringrift restore`", 2)
+            raise UserError(
+                "Expected a local snapshot file. To restore a backup, use `ringrift restore`"
+            )
         real = Path(os.path.realpath(file))
         key = SnapshotId.parse(f"{real.parent.name}/{real.name}")
         catalog = None if key is None else Catalog(find_backup(str(real), os.environ)[0])
-        job = _Restore(paths, flags, file, catalog)
+        job = _Restore(paths, request, reporter, file, catalog)
         job.from_snapshot(backup.load(file) if key is None else job.read(key))
     return job.summary
 
 
 @contextmanager
-def _lock_for_restore(paths: NodePaths, flags: RestoreFlags) -> Generator[None]:
+def _lock_for_restore(paths: NodePaths, request: RestoreRequest) -> Generator[None]:
     """Lock the data directory, and block cluster creation in it until the restore succeeds."""
-    with exit_on_recovery_error(), exit_on_backup_error(), lock_data_directory(paths):
+    with explain_storage_errors(), lock_data_directory(paths):
         if not paths.identity.exists():
             intent.record(paths, "restore")
         try:
             try:
                 finish_cluster_switch(paths)
             except PathError as error:
-                if not flags.replace:
+                if not request.replace:
                     raise TargetInUseError(f"{paths.identity} is damaged.") from error
             yield
         except TargetInUseError as error:
-            fail(
+            raise UserError(
                 f"Nothing was restored: {error} Add --replace to move its files to a "
-                "subdirectory, or choose another directory with --data.",
-                2,
-            )
+                "subdirectory, or choose another directory with --data."
+            ) from error
         intent.complete(paths)
 
 
@@ -124,21 +137,23 @@ class _Restore:
     def __init__(
         self,
         paths: NodePaths,
-        flags: RestoreFlags,
+        request: RestoreRequest,
+        reporter: Reporter,
         source: Path,
         catalog: Catalog | None,
         machine_role: bool = False,
     ) -> None:
-        self._paths, self._flags, self._catalog = paths, flags, catalog
+        self._paths, self._request, self._catalog = paths, request, catalog
+        self._reporter = reporter
         self._machine_role = machine_role
         # The cluster and its rejoin token stay None if only files are restored.
         self.summary: dict[str, object] = {"data": str(paths.data), "cluster": None, "rejoin": None}
         self._options = RestoreOptions(
-            addresses=parse_addresses(flags.at),
-            node=f"{resolve_node_name(flags.profile, flags.name)}-{secrets.token_hex(3)}",
-            root=None if flags.root is None else load_root(flags.root),
-            replace=flags.replace,
-            inputs=[source] if flags.root is None else [source, expand_home(flags.root)],
+            addresses=parse_addresses(request.at),
+            node=f"{resolve_node_name(request.profile, request.name)}-{secrets.token_hex(3)}",
+            root=None if request.root is None else load_root(request.root),
+            replace=request.replace,
+            inputs=[source] if request.root is None else [source, expand_home(request.root)],
         )
 
     def from_backup(self, cluster: str | None, selector: str | None) -> None:
@@ -147,14 +162,18 @@ class _Restore:
         key = self._select_snapshot(self._catalog, cluster, selector)
         snapshot = self.read(key)
         check_root(snapshot, self._options.root)
-        print(f"Snapshot {key} was taken at {format_time(self._catalog.snapshot_time(key))}.")
+        self._reporter.info(
+            f"Snapshot {key} was taken at {format_time(self._catalog.snapshot_time(key))}."
+        )
         if self._resume(key):
             return
-        if self._flags.replace or not self._paths.identity.exists():
+        if self._request.replace or not self._paths.identity.exists():
             self._create_cluster(snapshot)
             return
         state = require_state_contains_snapshot(self._paths, snapshot, exact=selector is not None)
-        print("The node already has this state or a later one, so only files are restored.")
+        self._reporter.info(
+            "The node already has this state or a later one, so only files are restored."
+        )
         self._fetch_files(state, None)
 
     def from_snapshot(self, snapshot: Snapshot) -> None:
@@ -164,7 +183,7 @@ class _Restore:
             self._create_cluster(snapshot)
 
     def read(self, key: SnapshotId) -> Snapshot:
-        """Read a snapshot from the backup. If it is lost, suggest an older snapshot and exit."""
+        """Read a snapshot from the backup. If it is lost, suggest an older snapshot."""
         assert self._catalog is not None
         try:
             return self._catalog.repository.read_snapshot(key)
@@ -175,19 +194,21 @@ class _Restore:
         self, catalog: Catalog, cluster: str | None, selector: str | None
     ) -> SnapshotId:
         if cluster is None and selector is None:
-            cluster = self._flags.confirm
+            cluster = self._request.confirm
         try:
             key = catalog.select(cluster, selector)
         except SelectionError:
-            print(format_snapshots(catalog.summaries(catalog.snapshots)), flush=True)
+            self._reporter.info(format_snapshots(catalog.summaries(catalog.snapshots)))
             raise
         # A live cluster may have written a newer snapshot since this restore was interrupted.
         journal = self._find_resumable_restore() if intent.pending(self._paths) else None
         if journal and selector is None and journal.source in catalog.matching(key.cluster, None):
             return journal.source
-        if self._flags.confirm is None and selector is None:
-            print(format_snapshots(catalog.summaries(catalog.matching(key.cluster, None))))
-            print("Using the latest snapshot. Choose another with --snapshot.")
+        if self._request.confirm is None and selector is None:
+            self._reporter.info(
+                format_snapshots(catalog.summaries(catalog.matching(key.cluster, None)))
+            )
+            self._reporter.info("Using the latest snapshot. Choose another with --snapshot.")
         return key
 
     def _find_resumable_restore(self) -> Journal | None:
@@ -202,11 +223,11 @@ class _Restore:
         journal = self._find_resumable_restore()
         if journal is None or journal.source != key:
             return False
-        if self._flags.replace and not intent.pending(self._paths):
+        if self._request.replace and not intent.pending(self._paths):
             return False
-        print("This snapshot is already restored here; verifying its files.")
+        self._reporter.info("This snapshot is already restored here; verifying its files.")
         self._fetch_files(inspect_log(self._paths).state, None)
-        self._print_completion(journal)
+        self._report_completion(journal)
         return True
 
     def _create_cluster(self, snapshot: Snapshot) -> None:
@@ -214,56 +235,60 @@ class _Restore:
         now = dt.datetime.now(dt.UTC)
         plan = plan_restore(paths, snapshot, self._options, secrets.token_hex(16), now)
         node = plan.target.identity
-        print(
+        self._reporter.info(
             f"Restoring cluster {snapshot.incarnation} at log index {state.index}: "
             f"{count_games(state):,} games, {len(state.models.rows):,} models.\n"
             f"Later changes are not included. {node.node_id} will be the only voter."
         )
         if plan.root_is_unverified:
-            warn(
+            self._reporter.warn(
                 "this snapshot is from an earlier release, so --root cannot be verified. "
                 "Other members can only rejoin if it is their cluster's root key."
             )
         previous = snapshot.incarnation if plan.target.is_new else node.incarnation
-        confirm_cluster(self._flags.confirm, previous)
+        confirm_cluster(self._request.confirm, previous, self._reporter)
         intent.record(paths, "restore")
         key = SnapshotId(snapshot.incarnation, state.index)
         self._fetch_files(state, key)
         journal, moved = commit(plan, int(time.time() * 1000))
         for repair in plan.source.repairs:
-            warn(repair)
+            self._reporter.warn(repair)
         self.summary.update(repairs=plan.source.repairs)
         if moved is not None:
-            print(printable(f"Moved the previous node's files to {moved}."))
-        self._print_completion(journal)
+            self._reporter.info(printable(f"Moved the previous node's files to {moved}."))
+        self._report_completion(journal)
 
     def _fetch_files(self, state: ClusterState, key: SnapshotId | None) -> None:
         """Restore the game and model files that `state` references.
 
-        Exits if required files are missing, unless `--allow-missing` is set or the snapshot file
+        Fails if required files are missing, unless `--allow-missing` is set or the snapshot file
         is not part of a backup.
         """
         repository = None if self._catalog is None else self._catalog.repository
-        failures = restore_files(self._paths, state, repository, show_progress)
+        failures = restore_files(
+            self._paths, state, repository, partial(report_files, self._reporter)
+        )
         present, required = (
             len(list(state.needed_files())) - len(failures),
             list_required_files(state),
         )
         failures = {sha256: reason for sha256, reason in failures.items() if sha256 in required}
-        print(f"{present} of {present + len(failures)} files are present and verified.")
+        self._reporter.info(
+            f"{present} of {present + len(failures)} files are present and verified."
+        )
         self.summary.update(files=present, missing_files=len(failures))
         if not failures:
             return
         if repository is None:
-            warn(
+            self._reporter.warn(
                 f"only the state is restored; {len(failures)} game and model files are missing. "
                 f"Before starting the node, copy another node's blobs/ to {self._paths.blobs}, "
                 "unless members that hold the files will rejoin."
             )
             return
-        print_errors(list(failures.values()))
-        if self._flags.allow_missing:
-            warn(f"continuing without {len(failures)} file(s).")
+        report_errors(self._reporter, list(failures.values()))
+        if self._request.allow_missing:
+            self._reporter.warn(f"continuing without {len(failures)} file(s).")
             return
         self._fail_with_suggestion(
             f"The restore is incomplete: {len(failures)} file(s) are unavailable. Copy another "
@@ -277,30 +302,39 @@ class _Restore:
     def _fail_with_suggestion(
         self, message: str, key: SnapshotId | None, lost: list[str], code: int
     ) -> NoReturn:
-        sys.stdout.flush()
-        catalog, flags = self._catalog, self._flags
+        catalog, request = self._catalog, self._request
         if catalog is None or key is None:
-            fail(message, code)
+            raise UserError(message, code)
         older = catalog.find_latest_usable_before(key, lost)
         if older is None:
-            fail(f"{message} The backup has no older complete snapshot of this cluster.", code)
+            raise UserError(
+                f"{message} The backup has no older complete snapshot of this cluster.", code
+            )
         command = ["ringrift", "restore", catalog.repository.location, "--snapshot", older.id]
-        values = [("--root", flags.root), ("--name", flags.name), *(("--at", a) for a in flags.at)]
-        for option, value in [*values, ("--confirm", flags.confirm and key.cluster[:8])]:
+        values = [
+            ("--root", request.root),
+            ("--name", request.name),
+            *(("--at", a) for a in request.at),
+        ]
+        for option, value in [*values, ("--confirm", request.confirm and key.cluster[:8])]:
             command += [] if value is None else [option, str(value)]
-        command += ["--replace"] if flags.replace else []
+        command += ["--replace"] if request.replace else []
         command += ["--machine-role"] if self._machine_role else []
-        fail(
+        raise UserError(
             f"{message} To restore the older snapshot from {format_time(older.at)} with "
             f"{older.games} games, run "
-            f"`{shlex.join(command)}{format_target_options(flags.profile, flags.data)}`",
+            f"`{shlex.join(command)}{format_target_options(request.profile, request.data)}`",
             code,
         )
 
-    def _print_completion(self, journal: Journal) -> None:
-        print(
+    def _report_completion(self, journal: Journal) -> None:
+        self._reporter.info(
             "Backup settings are not restored: this node makes no backups unless backup.to is "
             "set in its profile."
         )
-        print_next_steps(journal.cluster, self._flags.profile, self._paths.data, journal.rejoin)
+        self._reporter.info(
+            format_next_steps(
+                journal.cluster, self._request.profile, self._paths.data, journal.rejoin
+            )
+        )
         self.summary.update(cluster=journal.cluster, rejoin=journal.rejoin)

@@ -1,41 +1,25 @@
-"""Decide whether `node` and `up` resume an existing node, join a cluster or create a cluster."""
+"""Check whether starting a node would resume it or create a cluster."""
 
 import os
 import shlex
+from collections.abc import Generator
+from contextlib import contextmanager
 from pathlib import Path
 
-from ringrift.cli.shared.target import exit_on_setup_error, fail, warn
+from ringrift.base.errors import UserError
+from ringrift.connection import Warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.locate import list_sibling_directories
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.ops.join_token import TokenSource
-from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, TokenFormatError
+from ringrift.wire.join import PREFIX, TOKEN_VARIABLE
 
 
-def join_if_needed(directory: Path, source: TokenSource, profile: str) -> None:
-    """Join the token's cluster unless already a member. Exit with code 2 on permanent failure."""
-    from ringrift.ops.enrollment import begin_join, enroll, find_existing_member, has_joined
-
-    paths = NodePaths(directory)
-    with exit_on_setup_error():
-        try:
-            token = begin_join(paths, source)
-        except TokenFormatError as error:
-            if not has_joined(paths):
-                raise
-            warn(f"ignoring the token because this node has already joined a cluster. {error}")
-            return
-        if find_existing_member(paths, token) is not None:
-            return
-    reply = enroll(paths, token, profile, None, retry=True)
-    print(f"Joined cluster {reply.incarnation[:8]} as {reply.node} ({reply.role}).", flush=True)
-
-
-def check_start(directory: Path, *, is_default: bool) -> str | None:
-    """Exit with code 2 if starting the node would create a cluster unintentionally.
+def check_start(directory: Path, warn: Warn, *, is_default: bool) -> str | None:
+    """Raise `UserError` if starting the node would create a cluster unintentionally.
 
     Args:
         directory: The data directory.
+        warn: Receives a message about an unfinished join or restore.
         is_default: Whether `--data` was omitted. If so, also check the directories of other
             profiles for an unfinished join or restore.
 
@@ -43,7 +27,7 @@ def check_start(directory: Path, *, is_default: bool) -> str | None:
         The announcement to print if the node will create a cluster.
     """
     paths = NodePaths(directory)
-    with exit_on_setup_error():
+    with explain_setup_errors():
         if os.path.lexists(paths.identity):
             if operation := intent.pending(paths):
                 warn(
@@ -58,5 +42,26 @@ def check_start(directory: Path, *, is_default: bool) -> str | None:
             intent.require_none_pending(other)
     for name, value in os.environ.items():
         if name.startswith("RINGRIFT_") and "TOKEN" in name and PREFIX in value:
-            fail(f"{name} holds a join token. Rename it to {TOKEN_VARIABLE}, or unset it", 2)
+            raise UserError(
+                f"{name} holds a join token. Rename it to {TOKEN_VARIABLE}, or unset it"
+            )
     return f"Creating a new cluster in {directory}, with this node as its only member."
+
+
+@contextmanager
+def explain_setup_errors() -> Generator[None]:
+    """Raise a `UserError` for an unusable data directory or credentials."""
+    try:
+        yield
+    except (BrokenPipeError, UserError):
+        raise
+    except OSError as error:
+        path = error.filename or "The data directory"
+        raise UserError(f"{path} cannot be used: {error.strerror}") from error
+    except Exception as error:
+        # Imported on failure only, to keep a normal start fast.
+        from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS
+
+        if not isinstance(error, STARTUP_ERRORS):
+            raise
+        raise UserError(str(error)) from error

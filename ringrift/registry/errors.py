@@ -1,12 +1,18 @@
 """Errors in resolving model references and reading a cluster's files."""
 
+from ringrift.base.errors import UserError
 
-class ModelError(Exception):
+
+class ModelError(UserError):
     """The base class for errors in finding or fetching a model."""
+
+    exit_code = 1
 
 
 class ModelReferenceError(ModelError, ValueError):
     """A model reference is invalid, unknown or ambiguous, or names an unusable file."""
+
+    exit_code = 2
 
 
 class ModelUnavailableError(ModelError):

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from ringrift import builtin
+from ringrift.base.errors import UserError
 from ringrift.base.paths import expand_home
 from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
 from ringrift.registry.references import SYNTAX, ModelReference, parse_reference, select_model
@@ -94,12 +95,12 @@ class ModelRegistry:
         """Select a node like the command-line options `--data`, `--url` and `--profile`."""
 
         def list_addresses() -> "list[Address]":
-            from ringrift.connection.addresses import LOCATE_ERRORS, locate_addresses
+            from ringrift.connection.addresses import locate_addresses
 
             directory = None if data is None else Path(data)
             try:
                 return locate_addresses(profile, directory, url, _logger.warning)
-            except LOCATE_ERRORS as error:
+            except UserError as error:
                 raise ModelReferenceError(str(error)) from error
 
         return cls(list_addresses)

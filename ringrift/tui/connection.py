@@ -1,40 +1,36 @@
-"""Keep the dashboard attached to a node, failing over to other nodes of the same cluster."""
+"""Keep the dashboard's client attached to the node that `ringrift.connection` selects."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
 from contextlib import suppress
-from dataclasses import replace
 from typing import Final
 
 from ringrift.client import (
     Address,
     AsyncClient,
     ClientError,
+    CredentialsError,
     InvalidResponseError,
     RefusedError,
     Remote,
 )
+from ringrift.connection import MAX_CONNECTION_AGE_S
 from ringrift.wire.details import AccessView
 from ringrift.wire.views import StatusView
 
-MAX_PARALLEL_ATTEMPTS: Final = 4
+SEARCH_WAIT_S: Final = 1.0
+"""A longer search for another node continues in the background while the error is shown."""
 RETURN_INTERVAL_S: Final = 5.0
 """While failed over, the requested node is tried this often."""
 RETURN_TIMEOUT_S: Final = 0.5
 
+FindNode = Callable[[StatusView | None, Address | None], Address]
+"""Renews the certificate and selects a node, given the last status and the address that failed.
 
-def list_peer_addresses(status: StatusView, credentials: Remote) -> list[Remote]:
-    """Return the peer ports of the other nodes, starting with live voters."""
-    peers = [
-        member
-        for member in status.members
-        if member.machine and member.id != status.node_id and not (member.revoked or member.left)
-    ]
-    peers.sort(key=lambda member: (not member.alive, not member.votes))
-    # Try every node's first address before any node's second.
-    ranked = [(n, address) for member in peers for n, address in enumerate(member.addresses)]
-    ranked.sort(key=lambda entry: entry[0])
-    return [replace(credentials, url=f"https://{address}") for _, address in ranked]
+This is `connection.failover.find_node`. It is injected because it imports node code.
+"""
 
 
 class Connection:
@@ -42,52 +38,54 @@ class Connection:
 
     Args:
         address: The requested node, to which the connection returns when it can.
-        fallbacks: Other addresses to try, even before the first response.
-        credentials: If set, the addresses of all known nodes are tried with these credentials.
+        find_node: Runs in a thread after each failure, and periodically for the renewal.
         create_client: Creates the client for an address.
     """
 
     def __init__(
         self,
         address: Address,
-        fallbacks: Sequence[Address] = (),
-        credentials: Remote | None = None,
+        find_node: FindNode | None = None,
         create_client: Callable[[Address], AsyncClient] = AsyncClient,
     ) -> None:
-        self.client = self._requested = create_client(address)
-        self._fallbacks, self._credentials = fallbacks, credentials
+        self.client = create_client(address)
+        self._requested = self.client.address
+        self._find_node = find_node
         self._create_client = create_client
         self._last_status: StatusView | None = None
-        self._next_candidate = 0
+        self._search: Future[Address] | None = None
+        self._renew_at: float | None = None
         self._return_at = 0.0
 
     @property
     def failed_over(self) -> bool:
-        return self.client is not self._requested
+        return self.client.address != self._requested
 
     async def aclose(self) -> None:
-        await self._attach(self._requested)
-        await self._requested.aclose()
+        await self.client.aclose()
 
     async def fetch_status(self, now: float) -> StatusView:
         """Return the status from the attached node or, if it fails, from another node.
 
         Raises:
-            ClientError: No node responded. This is the error from the attached node.
+            ClientError: No node responded, or the certificate has expired.
         """
+        if self._renew_at is None or now >= self._renew_at:
+            if self._renew_at is not None:  # The command renewed it when it started.
+                self._start_search(None)
+            self._renew_at = now + MAX_CONNECTION_AGE_S
         if self.failed_over and now >= self._return_at:
-            self._return_at = now + RETURN_INTERVAL_S
-            with suppress(ClientError, TimeoutError):
-                status = await asyncio.wait_for(self._requested.status(), RETURN_TIMEOUT_S)
-                if status.readiness in (None, "ready"):
-                    await self._attach(self._requested)
+            await self._try_requested(now)
+        await self._finish_search(now)
         try:
             self._last_status = await self.client.status()
         except ClientError:
-            found = await self._fail_over()
-            if found is None:
+            self._start_search(self.client.address)
+            if self._search is not None:
+                await asyncio.to_thread(wait, [self._search], SEARCH_WAIT_S)
+            if not await self._finish_search(now):
                 raise
-            self._last_status, self._return_at = found, now + RETURN_INTERVAL_S
+            self._last_status = await self.client.status()
         return self._last_status
 
     async def fetch_access(self) -> AccessView:
@@ -101,40 +99,47 @@ class Connection:
             is_loopback = isinstance(self.client.address, str)
             return AccessView(role="unknown", actions=not is_loopback, logs=False)
 
-    async def _fail_over(self) -> StatusView | None:
-        """Try the next few candidates concurrently, and attach to the first that responds."""
-        known = [self._requested.address, *self._fallbacks]
-        if self._credentials is not None and self._last_status is not None:
-            known += list_peer_addresses(self._last_status, self._credentials)
-        candidates = [each for each in dict.fromkeys(known) if each != self.client.address]
-        start = self._next_candidate if self._next_candidate < len(candidates) else 0
-        self._next_candidate = start + MAX_PARALLEL_ATTEMPTS
-        batch = candidates[start : self._next_candidate]
-        attempts = [asyncio.ensure_future(self._probe(address)) for address in batch]
-        try:
-            for attempt in asyncio.as_completed(attempts):
-                if (found := await attempt) is not None:
-                    address, status = found
-                    is_requested = address == self._requested.address
-                    await self._attach(
-                        self._requested if is_requested else self._create_client(address)
-                    )
-                    self._next_candidate = 0
-                    return status
-        finally:
-            for attempt in attempts:
-                attempt.cancel()
-            await asyncio.gather(*attempts, return_exceptions=True)
-        return None
+    def _start_search(self, failed: Address | None) -> None:
+        find_node = self._find_node
+        if find_node is None or self._search is not None:
+            return
+        search = self._search = Future()
 
-    async def _probe(self, address: Address) -> tuple[Address, StatusView] | None:
-        try:
-            async with self._create_client(address) as client:
-                return address, await client.status()
-        except ClientError:
-            return None
+        def run() -> None:
+            try:
+                search.set_result(find_node(self._last_status, failed))
+            except Exception as error:  # noqa: BLE001 - raised again by `_finish_search`
+                search.set_exception(error)
 
-    async def _attach(self, client: AsyncClient) -> None:
-        previous, self.client = self.client, client
-        if previous is not self._requested:
-            await previous.aclose()
+        # A daemon thread, so that quitting does not wait for unreachable nodes.
+        threading.Thread(target=run, daemon=True).start()
+
+    async def _finish_search(self, now: float) -> bool:
+        """Attach to the node that a finished search has found, and return whether there is one."""
+        search = self._search
+        if search is None or not search.done():
+            return False
+        self._search = None
+        try:
+            await self._attach(search.result(), now)
+        except ClientError as error:
+            # Otherwise the attached node's own error is more useful.
+            if isinstance(error, CredentialsError) and isinstance(self._requested, Remote):
+                raise
+            return False
+        return True
+
+    async def _try_requested(self, now: float) -> None:
+        self._return_at = now + RETURN_INTERVAL_S
+        with suppress(ClientError, TimeoutError):
+            async with self._create_client(self._requested) as client:
+                status = await asyncio.wait_for(client.status(), RETURN_TIMEOUT_S)
+            if status.readiness in (None, "ready"):
+                await self._attach(self._requested, now)
+
+    async def _attach(self, address: Address, now: float) -> None:
+        """Replace the client even if the address is the same, to load a renewed certificate."""
+        previous = self.client
+        self.client = self._create_client(address)
+        self._return_at = now + RETURN_INTERVAL_S
+        await previous.aclose()

@@ -1,12 +1,14 @@
 """Start the dashboard in a terminal, or render one screen as an image, text or JSON."""
 
 import gc
-from collections.abc import Sequence
+from collections.abc import Callable
 from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from ringrift.client import Address, AsyncClient, Client, ClientError, Remote
+from ringrift.client import Address, AsyncClient, Client, ClientError
+from ringrift.connection import Warn
 from ringrift.present.problems import summarize_health
 from ringrift.tui import queries
 from ringrift.tui.connection import Connection
@@ -17,6 +19,7 @@ from ringrift.tui.session import Session
 from ringrift.tui.state import ClusterData
 from ringrift.tui.svg import position_text
 from ringrift.wire.details import AccessView
+from ringrift.wire.views import StatusView
 
 REPORT_HEIGHT: Final = 40
 JSON_EVENTS: Final = 40
@@ -32,21 +35,24 @@ def create_session(screen: ScreenName) -> Session:
 
 async def attach(
     address: Address,
+    find_node: Callable[[StatusView | None, Address | None, Warn], Address],
     *,
     readonly: bool = False,
     owns_node: bool = False,
     screen: ScreenName = "overview",
-    fallbacks: Sequence[Address] = (),
-    credentials: Remote | None = None,
 ) -> None:
-    """Show the dashboard until the user quits. See `Connection` for the failover arguments."""
+    """Show the dashboard until the user quits. See `Connection` for `find_node`."""
     from ringrift.tui.app import Dashboard
 
     # A full garbage collection delays a key press by about 70 ms on a large cluster. Exclude the
     # imported modules from it, and run it less often.
     gc.freeze()
     gc.set_threshold(10_000)
-    async with aclosing(Connection(address, fallbacks, credentials)) as connection:
+
+    def find(status: StatusView | None, failed: Address | None) -> Address:
+        return find_node(status, failed, partial(app.notify, severity="warning", markup=False))
+
+    async with aclosing(Connection(address, find)) as connection:
         session = create_session(screen)
         app = Dashboard(connection, readonly=readonly, owns_node=owns_node, session=session)
         await app.run_async()

@@ -12,6 +12,7 @@ from typing import Annotated, Literal, TypeVar
 
 import msgspec
 
+from ringrift.base.errors import UserError
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.job import Sha256
 from ringrift.wire.raft import NodeId, Number
@@ -27,7 +28,7 @@ MAX_TOKEN_ADDRESSES = 16
 T = TypeVar("T")
 
 
-class TokenFormatError(ValueError):
+class TokenFormatError(UserError, ValueError):
     """A token is malformed or truncated."""
 
 

@@ -7,6 +7,8 @@ use the stored name, which earlier releases understand. All input accepts either
 from collections.abc import Iterable
 from typing import Final, TypeVar
 
+from ringrift.base.errors import UserError
+
 T = TypeVar("T")
 
 DISPLAY_NAMES: Final = {
@@ -30,7 +32,7 @@ DISPLAY_NAMES: Final = {
 _STORED_NAMES: Final = {display: stored for stored, display in DISPLAY_NAMES.items()}
 
 
-class DuplicateSettingError(ValueError):
+class DuplicateSettingError(UserError, ValueError):
     """A setting was given under both of its names."""
 
     def __init__(self, first: str, second: str) -> None:

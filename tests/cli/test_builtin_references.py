@@ -11,9 +11,9 @@ import pytest
 import ringrift as package
 from ringrift.base.text import read_input_lines
 from ringrift.builtin import get_model_path, ladder
-from ringrift.cli.play_setup import resolve_models
-from ringrift.cli.target import Target
+from ringrift.cli.shared.target import Target, open_registry
 from ringrift.engine.config import CONFIGS
+from ringrift.ops.play import resolve_models
 from ringrift.registry import ModelReferenceError, ModelRegistry, is_model_reference
 from ringrift.serve.follower import ModelFollower
 from ringrift.train.base.model_export import inspect_model_file
@@ -91,7 +91,7 @@ def test_cluster_lookup_explains_how_to_import_it():
     ],
 )
 def test_play_takes_the_configuration_from_the_other_seats(references, seats, config):
-    models = resolve_models(references, None, seats, Target(data=Path("no-node")))
+    models = resolve_models(references, None, seats, open_registry(Target(data=Path("no-node"))))
     assert {model.config for model in models.values()} == {config}
 
 

@@ -16,9 +16,9 @@ import msgspec
 import pytest
 
 from ringrift.cli.commands import COMMAND_GROUPS, COMMANDS
-from ringrift.cli.join import resolve_node_name
 from ringrift.cli.main import build_parser
 from ringrift.client import node_socket_path
+from ringrift.ops.enrollment import resolve_node_name
 from ringrift.wire.actions import (
     CancelWork,
     RestartNode,

@@ -5,7 +5,7 @@ import sys
 
 QUIET_FOLLOWER = """
 import time
-from ringrift.cli.closed_output import exit_when_output_closes
+from ringrift.cli.shared.streams import exit_when_output_closes
 exit_when_output_closes()
 print("line", flush=True)
 time.sleep(600)

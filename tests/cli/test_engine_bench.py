@@ -3,6 +3,7 @@
 import pytest
 
 from ringrift.cli.engine import bench
+from ringrift.cli.main import exit_on_error
 
 
 def test_bench_prints_one_line_per_configuration(capsys: pytest.CaptureFixture[str]) -> None:
@@ -16,7 +17,7 @@ def test_bench_prints_one_line_per_configuration(capsys: pytest.CaptureFixture[s
 def test_invalid_arguments_exit_2_with_one_line(
     configs: tuple[str, ...], seconds: float, word: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as ended, exit_on_error():
         bench(*configs, seconds=seconds)
     error = capsys.readouterr().err
     assert ended.value.code == 2 and word in error and len(error.splitlines()) == 1

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from ringrift.cli.engine import app
+from ringrift.cli.main import exit_on_error
 from ringrift.engine.trace import load
 from tests.support.paths import ROOT
 
@@ -21,7 +22,7 @@ STATE = (
 
 
 def _run(*arguments: str) -> int:
-    with pytest.raises(SystemExit) as stopped:
+    with pytest.raises(SystemExit) as stopped, exit_on_error():
         app(list(arguments))
     assert isinstance(stopped.value.code, int)
     return stopped.value.code

@@ -77,9 +77,9 @@ def reports(monkeypatch: pytest.MonkeyPatch) -> list[FleetReport]:
     return received
 
 
-def replace_sleep(monkeypatch: pytest.MonkeyPatch, sleep, module: str = "fleet_scale") -> None:
+def replace_sleep(monkeypatch: pytest.MonkeyPatch, sleep, module: str = "scaling") -> None:
     clock = SimpleNamespace(time=time.time, sleep=sleep)
-    monkeypatch.setattr(f"ringrift.cli.{module}.time", clock)
+    monkeypatch.setattr(f"ringrift.ops.{module}.time", clock)
 
 
 def fleet(*arguments: str) -> CommandResult:
@@ -174,7 +174,7 @@ def test_providers_are_checked_and_published(node: FakeNode, reports, monkeypatc
         monkeypatch.setenv("no_proxy", "*")
         text, as_json = fleet("providers"), fleet("providers", "--json")
         assert not reports
-        replace_sleep(monkeypatch, interrupt, "fleet_providers")
+        replace_sleep(monkeypatch, interrupt, "providers")
         fleet("providers", "--watch", "1m")
         server.shutdown()
     assert (text.returncode, "pod-1" in text.stdout, "\x1b" in text.stdout) == (1, True, False)

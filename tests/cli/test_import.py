@@ -15,17 +15,18 @@ import msgspec
 import pytest
 from msgspec.structs import asdict, replace
 
-from ringrift.cli import import_games
 from ringrift.cli.imports import import_files
+from ringrift.cli.main import exit_on_error
 from ringrift.cli.selfplay import selfplay
 from ringrift.client import node_socket_path
 from ringrift.engine import trace
 from ringrift.node.api.actions import build_command
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.data.import_index import INDEX_NAME, ImportIndex
 from ringrift.node.state import commands, formats
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import ShardFacts
+from ringrift.ops.imports import games as import_games
+from ringrift.ops.imports.index import INDEX_NAME, ImportIndex
 from ringrift.train.base.model_export import ExportMetadata, add_export_metadata
 from ringrift.train.data.archive.conversion import Converter
 from ringrift.train.data.shards import read_shard, write_shard
@@ -80,7 +81,8 @@ def node(data: Path, ledger: Ledger) -> Iterator[FakeNode]:
 
 def run_import(*files: Path, data: Path, source: str | None = None) -> int:
     try:
-        import_files(*files, data=data, source=source)
+        with exit_on_error():
+            import_files(*files, data=data, source=source)
     except SystemExit as end:
         assert isinstance(end.code, int)
         return end.code

@@ -15,14 +15,14 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.cli import enroll
-from ringrift.cli.join_token import TokenSource
-from ringrift.cli.target import Target, resolve_address
+from ringrift.cli.shared.target import Target
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle import intent
 from ringrift.node.net import certificates, credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
+from ringrift.ops import enrollment
+from ringrift.ops.join_token import TokenSource
 from ringrift.wire.join import TOKEN_VARIABLE, JoinReply, Place, Token, write_token
 from tests.support.cli import ringrift
 
@@ -55,8 +55,8 @@ class FakeCluster:
 @pytest.fixture(autouse=True)
 def cluster(monkeypatch) -> FakeCluster:
     fake = FakeCluster()
-    monkeypatch.setattr(enroll, "request_join", fake.admit)
-    monkeypatch.setattr(enroll, "MIN_BACKOFF_S", 0.001)
+    monkeypatch.setattr(enrollment, "request_join", fake.admit)
+    monkeypatch.setattr(enrollment, "MIN_BACKOFF_S", 0.001)
     return fake
 
 
@@ -95,7 +95,7 @@ def test_member_is_found_with_any_profile(cluster, root, started, setup, profile
     for options in ([], ["--profile", "h100"]):
         assert "new cluster" not in ringrift("node", *options).stderr
         assert str(data) in started.pop()
-    assert resolve_address(Target(profile="cpu")) == data / "node.sock"
+    assert Target(profile="cpu").locate()[0] == data / "node.sock"
 
 
 def test_standalone_node_takes_precedence_over_membership_with_a_warning(cluster, root, started):
@@ -156,7 +156,7 @@ def test_empty_or_misnamed_variable_does_not_create_a_cluster(monkeypatch, name,
 
 def test_sigterm_stops_a_join(cluster, started, monkeypatch):
     monkeypatch.setenv(TOKEN_VARIABLE, cluster.text)
-    monkeypatch.setattr(enroll, "request_join", lambda *_: signal.raise_signal(signal.SIGTERM))
+    monkeypatch.setattr(enrollment, "request_join", lambda *_: signal.raise_signal(signal.SIGTERM))
     assert ringrift("node").returncode == 0 and not started
 
 
@@ -164,9 +164,11 @@ def test_backoff_is_jittered_capped_and_ends_on_rejection(cluster):
     cluster.failures = [NotRunningError("down")] * 40 + [RefusedError("expired", 403)]
     delays = []
     with pytest.raises(RefusedError):
-        enroll.with_backoff(lambda: cluster.admit(*[None] * 3), delays.append, random.Random(0))
+        enrollment.with_backoff(
+            lambda: cluster.admit(*[None] * 3), delays.append, random.Random(0), print
+        )
     assert len(set(delays)) == 40
-    assert delays[0] < 1 < delays[-1] and max(delays) <= enroll.MAX_BACKOFF_S
+    assert delays[0] < 1 < delays[-1] and max(delays) <= enrollment.MAX_BACKOFF_S
 
 
 def test_member_does_not_join_twice_or_switch_clusters(cluster):
@@ -202,4 +204,4 @@ def test_token_is_read_despite_encoding_comments_and_line_wrapping(cluster, enco
 def test_operator_needs_no_options_after_joining(cluster):
     cluster.role = "operator"
     ringrift("join", cluster.text, "--profile", "cpu")
-    assert str(resolve_address(Target())) == f"https://{VOTER}"
+    assert str(Target().locate()[0]) == f"https://{VOTER}"

@@ -10,10 +10,10 @@ from types import SimpleNamespace
 import pytest
 import structlog
 
-from ringrift.cli import logs
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.node.runtime.log_records import encode_record
 from ringrift.node.runtime.reporting import logging_to
+from ringrift.ops import logs
 from ringrift.wire.logs import LogsView
 from tests.support.cli import ringrift
 
@@ -66,7 +66,7 @@ def test_follow_resumes_after_outages_until_the_job_finishes(
         return response
 
     monkeypatch.setattr(logs, "POLL_INTERVAL_S", 0)
-    source = SimpleNamespace(read=read)
+    source = SimpleNamespace(read=read, warn=print)
     assert len(list(logs.follow_log(source, page("a")))) == 2  # type: ignore[arg-type]
     assert cursors == ["a", "a", "a", "b"]
     responses.append(RefusedError("revoked", 403))

@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 from cyclopts import App
 
-from ringrift.cli.export_file import create_output_file
-from ringrift.cli.main import build_parser
+from ringrift.cli.main import build_parser, exit_on_error
+from ringrift.ops.exports.output_file import create_output_file
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.train.base.process import limit_cpu_usage
 from ringrift.train.data.shards import read_shard
@@ -71,13 +71,21 @@ def test_corrupt_download_leaves_the_previous_file(data: Path) -> None:
 
 
 def test_terminated_export_leaves_no_file(tmp_path: Path) -> None:
-    with pytest.raises(SystemExit), create_output_file(tmp_path / "out", force=False):
+    with (
+        pytest.raises(SystemExit),
+        exit_on_error(),
+        create_output_file(tmp_path / "out", force=False),
+    ):
         signal.raise_signal(signal.SIGTERM)
     assert not list(tmp_path.iterdir())
 
 
 def test_file_created_during_an_export_is_not_replaced(tmp_path: Path) -> None:
-    with pytest.raises(SystemExit), create_output_file(tmp_path / "out", force=False):
+    with (
+        pytest.raises(SystemExit),
+        exit_on_error(),
+        create_output_file(tmp_path / "out", force=False),
+    ):
         (tmp_path / "out").write_text("other")
     assert [path.read_text() for path in tmp_path.iterdir()] == ["other"]
 

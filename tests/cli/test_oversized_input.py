@@ -9,7 +9,7 @@ import pytest
 
 from ringrift.base import bounded, text
 from ringrift.base.bounded import GIB, MIB, UnsuitableFileError, read_bounded
-from ringrift.cli.main import build_parser
+from ringrift.cli.main import build_parser, exit_on_error
 
 COMMANDS = [
     "profile check {file}",
@@ -36,7 +36,7 @@ def test_unsuitable_file_exits_2(tmp_path, monkeypatch, capsys, command, kind):
     else:
         unit = {"bomb": b"aa", "blank lines": b"\n\n", "open record": b"{\n"}[kind]
         path.write_bytes(gzip.compress(unit * MIB) * 256)
-    with pytest.raises(SystemExit, match="2"):
+    with pytest.raises(SystemExit, match="2"), exit_on_error():
         build_parser()([word.format(file=path, folder=tmp_path) for word in command.split()])
     (message,) = capsys.readouterr().err.splitlines()
     assert str(path) in message

@@ -6,7 +6,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from ringrift.cli import nodes, operator, submit
+from ringrift.cli import nodes, operator
+from ringrift.cli.main import exit_on_error
+from ringrift.cli.shared import submit
 from ringrift.wire.actions import ActionReply
 from ringrift.wire.impact import ActionWarning
 from tests.support import dashboard
@@ -39,7 +41,7 @@ def test_quorum_loss_warns_and_requires_confirmation_on_a_terminal(
     monkeypatch.setattr(f"{command.__module__}.open_client", lambda _: nullcontext(client))
     monkeypatch.setattr(submit, "action_warnings", lambda *_: (ActionWarning("quorum", "at risk"),))
     monkeypatch.setattr("sys.stdin", stdin(typed))
-    with nullcontext() if submitted else pytest.raises(SystemExit, match="2"):
+    with nullcontext() if submitted else pytest.raises(SystemExit, match="2"), exit_on_error():
         command(*arguments, yes=yes)
     assert client.act.called == submitted
     assert "at risk" in capsys.readouterr().err

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.cli.main import build_parser
+from ringrift.cli.main import build_parser, exit_on_error
 from ringrift.wire.join import Place, RejoinToken, write_rejoin
 
 REJOIN_TOKEN = write_rejoin(
@@ -20,7 +20,8 @@ def run_operator(*arguments: object) -> tuple[int, str]:
     with redirect_stdout(out), redirect_stderr(err), pytest.MonkeyPatch.context() as patch:
         patch.setattr(sys, "stdin", io.StringIO())
         try:
-            build_parser()(["operator", *map(str, arguments)])
+            with exit_on_error():
+                build_parser()(["operator", *map(str, arguments)])
         except SystemExit as end:
             code = end.code if isinstance(end.code, int) else 0
     return code, err.getvalue()

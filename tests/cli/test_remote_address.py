@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from ringrift import client as client_module
-from ringrift.cli import enroll
-from ringrift.cli.target import Target, resolve_addresses
+from ringrift.cli.shared.target import Target
 from ringrift.client import Client, NotRunningError, OutcomeUnknownError, RefusedError
 from ringrift.connection import failover
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle import known_nodes
 from ringrift.node.net import certificates, credentials
+from ringrift.ops import enrollment
 from ringrift.wire.actions import ActionReply
 from ringrift.wire.join import JoinReply, Place, Token, write_token
 from tests.support import dashboard
@@ -71,7 +71,7 @@ def data(monkeypatch) -> Iterator[Path]:
         chain = issuer.issue_chain("me", credentials.read_csr_key(request.request), "operator")
         return JoinReply("me", "operator", token.incarnation, "lan", chain, voters)
 
-    monkeypatch.setattr(enroll, "request_join", admit)
+    monkeypatch.setattr(enrollment, "request_join", admit)
     with tempfile.TemporaryDirectory(prefix="rr-") as home:
         monkeypatch.setenv("HOME", home)
         done = ringrift(
@@ -89,7 +89,7 @@ def cluster(monkeypatch, data) -> FakeCluster:
 
 
 def list_urls() -> list[str]:
-    return list(map(str, resolve_addresses(Target())))
+    return list(map(str, Target().locate()))
 
 
 def test_commands_fail_over_to_a_node_that_joined_later(cluster) -> None:

@@ -5,13 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.cli.match import app
+from ringrift.cli.main import exit_on_error
+from ringrift.cli.results import app
 
 SHA = "ab" * 32
 
 
 def _run(*arguments: str) -> int:
-    with pytest.raises(SystemExit) as stopped:
+    with pytest.raises(SystemExit) as stopped, exit_on_error():
         app(list(arguments))
     return int(stopped.value.code or 0)
 

@@ -1,17 +1,16 @@
 """Test the games, progress output and errors of `ringrift selfplay`."""
 
-import io
 import json
 import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from ringrift.cli.main import exit_on_error
 from ringrift.cli.selfplay import ProgressDisplay, selfplay
 from ringrift.engine.config import Config
 from ringrift.train.base.process import limit_cpu_usage
@@ -31,7 +30,7 @@ def preserve_process_priority(instead: ObjectPatcher) -> None:
 
 
 def expect_error(capsys: pytest.CaptureFixture[str], **options: Any) -> str:
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as ended, exit_on_error():
         selfplay(**options)
     output = capsys.readouterr()
     assert ended.value.code == 2
@@ -152,32 +151,18 @@ def make_progress(done: int, rate: float | None) -> Progress:
     )
 
 
-def render_progress(*, live: bool, ends_at: float | None, clock: Callable[[], float]) -> str:
-    stream = io.StringIO()
-    view = ProgressDisplay(JOB, stream, clock, live=live)
-    view.ends_at = ends_at
+def test_progress_shows_the_speed_and_the_remaining_time() -> None:
+    lines: list[str] = []
+    view = ProgressDisplay(JOB, lines.append, lambda: 90.0)
     view.update(Progress(1, 4, "kernel groups compiled", None))
-    for done in range(0, 1_000, 100):
-        view.update(make_progress(done, 5.0))
-    view.close()
-    return stream.getvalue()
-
-
-def test_progress_is_printed_every_ten_seconds_without_a_terminal() -> None:
-    seconds = iter(range(0, 1_000, 5))
-    lines = render_progress(live=False, ends_at=None, clock=lambda: next(seconds)).splitlines()
+    view.update(make_progress(100, 5.0))
+    view.ends_at = 95.0
+    view.update(make_progress(900, 5.0))
     assert lines[0] == "compiling the game engine (first run only): 1 of 4 parts"
     assert lines[1] == (
         "hex8_2p  100 of 1,200 games  5.00 games/s  250 decisions/s  9,800 evaluations/s  ETA 4 min"
     )
-    assert len(lines) == 6
-
-
-def test_progress_line_is_redrawn_on_a_terminal() -> None:
-    output = render_progress(live=True, ends_at=95.0, clock=lambda: 90.0)
-    assert output.count("\n") == 1 and output.endswith("\n")
-    assert "hex8_2p  900 games" in output.split("\r\x1b[2K")[-1]
-    assert ProgressDisplay(JOB, io.StringIO(), lambda: 0.0, live=True).close() is None
+    assert lines[2].startswith("hex8_2p  900 games") and lines[2].endswith("ETA 5 s")
 
 
 def test_selfplay_runs_as_a_subprocess(tmp_path: Path) -> None:

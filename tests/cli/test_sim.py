@@ -11,6 +11,7 @@ import psutil
 import pytest
 
 from ringrift.cli import sim
+from ringrift.cli.main import exit_on_error
 from ringrift.node.raft.leader import LeaderState
 from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.monitor import CoverageCounts
@@ -23,7 +24,7 @@ from tests.support.replacing import ObjectPatcher
 
 
 def assert_exit_code(*, code: int, **options: object) -> None:
-    with pytest.raises(SystemExit) as done:
+    with pytest.raises(SystemExit) as done, exit_on_error():
         sim.sim(**options)  # type: ignore[arg-type]
     assert done.value.code == code
 

@@ -13,11 +13,13 @@ from unittest.mock import Mock
 import psutil
 import pytest
 
-from ringrift.cli import node_processes, stop
-from ringrift.cli.node_processes import SENTINEL_MODULE, NodeProcesses, parse_command_line
-from ringrift.cli.target import Target
-from ringrift.cli.up import sentinel_command
+from ringrift.cli import stop
+from ringrift.cli.main import exit_on_error
+from ringrift.cli.shared.target import Target
 from ringrift.client import node_socket_path
+from ringrift.ops import node_processes
+from ringrift.ops.node_processes import SENTINEL_MODULE, NodeProcesses, parse_command_line
+from ringrift.ops.sentinel import sentinel_command
 from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.fake_node import fake_node
@@ -105,7 +107,7 @@ def test_losing_quorum_requires_confirmation(
     monkeypatch.setattr("sys.stdin", Terminal(typed))
     with fake_node(node_socket_path(data)) as node:
         node.status = dashboard.CLUSTER
-        with nullcontext() if stopped else pytest.raises(SystemExit, match="2"):
+        with nullcontext() if stopped else pytest.raises(SystemExit, match="2"), exit_on_error():
             stop.stop(yes=yes, target=Target(data=data))
     assert sentinel.terminate.called == stopped
     assert "loses the quorum" in capsys.readouterr().err

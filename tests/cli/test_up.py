@@ -19,10 +19,10 @@ TIMEOUT_S = 240.0
 
 UP = """
 import sys
-import ringrift.cli.up as up
+import ringrift.ops.sentinel as ops
 from ringrift.cli.main import main
 data, sentinel = sys.argv[1:]
-up.sentinel_command = lambda profile, data, port_offset: [sys.executable, "-c", sentinel, data]
+ops.sentinel_command = lambda profile, data, port_offset: [sys.executable, "-c", sentinel, data]
 sys.argv = ["ringrift", "up", "--data", data]
 main()
 """

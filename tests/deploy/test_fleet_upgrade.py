@@ -8,8 +8,8 @@ import pytest
 from ringrift.deploy.fleet import Fleet, FleetError, RefusedRequestError, Runtime
 from ringrift.deploy.follow import follow_branch
 from ringrift.deploy.host import HostError, UnreachableError
+from ringrift.deploy.host_rollout import build_observation, restart_fleet
 from ringrift.deploy.release import Release
-from ringrift.deploy.rollout import restart_fleet
 from ringrift.deploy.rollout_plan import Restart, plan_step
 from ringrift.deploy.upgrade import BadReleaseError, Upgrade, UpgradeOptions, finalize_format
 from tests.support.deploy.fake_fleet import (
@@ -51,9 +51,9 @@ def test_dry_run_changes_nothing() -> None:
 
 def test_canary_restarts_alone_and_voters_never_restart_together() -> None:
     world = World.deployed(workers="xyz")
-    states = world.open_fleet().observe()
-    assert plan_step(states, "abyz", max_workers=9) == Restart(("y", "z"))
-    assert plan_step(states, "abc", max_workers=9) == Restart(("b",))
+    observation = build_observation(world.open_fleet().observe(), "abcxyz")
+    assert plan_step(observation, "abyz", max_workers=9) == Restart(("y", "z"))
+    assert plan_step(observation, "abc", max_workers=9) == Restart(("b",))
     world.crashes.add(NEW.name)
     upgrade(world, raises=BadReleaseError, max_workers=9)
     assert set(world.restarts) == {"x"}

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.build import PACKAGE
 from ringrift.deploy.fleet import RefusedRequestError
 from ringrift.deploy.release import RELEASE_NAME, GitSource, load_release
 from tests.support.deploy.fake_fleet import make_wheel
@@ -71,3 +72,8 @@ def test_only_an_existing_branch_can_be_followed(tmp_path: Path) -> None:
     assert GitSource(tmp_path.as_uri(), "main").find_branch_head() == head
     with pytest.raises(RefusedRequestError):
         GitSource(tmp_path.as_uri(), "mian").find_branch_head()
+
+
+def test_this_package_passes_the_check_of_released_operators() -> None:
+    # `fleet upgrade` in every release refuses a wheel without this file.
+    assert (PACKAGE / "cli/service.py").is_file()

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ringrift.cli.node_processes import find_node_processes
+from ringrift.ops.node_processes import find_node_processes
 from tests.support.integration.hosts import wait_for
 from tests.support.integration.servers import INSTALL_ENV, SHARED, USER, Server, open_servers
 from tests.support.integration.wheels import ROOT, build_wheel

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from ringrift.cli.engine import app as engine_app
-from ringrift.cli.engine import play
+from ringrift.cli.main import exit_on_error
+from ringrift.cli.play import play
 from ringrift.engine.config import EngineError
 from ringrift.engine.trace import load
 from ringrift.engine.verify import verify_file
@@ -176,7 +177,7 @@ def test_invalid_file_prints_a_one_line_error(
 
 
 def assert_usage_error(capsys: pytest.CaptureFixture[str], **options: object) -> None:
-    with pytest.raises(SystemExit) as stopped:
+    with pytest.raises(SystemExit) as stopped, exit_on_error():
         play(**options)  # type: ignore[arg-type]
     output = capsys.readouterr()
     assert (stopped.value.code, output.out, output.err.count("\n")) == (2, "", 1), output.err
@@ -210,7 +211,7 @@ def test_saved_game_can_be_verified_and_printed(
     session = new_session("square8_2p", "random", "random")
     advance_to_human(session)
     session.run_command(f"s {path}")
-    with pytest.raises(SystemExit) as stopped:
+    with pytest.raises(SystemExit) as stopped, exit_on_error():
         engine_app(["verify", str(path)])
     assert stopped.value.code == 0
     capsys.readouterr()

@@ -7,8 +7,9 @@ import threading
 import pytest
 
 from ringrift import EngineError, read_shard
-from ringrift.cli.engine import play
-from ringrift.cli.target import Target
+from ringrift.cli.main import exit_on_error
+from ringrift.cli.play import play
+from ringrift.cli.shared.target import Target
 from ringrift.engine.trace import load, new_start
 from ringrift.play.advisors import Advice
 from ringrift.play.board import to_plain_text
@@ -119,7 +120,7 @@ def test_model_file_sets_the_configuration_and_is_saved_with_the_game(run, tmp_p
     ],
 )
 def test_invalid_options_are_reported(run, tmp_path, capsys, options, code, message):
-    with pytest.raises(SystemExit, match=str(code)):
+    with pytest.raises(SystemExit, match=str(code)), exit_on_error():
         run(**options, target=Target(data=tmp_path))
     assert message in capsys.readouterr().err
 

@@ -21,16 +21,13 @@ from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
 from ringrift import Game
+from ringrift.cli.main import exit_on_error
 from ringrift.cli.serve import TOKEN_VARIABLE, check_host, read_token
 from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.notation import cell_names
 from ringrift.engine.state import PEND_NAMES, PHASE_NAMES
 from ringrift.node.net.access import RequestError
-from ringrift.registry import (
-    ModelReferenceError,
-    ModelUnavailableError,
-    ResolvedModel,
-)
+from ringrift.registry import ModelReferenceError, ModelUnavailableError, ResolvedModel
 from ringrift.serve.app import build_app
 from ringrift.serve.follower import ModelFollower
 from ringrift.serve.messages import Limits, ModelIdentity, MoveRequest
@@ -277,7 +274,7 @@ def test_follower_keeps_the_last_usable_model():
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "192.0.2.1", "games.example"])
 def test_other_addresses_require_a_token(host):
-    with pytest.raises(SystemExit, match="2"):
+    with pytest.raises(SystemExit, match="2"), exit_on_error():
         check_host(host, has_token=False)
 
 
@@ -286,7 +283,7 @@ def test_token_is_validated_without_being_printed(tmp_path, monkeypatch, capsys)
     monkeypatch.setenv(TOKEN_VARIABLE, "hunter2")
     assert read_token(tmp_path / "token") == TOKEN
     for file in (None, tmp_path / "absent"):
-        with pytest.raises(SystemExit, match="2"):
+        with pytest.raises(SystemExit, match="2"), exit_on_error():
             read_token(file)
     assert "hunter2" not in capsys.readouterr().err
 

@@ -31,7 +31,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TextIO
 
-from ringrift.cli.node_processes import find_node_processes
+from ringrift.ops.node_processes import find_node_processes
 from tests.support.integration.cluster import FAKE_JOB
 from tests.support.integration.hosts import wait_for
 from tests.support.integration.servers import SETTINGS, SHARED, USER, Server, Servers, open_servers

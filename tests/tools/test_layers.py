@@ -21,6 +21,8 @@ PLANTED = [
         "kernels import only modules covered by the cache digest",
     ),
     ("tui/planted.py", "import ringrift.engine.config", "client and dashboard depend only on wire"),
+    ("ops/planted.py", "import cyclopts", "operations know nothing about the command line"),
+    ("cli/shared/planted.py", "import ringrift.cli.up", "commands and operations have no import"),
     ("doctor/planted.py", "import ringrift.node.net.tls", "doctor does not import node services"),
     ("node/raft/timing.py", "import trio", "decision logic is pure"),
     ("node/net/planted.py", "import ringrift.node.sim", "node is layered"),

@@ -1,13 +1,17 @@
 """Polling, following logs and failing over."""
 
 import asyncio
+import threading
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 from msgspec.structs import replace
 
-from ringrift.client import NotRunningError, RefusedError, Remote
+from ringrift.client import CredentialsError, NotRunningError, RefusedError, Remote
+from ringrift.connection import MAX_CONNECTION_AGE_S, failover, renewal
 from ringrift.tui import queries
 from ringrift.tui.changes import describe_changes
 from ringrift.tui.connection import RETURN_INTERVAL_S, Connection
@@ -22,33 +26,81 @@ class Network:
     """Fake clients by host name. Only the hosts in `up` respond."""
 
     def __init__(self, cluster, *up):
-        self.cluster, self.up = cluster, set(up)
+        self.cluster = cluster
+        self.up = set(up)
+        self.warnings = []
+
+    def read_status(self, address):
+        host = address.url.removeprefix("https://").partition(".")[0]
+        if host not in self.up:
+            raise NotRunningError(f"Cannot connect to {host}")
+        return replace(self.cluster.status(), name=host)
 
     def connect(self, address):
-        network, host = self, address.url.removeprefix("https://").partition(".")[0]
+        client = FakeClient(self.cluster, address)
+        client.status = AsyncMock(side_effect=partial(self.read_status, address))
+        return client
 
-        class Client(FakeClient):
-            async def status(self):
-                if host not in network.up:
-                    raise NotRunningError(f"Cannot connect to {host}")
-                return replace(self.cluster.status(), name=host)
+    def connect_blocking(self, address):
+        client = MagicMock(address=address, status=partial(self.read_status, address))
+        client.__enter__.return_value = client
+        return client
 
-        return Client(self.cluster, address)
+    def attach(self, monkeypatch):
+        monkeypatch.setattr(failover, "Client", self.connect_blocking)
+        find = partial(failover.find_node, [CREDENTIALS], None, warn=self.warnings.append)
+        return Connection(CREDENTIALS, find, self.connect)
 
 
 @pytest.mark.asyncio
-async def test_connection_fails_over_to_any_known_node_and_returns(cluster):
+async def test_connection_fails_over_to_a_known_node_and_returns(cluster, monkeypatch):
     network = Network(cluster, "anvil")
-    connection = Connection(CREDENTIALS, (), CREDENTIALS, network.connect)
+    connection = network.attach(monkeypatch)
     await connection.fetch_status(0)
-    network.up = {"quench"}
+    network.up = set()
     with pytest.raises(NotRunningError, match="anvil"):
-        await connection.fetch_status(1)  # The first attempts go to the voters.
-    assert (await connection.fetch_status(2)).name == "quench" and connection.failed_over
+        await connection.fetch_status(1)
+    network.up = {"forge"}
+    assert (await connection.fetch_status(2)).name == "forge" and connection.failed_over
+    assert len(network.warnings) == 1
     network.up.add("anvil")
-    assert (await connection.fetch_status(3)).name == "quench"
+    assert (await connection.fetch_status(3)).name == "forge"
     assert (await connection.fetch_status(3 + RETURN_INTERVAL_S)).name == "anvil"
     assert not connection.failed_over
+
+
+@pytest.mark.asyncio
+async def test_open_dashboard_renews_its_certificate_and_loads_the_new_one(cluster, monkeypatch):
+    renewed = []
+    monkeypatch.setattr(renewal, "renew_if_due", lambda remote, _: renewed.append(remote))
+    connection = Network(cluster, "anvil").attach(monkeypatch)
+    first = connection.client
+    await connection.fetch_status(0)
+    await connection.fetch_status(60)
+    assert renewed == []
+    async with asyncio.timeout(10):
+        while connection.client is first:
+            await connection.fetch_status(MAX_CONNECTION_AGE_S)
+            await asyncio.sleep(0.01)
+    assert renewed == [CREDENTIALS] and not connection.failed_over
+
+
+@pytest.mark.asyncio
+async def test_slow_search_does_not_hide_the_error_and_expiry_is_reported(cluster, monkeypatch):
+    monkeypatch.setattr("ringrift.tui.connection.SEARCH_WAIT_S", 0.01)
+    released = threading.Event()
+
+    def find(*_):
+        released.wait(10)
+        raise CredentialsError("The certificate expired.")
+
+    connection = Connection(CREDENTIALS, find, Network(cluster).connect)
+    with pytest.raises(NotRunningError):
+        await connection.fetch_status(0)
+    released.set()
+    monkeypatch.undo()
+    with pytest.raises(CredentialsError):
+        await connection.fetch_status(1)
 
 
 @pytest.mark.asyncio

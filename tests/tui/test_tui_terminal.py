@@ -17,7 +17,8 @@ import pytest
 
 from benchmarks.dashboard_speed import serve
 from ringrift.cli.dashboard import tui
-from ringrift.cli.target import Target
+from ringrift.cli.main import exit_on_error
+from ringrift.cli.shared.target import Target
 from ringrift.tui.screen_names import ScreenName
 from ringrift.tui.screens import SCREENS
 from ringrift.tui.svg import position_text
@@ -72,7 +73,7 @@ def test_screen_names_match_the_screens() -> None:
 
 
 def test_json_is_rejected_in_interactive_mode(data: str) -> None:
-    with pytest.raises(SystemExit, match="2"):
+    with pytest.raises(SystemExit, match="2"), exit_on_error():
         tui(target=Target(data=Path(data)), as_json=True)
 
 

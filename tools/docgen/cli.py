@@ -1,11 +1,9 @@
-"""Generate the command reference from the argument parser and cli_examples.txt."""
+"""Generate the command reference from the argument parser and the commands' examples."""
 
 import inspect
 import re
 import shlex
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Iterator, Sequence
 
 from cyclopts import App, Argument
 
@@ -19,7 +17,6 @@ from tools.docgen.markdown import (
     link_to_heading,
 )
 
-EXAMPLES = Path(__file__).with_name("cli_examples.txt")
 COMMON_OPTIONS = ("`--profile`", "`--data`", "`--url`")
 HEADER = ("Argument", "Description")
 Row = tuple[str, str]
@@ -28,7 +25,6 @@ Row = tuple[str, str]
 def render_page() -> str:
     """Return the contents of cli.md."""
     parser = build_parser()
-    examples = _read_examples(parser)
     status_options = map(_describe_argument, _list_arguments(parser["status"]))
     common = [row for row in status_options if row[0] in COMMON_OPTIONS]
     index: list[Row] = []
@@ -37,7 +33,7 @@ def render_page() -> str:
         index.append((task, ", ".join(link_to_heading(command.name) for command in commands)))
         sections.append(f"## {task}")
         for command in commands:
-            sections += _render_command(parser[command.name], command.name, examples, common)
+            sections += _render_command(parser[command.name], command.name, parser, common)
     return fill_template(
         "cli.md",
         index=format_table(("Task", "Commands"), index),
@@ -46,32 +42,35 @@ def render_page() -> str:
     )
 
 
-def _read_examples(parser: App) -> dict[str, list[str]]:
-    examples: dict[str, list[str]] = defaultdict(list)
-    for line in EXAMPLES.read_text(encoding="utf-8").splitlines():
-        if words := shlex.split(line, comments=True):
-            path, _, _ = parser.parse_commands(words[1:])
-            examples[" ".join(path)].append(line)
+def _find_examples(app: App, name: str, parser: App) -> list[str]:
+    """Return a command's examples, which are lines of its module's docstring."""
+    module = inspect.getmodule(app.default_command)
+    assert module is not None
+    examples = [
+        line
+        for line in re.findall(r"^ringrift .*", module.__doc__ or "", re.MULTILINE)
+        if " ".join(parser.parse_commands(shlex.split(line, comments=True)[1:])[0]) == name
+    ]
+    if not examples:
+        raise ValueError(
+            f"Add an example of `ringrift {name}` to the docstring of {module.__file__}"
+        )
     return examples
 
 
-def _render_command(
-    app: App, name: str, examples: Mapping[str, list[str]], common: Sequence[Row]
-) -> Iterator[str]:
+def _render_command(app: App, name: str, parser: App, common: Sequence[Row]) -> Iterator[str]:
     """Yield the Markdown blocks for a command and its subcommands."""
     yield f"{'####' if ' ' in name else '###'} `{name}`"
     yield _format_help(app.help)
     if app.default_command is not None:
-        if name not in examples:
-            raise ValueError(f"`ringrift {name}` has no example; add one to {EXAMPLES}")
-        yield "\n".join(["```sh", *examples[name], "```"])
+        yield "\n".join(["```sh", *_find_examples(app, name, parser), "```"])
         rows = list(map(_describe_argument, _list_arguments(app)))
         yield format_table(HEADER, (row for row in rows if row not in common))
         if shared := [row[0] for row in rows if row in common]:
             yield f"[Common options](#common-options): {', '.join(shared)}."
     for child in app:
         if not child.startswith("-") and app[child].show:
-            yield from _render_command(app[child], f"{name} {child}", examples, common)
+            yield from _render_command(app[child], f"{name} {child}", parser, common)
 
 
 def _list_arguments(app: App) -> list[Argument]:
@@ -99,5 +98,6 @@ def _describe_argument(argument: Argument) -> Row:
 
 def _format_help(text: str) -> str:
     """Convert plain help text to Markdown, with flags, variables, paths and URLs as code."""
+    text = re.sub(r"(?<=\S)\n(?=\S)", " ", inspect.cleandoc(text))
     code = r"`[^`]*`|(?:--|\$?RINGRIFT_|~/|\w+://)[\w./:-]*\w"
-    return re.sub(code, lambda match: f"`{match[0].strip('`')}`", inspect.cleandoc(text))
+    return re.sub(code, lambda match: f"`{match[0].strip('`')}`", text)

@@ -1,4 +1,9 @@
-"""`ringrift fleet deploy`: take SSH-reachable hosts to a running cluster."""
+"""`ringrift fleet deploy`: take SSH-reachable hosts to a running cluster.
+
+ringrift fleet deploy hosts.toml --dry-run
+ringrift fleet deploy hosts.toml
+ringrift fleet deploy distributed_hosts.yaml --check
+"""
 
 from typing import Annotated
 
@@ -11,15 +16,14 @@ from ringrift.cli.fleet.hosts import (
     DryRun,
     InventoryFile,
     ReadyTimeout,
-    exit_on_fleet_error,
-    log,
     parse_timeout,
-    require_inventory,
     run_and_report,
 )
-from ringrift.cli.shared.target import AsJson, flag, print_json
+from ringrift.cli.shared.options import AsJson, flag
+from ringrift.cli.shared.output import print_json, print_note
 from ringrift.deploy.fleet import Fleet, RefusedRequestError
 from ringrift.deploy.inventory import Inventory
+from ringrift.deploy.inventory_file import load_inventory
 from ringrift.deploy.provision import Deployment
 from ringrift.deploy.release import Release, build_release, load_release
 from ringrift.present.table import format_table
@@ -40,8 +44,13 @@ def deploy(
     timeout: ReadyTimeout = DEFAULT_TIMEOUT,
     as_json: AsJson = False,
 ) -> None:
-    """Install ringrift on the inventory's hosts, and run them as one cluster."""
-    timeout_s, hosts = parse_timeout(timeout), require_inventory(inventory)
+    """Install ringrift over SSH and run the hosts as one cluster.
+
+    Creates the cluster if needed, joins new hosts, installs their services and applies changed
+    settings. A second run changes nothing. Exits 1 if a host failed or is unreachable; the other
+    hosts are still deployed.
+    """
+    timeout_s, hosts = parse_timeout(timeout), load_inventory(inventory, print_note)
     if check:
         _print_inventory(hosts, as_json)
         return
@@ -54,11 +63,10 @@ def deploy(
         else:
             deployment.run()
 
-    with exit_on_fleet_error():
-        release = None if source is None else load_release(source)
-        succeeded = run_and_report(hosts, run, as_json=as_json)
+    release = None if source is None else load_release(source)
+    succeeded = run_and_report(hosts, run, as_json=as_json)
     if not had_root_key and hosts.root_key.exists():
-        log(
+        print_note(
             f"\nThe root key is in {hosts.root_key}. Keep it secret and back it up.\n"
             "Next: `ringrift fleet status`, or `~/.local/bin/ringrift tui` on any host."
         )
@@ -72,7 +80,7 @@ def _build_own_checkout() -> Release:
         raise RefusedRequestError(
             "This ringrift does not run from a checkout. Pass a wheel or git URL with --source"
         )
-    log(f"Building a wheel from {checkout}")
+    print_note(f"Building a wheel from {checkout}")
     return build_release(checkout)
 
 

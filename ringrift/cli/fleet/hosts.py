@@ -3,17 +3,17 @@
 import sys
 import textwrap
 import time
-from collections.abc import Callable, Generator
-from contextlib import closing, contextmanager
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Annotated, Final
 
 from cyclopts import Parameter
 
-from ringrift.cli.shared.target import fail, flag, parse_duration, print_json
-from ringrift.deploy.fleet import Fleet, FleetError, HostReport, RefusedRequestError, Runtime
-from ringrift.deploy.inventory import Inventory, InventoryError
-from ringrift.deploy.inventory_file import load_inventory
+from ringrift.cli.shared.options import flag, parse_duration
+from ringrift.cli.shared.output import print_json, print_note
+from ringrift.deploy.fleet import Fleet, FleetError, HostReport, Runtime
+from ringrift.deploy.inventory import Inventory
 from ringrift.deploy.ssh import SshTransport
 from ringrift.present.table import format_table
 from ringrift.wire.text import printable_lines
@@ -28,34 +28,12 @@ DryRun = Annotated[bool, flag("Connect and show the planned changes, but make no
 ReadyTimeout = Annotated[str, Parameter(help="Time that each node has to become ready.")]
 
 
-def log(message: str) -> None:
-    """Print progress on standard error, in one write because hosts run in parallel."""
-    print(f"{printable_lines(message)}\n", end="", file=sys.stderr, flush=True)
-
-
-RUNTIME: Final = Runtime(time.monotonic, time.sleep, log)
+RUNTIME: Final = Runtime(time.monotonic, time.sleep, print_note)
 
 
 def parse_timeout(text: str) -> int:
-    """Parse `--timeout` into seconds, or exit with code 2."""
+    """Parse `--timeout` into seconds."""
     return parse_duration(text, "--timeout", minimum="10s", maximum="2h")
-
-
-def require_inventory(path: Path) -> Inventory:
-    """Load an inventory, or exit with code 2."""
-    try:
-        return load_inventory(path, log)
-    except InventoryError as error:
-        fail(str(error), 2)
-
-
-@contextmanager
-def exit_on_fleet_error() -> Generator[None]:
-    """Exit with code 2 for an invalid request, or 1 if the command could not be completed."""
-    try:
-        yield
-    except FleetError as error:
-        fail(str(error), 2 if isinstance(error, RefusedRequestError) else 1)
 
 
 def open_fleet(inventory: Inventory) -> closing[Fleet]:
@@ -80,7 +58,7 @@ def run_and_report(
                 _print_reports(reports, str(error), as_json)
             raise
         except KeyboardInterrupt:
-            log("Interrupted. Run the same command again to resume.")
+            print_note("Interrupted. Run the same command again to resume.")
             raise
     _print_reports(reports, None, as_json)
     return not any(report.error for report in reports)

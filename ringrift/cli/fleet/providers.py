@@ -1,61 +1,24 @@
-"""`ringrift fleet providers`: compare provider accounts with the cluster's members."""
+"""`ringrift fleet providers`: compare provider accounts with the cluster's members.
+
+ringrift fleet providers
+ringrift fleet providers --watch 1m --ignore 'notebook-*'
+"""
 
 import datetime as dt
-import os
 import sys
-import time
-from collections.abc import Sequence
-from contextlib import closing
-from dataclasses import dataclass
-from typing import Annotated, Final
+from typing import Annotated
 
-import httpx
 import msgspec
 from cyclopts import Parameter
 
-from ringrift.base.format import plural
-from ringrift.capacity.api_keys import KEY_VARIABLES, ApiKeyError
-from ringrift.capacity.cluster import ClusterConnection, read_current_status
-from ringrift.capacity.provider_checks import Comparison, Match, compare, find_tailscale_problems
-from ringrift.capacity.providers import (
-    APIS,
-    ProviderClient,
-    ProviderError,
-    ProviderInstance,
-    find_accounts,
-)
-from ringrift.cli.fleet.findings import format_finding, publish_report
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
-    AsJson,
-    Target,
-    connect,
-    fail,
-    parse_duration,
-    print_json,
-    warn,
-)
-from ringrift.client import ClientError
+from ringrift.capacity.provider_checks import Match
+from ringrift.cli.fleet.findings import format_finding
+from ringrift.cli.shared.options import AsJson, parse_duration
+from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.target import LOCAL_NODE, Target
+from ringrift.ops.providers import ProviderCheck, check_providers
 from ringrift.present.table import format_table
-from ringrift.wire.fleet import Finding
 from ringrift.wire.text import printable
-
-MIN_REPORT_TTL_S: Final = 600
-
-
-@dataclass(frozen=True, slots=True)
-class _Check:
-    """The result of checking every account once.
-
-    Attributes:
-        summaries: One line about each provider and Tailscale.
-        findings: The comparison's findings and the nodes' Tailscale problems.
-    """
-
-    summaries: dict[str, str]
-    comparison: Comparison
-    findings: tuple[Finding, ...]
-    cluster_error: str | None
 
 
 def providers(
@@ -77,80 +40,31 @@ def providers(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Compare RunPod, Lambda, Vast and Tailscale with the cluster's members."""
+    """Compare RunPod, Lambda, Vast and Tailscale with the cluster's members.
+
+    Checks each provider whose key is in RUNPOD_API_KEY, LAMBDA_API_KEY or VAST_API_KEY, or in a
+    file named by the same variable with _FILE appended. Changes nothing at a provider. Exits 1 if
+    there is a finding or the cluster is unavailable.
+    """
     interval_s = (
         None if watch is None else parse_duration(watch, "--watch", minimum="10s", maximum="1h")
     )
-    try:
-        accounts = find_accounts(os.environ)
-    except ApiKeyError as error:
-        fail(str(error), 2)
-    with httpx.Client() as http:
-        clients = [ProviderClient(account, http, time.time, time.sleep) for account in accounts]
-        if interval_s is not None:
-            _watch(clients, target, ignore, interval_s, as_json)
-        check = _check(clients, target, ignore, report_ttl_s=None)
-    if as_json:
-        print_json(_summarize(check))
-    else:
-        print(*_format_check(check), sep="\n")
-    if check.findings or check.cluster_error:
-        raise SystemExit(1)
-
-
-def _watch(
-    clients: Sequence[ProviderClient],
-    target: Target,
-    ignore: Sequence[str],
-    interval_s: int,
-    as_json: bool,
-) -> None:
-    """Check until interrupted. Without `as_json`, print the result only when it changes."""
     previous: list[str] = []
-    while True:
-        check = _check(clients, target, ignore, max(MIN_REPORT_TTL_S, 3 * interval_s))
+    for check in check_providers(target.connect, ignore, interval_s, warn):
+        lines = _format_check(check)
         if as_json:
             print_json(_summarize(check))
-        elif (lines := _format_check(check)) != previous:
+        elif interval_s is None:
+            print(*lines, sep="\n")
+        elif lines != previous:
             print(f"{dt.datetime.now():%Y-%m-%d %H:%M:%S}", *lines, "", sep="\n")
-            previous = lines
+        previous = lines
         sys.stdout.flush()
-        time.sleep(interval_s)
+        if interval_s is None and (check.findings or check.cluster_error):
+            raise SystemExit(1)
 
 
-def _check(
-    clients: Sequence[ProviderClient],
-    target: Target,
-    ignore: Sequence[str],
-    report_ttl_s: int | None,
-) -> _Check:
-    listed: dict[str, list[ProviderInstance]] = {}
-    errors: dict[str, str] = {}
-    summaries = {name: f"not checked; set {KEY_VARIABLES[name]}" for name in APIS}
-    for client in clients:
-        try:
-            instances = listed[client.provider] = client.list_instances()
-            summaries[client.provider] = plural(len(instances), "instance")
-        except ProviderError as error:
-            errors[client.provider], summaries[client.provider] = str(error), "unreachable"
-    with closing(ClusterConnection(lambda: connect(target))) as cluster:
-        try:
-            status = read_current_status(cluster.client)
-        except ClientError as error:
-            comparison = compare(listed, errors, None, ignore=ignore, now=time.time())
-            summaries["tailscale"] = "unknown"
-            return _Check(summaries, comparison, comparison.findings, str(error))
-        comparison = compare(listed, errors, status.members, ignore=ignore, now=time.time())
-        if report_ttl_s and (
-            failure := publish_report(cluster, comparison.build_report(report_ttl_s))
-        ):
-            warn(failure)
-    tailscale = tuple(find_tailscale_problems(status))
-    summaries["tailscale"] = "see below" if tailscale else f"{status.name} reports no problem"
-    return _Check(summaries, comparison, comparison.findings + tailscale, None)
-
-
-def _summarize(check: _Check) -> dict[str, object]:
+def _summarize(check: ProviderCheck) -> dict[str, object]:
     instances = [
         {**msgspec.structs.asdict(match.instance), "node": match.member and match.member.id}
         for match in check.comparison.matches
@@ -163,7 +77,7 @@ def _summarize(check: _Check) -> dict[str, object]:
     }
 
 
-def _format_check(check: _Check) -> list[str]:
+def _format_check(check: ProviderCheck) -> list[str]:
     def format_row(match: Match) -> list[str]:
         instance, member = match.instance, match.member
         is_running = instance.state not in ("stopped", "terminated")

@@ -1,47 +1,30 @@
-"""`ringrift fleet scale`: keep a pool of Slurm or dstack workers at its target size."""
+"""`ringrift fleet scale`: keep a pool of Slurm or dstack workers at its target size.
+
+ringrift fleet scale pool.toml
+ringrift fleet scale pool.toml --apply
+ringrift fleet scale pool.toml --apply --size 0  # drain and stop all workers
+"""
 
 import datetime as dt
-import os
 import sys
 import time
-from contextlib import closing
+from functools import partial
 from pathlib import Path
-from random import SystemRandom
 from typing import Annotated, Final
 
-import httpx
-import msgspec
 from cyclopts import Parameter
 
 from ringrift.base.format import format_duration, plural
-from ringrift.capacity.api_keys import ApiKeyError, read_api_key
-from ringrift.capacity.autoscaler import Action, Autoscaler, Round
-from ringrift.capacity.backend import Backend
-from ringrift.capacity.cluster import ClusterConnection
-from ringrift.capacity.dstack import DstackBackend
+from ringrift.capacity.autoscaler import Action, Round
 from ringrift.capacity.ledger import Launch, Ledger
-from ringrift.capacity.ledger_file import (
-    LedgerError,
-    LedgerFile,
-    find_ledger_path,
-    lock_ledger,
-    read_ledger,
-)
+from ringrift.capacity.ledger_file import find_ledger_path
 from ringrift.capacity.pool import MAX_TARGET, Pool
-from ringrift.capacity.pool_file import PoolError, load_pool
 from ringrift.capacity.pool_report import build_report
-from ringrift.capacity.slurm import SlurmBackend
-from ringrift.cli.fleet.findings import format_finding, publish_report
-from ringrift.cli.shared.target import (
-    LOCAL_NODE,
-    AsJson,
-    Target,
-    connect,
-    fail,
-    flag,
-    number,
-    print_json,
-)
+from ringrift.cli.fleet.findings import format_finding
+from ringrift.cli.shared.options import AsJson, flag, number
+from ringrift.cli.shared.output import print_json, print_note
+from ringrift.cli.shared.target import LOCAL_NODE, Target
+from ringrift.ops.scaling import preview_pool, scale_pool
 from ringrift.present.table import format_table
 from ringrift.wire.text import printable
 
@@ -84,125 +67,68 @@ def scale(
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
-    """Keep a pool of workers at its target size. Without `--apply`, only show the plan."""
-    try:
-        pool = _load_pool(file, size)
-        path = find_ledger_path(pool)
-        with httpx.Client() as http:
-            command = _ScaleCommand(target, http, as_json)
-            if not apply:
-                result = command.preview(pool, read_ledger(path, pool.name))
-            else:
-                with lock_ledger(path) as store:
-                    result = command.apply(pool, read_ledger(path, pool.name), store)
-                    while not once and (size != 0 or result.ledger.launches):
-                        time.sleep(pool.interval_s)
-                        pool = command.reload_pool(pool, file, size)
-                        result = command.apply(pool, result.ledger, store)
-    except (PoolError, LedgerError, ApiKeyError) as error:
-        fail(str(error), 2)
-    except KeyboardInterrupt:
-        if apply:
-            print(
+    """Keep a pool of Slurm or dstack workers at a target size within a budget.
+
+    Only shows the plan unless --apply is given. Workers keep running when the command exits, until
+    their time limit. Exits 1 if a request in the last round failed.
+    """
+    if apply:
+        on_round = _print_json_round if as_json else partial(_print_changes, set())
+        try:
+            pool, result = scale_pool(file, size, target.connect, on_round, once=once)
+        except KeyboardInterrupt:
+            print_note(
                 "Workers keep running until their time limit. To stop them, run this command "
-                "with --size 0.",
-                file=sys.stderr,
+                "with --size 0."
             )
-        raise
+            raise
+    else:
+        pool, result = preview_pool(file, size, target.connect)
+        if as_json:
+            print_json(_summarize(pool, result, is_dry_run=True))
+        else:
+            _print_preview(pool, result)
     needs_cluster = pool.target > 0 or bool(result.ledger.launches)
     has_failed_action = any(action.error for action in result.actions)
     if result.backend_error or has_failed_action or (result.cluster_error and needs_cluster):
         raise SystemExit(1)
 
 
-def _load_pool(file: Path, size: int | None) -> Pool:
-    pool = load_pool(file)
-    return pool if size is None else msgspec.structs.replace(pool, target=size)
+def _print_preview(pool: Pool, result: Round) -> None:
+    print(_format_totals(pool, result.ledger))
+    print(printable(f"Ledger: {find_ledger_path(pool)}"))
+    if result.ledger.launches:
+        print("", *_format_workers(result.ledger), sep="\n")
+    lines = [_format_action(action, is_dry_run=True) for action in result.actions]
+    lines += _format_notices(pool, result)
+    print("", *map(printable, lines or ["Nothing to do."]), sep="\n")
+    if result.actions:
+        print("This was a dry run. Add --apply to act.")
 
 
-class _ScaleCommand:
-    """Runs rounds and prints them. Repeated rounds print only what has changed."""
+def _print_json_round(pool: Pool, result: Round, warnings: list[str]) -> None:
+    print_json({**_summarize(pool, result, is_dry_run=False), "warnings": warnings})
+    sys.stdout.flush()
 
-    def __init__(self, target: Target, http: httpx.Client, as_json: bool) -> None:
-        self._target, self._http, self._as_json = target, http, as_json
-        self._printed: set[str] = set()
-        self._reload_error: str | None = None
 
-    def preview(self, pool: Pool, ledger: Ledger) -> Round:
-        with closing(ClusterConnection(lambda: connect(self._target))) as cluster:
-            result = self._create_autoscaler(pool, cluster).preview(ledger)
-        if self._as_json:
-            print_json(_summarize(pool, result, is_dry_run=True))
-            return result
-        print(_format_totals(pool, result.ledger))
-        print(printable(f"Ledger: {find_ledger_path(pool)}"))
-        if result.ledger.launches:
-            print("", *_format_workers(result.ledger), sep="\n")
-        lines = [_format_action(action, is_dry_run=True) for action in result.actions]
-        print(
-            "",
-            *map(printable, lines + _format_notices(pool, result) or ["Nothing to do."]),
-            sep="\n",
-        )
-        if result.actions:
-            print("This was a dry run. Add --apply to act.")
-        return result
-
-    def apply(self, pool: Pool, ledger: Ledger, store: LedgerFile) -> Round:
-        with closing(ClusterConnection(lambda: connect(self._target))) as cluster:
-            result = self._create_autoscaler(pool, cluster).apply(ledger, store.save)
-            report = build_report(pool, result, time.time())
-            report_error = None if result.cluster_error else publish_report(cluster, report)
-        warnings = [text for text in (self._reload_error, report_error) if text is not None]
-        if self._as_json:
-            print_json({**_summarize(pool, result, is_dry_run=False), "warnings": warnings})
-        else:
-            self._print_changes(pool, result, warnings)
-        sys.stdout.flush()
-        return result
-
-    def reload_pool(self, previous: Pool, file: Path, size: int | None) -> Pool:
-        """Read the pool file again. If it is invalid, report that and keep `previous`."""
-        try:
-            pool = _load_pool(file, size)
-            if self._identify(pool) != self._identify(previous):
-                raise PoolError("Changing the name, state_directory or backend needs a restart")
-        except (PoolError, ApiKeyError) as error:
-            self._reload_error = f"Keeping the previous settings. {error}"
-            return previous
-        self._reload_error = None
-        return pool
-
-    def _identify(self, pool: Pool) -> tuple[str, Path, str]:
-        return pool.name, find_ledger_path(pool), self._create_backend(pool).address
-
-    def _create_autoscaler(self, pool: Pool, cluster: ClusterConnection) -> Autoscaler:
-        return Autoscaler(pool, self._create_backend(pool), cluster, time.time, SystemRandom())
-
-    def _create_backend(self, pool: Pool) -> Backend:
-        if pool.slurm is not None:
-            return SlurmBackend(pool.slurm, os.environ)
-        assert pool.dstack is not None
-        if (api_token := read_api_key("dstack", os.environ)) is None:
-            raise ApiKeyError("Set DSTACK_TOKEN or DSTACK_TOKEN_FILE to your dstack user's token")
-        return DstackBackend(pool.dstack, api_token, self._http, time.time)
-
-    def _print_changes(self, pool: Pool, result: Round, warnings: list[str]) -> None:
-        states = [*filter(None, map(_describe_state, result.ledger.launches))]
-        notices = [*_format_notices(pool, result), *warnings]
-        size = _format_size(pool, result.ledger)
-        lines = [line for line in states if line not in self._printed]
-        lines += [
-            _format_action(action, is_dry_run=False)
-            for action in result.actions
-            if action.reason != "ended" or action.error  # That stop only deletes the join token.
-        ]
-        lines += [line for line in notices if line not in self._printed]
-        if size not in self._printed:
-            lines.append(_format_totals(pool, result.ledger))
-        self._printed = {*states, *notices, size}
-        for line in lines:
-            print(f"{dt.datetime.now():%Y-%m-%d %H:%M:%S}  {printable(line)}")
+def _print_changes(printed: set[str], pool: Pool, result: Round, warnings: list[str]) -> None:
+    """Print what differs from `printed`, the facts of the previous round, and update them."""
+    states = [*filter(None, map(_describe_state, result.ledger.launches))]
+    notices = [*_format_notices(pool, result), *warnings]
+    size = _format_size(pool, result.ledger)
+    lines = [line for line in states if line not in printed]
+    lines += [
+        _format_action(action, is_dry_run=False)
+        for action in result.actions
+        if action.reason != "ended" or action.error  # That stop only deletes the join token.
+    ]
+    lines += [line for line in notices if line not in printed]
+    if size not in printed:
+        lines.append(_format_totals(pool, result.ledger))
+    printed.clear()
+    printed.update(states, notices, [size])
+    for line in lines:
+        print(f"{dt.datetime.now():%Y-%m-%d %H:%M:%S}  {printable(line)}", flush=True)
 
 
 def _summarize(pool: Pool, result: Round, *, is_dry_run: bool) -> dict[str, object]:

@@ -1,19 +1,18 @@
-"""`ringrift fleet status`: show each host's service and node, as seen over SSH."""
+"""`ringrift fleet status`: show each host's service and node, as seen over SSH.
+
+ringrift fleet status
+"""
 
 from typing import Literal
 
 import msgspec
 
-from ringrift.cli.fleet.hosts import (
-    DEFAULT_INVENTORY,
-    InventoryFile,
-    open_fleet,
-    print_errors,
-    require_inventory,
-)
-from ringrift.cli.shared.target import AsJson, print_json
+from ringrift.cli.fleet.hosts import DEFAULT_INVENTORY, InventoryFile, open_fleet, print_errors
+from ringrift.cli.shared.options import AsJson
+from ringrift.cli.shared.output import print_json, print_note
 from ringrift.deploy.fleet import Fleet, HostReport
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
+from ringrift.deploy.inventory_file import load_inventory
 from ringrift.present.table import format_table
 from ringrift.wire.text import printable
 
@@ -40,8 +39,11 @@ class HostSummary(msgspec.Struct, kw_only=True):
 
 
 def status(inventory: InventoryFile = DEFAULT_INVENTORY, *, as_json: AsJson = False) -> None:
-    """Show the service, readiness and release of each host. Exits 1 unless all are ready."""
-    with open_fleet(require_inventory(inventory)) as fleet:
+    """Show the service, readiness and release of each host.
+
+    Uses SSH, so it works when nodes do not respond. Exits 1 unless every node is ready.
+    """
+    with open_fleet(load_inventory(inventory, print_note)) as fleet:
         states = fleet.observe()
         silent = [host for host, state in states.items() if state.status is None]
         fleet.run_on(silent, lambda host: _explain_silence(fleet, host, states[host]))

@@ -1,4 +1,11 @@
-"""`ringrift fleet restart`, `upgrade` and `finalize`."""
+"""`ringrift fleet restart`, `upgrade` and `finalize`.
+
+ringrift fleet restart gpu-1
+ringrift fleet restart --all
+ringrift fleet upgrade dist/ringrift-0.2.0-py3-none-any.whl
+ringrift fleet upgrade git+https://git.example.org/ringrift.git@main --follow
+ringrift fleet finalize
+"""
 
 import os
 from functools import partial
@@ -6,6 +13,7 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from ringrift.base.errors import UserError
 from ringrift.cli.fleet.hosts import (
     DEFAULT_INVENTORY,
     DEFAULT_TIMEOUT,
@@ -13,17 +21,16 @@ from ringrift.cli.fleet.hosts import (
     DryRun,
     InventoryFile,
     ReadyTimeout,
-    exit_on_fleet_error,
-    log,
     parse_timeout,
-    require_inventory,
     run_and_report,
 )
-from ringrift.cli.shared.target import AsJson, fail, flag, number, parse_duration
+from ringrift.cli.shared.options import AsJson, flag, number, parse_duration
+from ringrift.cli.shared.output import print_note
 from ringrift.deploy.fleet import Fleet
 from ringrift.deploy.follow import follow_branch
+from ringrift.deploy.host_rollout import restart_fleet
+from ringrift.deploy.inventory_file import load_inventory
 from ringrift.deploy.release import RELEASE_NAME, GitSource, Release, load_release
-from ringrift.deploy.rollout import restart_fleet
 from ringrift.deploy.staging import fetch_release
 from ringrift.deploy.upgrade import Upgrade, UpgradeOptions, finalize_format
 
@@ -36,10 +43,13 @@ def restart(
     timeout: ReadyTimeout = DEFAULT_TIMEOUT,
     as_json: AsJson = False,
 ) -> None:
-    """Restart or start services over SSH, one at a time."""
+    """Restart or start services over SSH.
+
+    Restarts one host at a time, and stops before a restart that would lose the quorum.
+    """
     if every == bool(hosts):
-        fail("Name the hosts to restart, or pass --all, but not both", 2)
-    timeout_s, loaded = parse_timeout(timeout), require_inventory(inventory)
+        raise UserError("Name the hosts to restart, or pass --all, but not both")
+    timeout_s, loaded = parse_timeout(timeout), load_inventory(inventory, print_note)
     names = list(dict.fromkeys(hosts)) or [host.name for host in loaded.hosts]
     failed = list[str]()
 
@@ -47,8 +57,7 @@ def restart(
         restart_fleet(fleet, names, timeout_s, force=force)
         failed.extend(set(names) - set(fleet.usable(names)))
 
-    with exit_on_fleet_error():
-        run_and_report(loaded, run, as_json=as_json)
+    run_and_report(loaded, run, as_json=as_json)
     if failed:
         raise SystemExit(1)
 
@@ -74,35 +83,41 @@ def upgrade(
     interval: Annotated[str, Parameter(help="Time between polls with --follow.")] = "5m",
     as_json: AsJson = False,
 ) -> None:
-    """Install a release on all hosts, then restart them on it one at a time."""
+    """Upgrade all hosts without losing the quorum.
+
+    Installs side by side, then restarts a canary, the workers, the followers and the leader. A node
+    that does not become ready is switched back, and the upgrade stops. Run the command again to
+    resume. The state format is held until `ringrift fleet finalize`.
+    """
     uptime_s = parse_duration(min_uptime, "--min-uptime", minimum="0s", maximum="1h")
     interval_s = parse_duration(interval, "--interval", minimum="1s", maximum="7d")
     options = UpgradeOptions(parse_timeout(timeout) + uptime_s, uptime_s, parallel, dry_run)
-    loaded = require_inventory(inventory)
+    loaded = load_inventory(inventory, print_note)
 
     def roll_out(release: Release | str) -> bool:
         return run_and_report(loaded, partial(_upgrade, release, options), as_json=as_json)
 
-    with exit_on_fleet_error():
-        if follow:
-            git = GitSource.parse(source)
-            if git is None or dry_run:
-                fail("--follow needs a git URL, and cannot be combined with --dry-run", 2)
-            follow_branch(git.find_branch_head, git.build_commit, roll_out, interval_s, RUNTIME)
-        is_name = RELEASE_NAME.fullmatch(source) and not os.path.lexists(source)
-        if not roll_out(source if is_name else load_release(source)):
-            raise SystemExit(1)
+    if follow:
+        git = GitSource.parse(source)
+        if git is None or dry_run:
+            raise UserError("--follow needs a git URL, and cannot be combined with --dry-run")
+        follow_branch(git.find_branch_head, git.build_commit, roll_out, interval_s, RUNTIME)
+    is_name = RELEASE_NAME.fullmatch(source) and not os.path.lexists(source)
+    if not roll_out(source if is_name else load_release(source)):
+        raise SystemExit(1)
 
 
 def finalize(inventory: InventoryFile = DEFAULT_INVENTORY, *, as_json: AsJson = False) -> None:
-    """Let the cluster adopt the state format of its release."""
+    """End an upgrade by adopting the newest state format.
+
+    Releases that do not support that format can no longer run in the cluster.
+    """
 
     def run(fleet: Fleet) -> None:
-        log(f"The cluster uses state format {finalize_format(fleet)}.")
+        print_note(f"The cluster uses state format {finalize_format(fleet)}.")
 
-    with exit_on_fleet_error():
-        if not run_and_report(require_inventory(inventory), run, as_json=as_json):
-            raise SystemExit(1)
+    if not run_and_report(load_inventory(inventory, print_note), run, as_json=as_json):
+        raise SystemExit(1)
 
 
 def _upgrade(release: Release | str, options: UpgradeOptions, fleet: Fleet) -> None:
@@ -112,4 +127,6 @@ def _upgrade(release: Release | str, options: UpgradeOptions, fleet: Fleet) -> N
         release = fetch_release(fleet, states, release)
     Upgrade(fleet, release, options).run(states)
     if not options.dry_run and any(state.held for state in fleet.observe().values()):
-        log("The state format is held, so a downgrade is possible until `ringrift fleet finalize`.")
+        print_note(
+            "The state format is held, so a downgrade is possible until `ringrift fleet finalize`."
+        )

@@ -1,4 +1,4 @@
-"""Keep control characters in arguments from being echoed to the terminal.
+"""Guard the standard streams against echoed control characters and closed readers.
 
 Commands and the argument parser print paths and values in many places, and a shell glob can expand
 to any file name. Responses from nodes are filtered separately, by the client.
@@ -6,9 +6,12 @@ to any file name. Responses from nodes are filtered separately, by the client.
 
 import os
 import re
+import select
+import stat
 import sys
+import threading
 from contextlib import suppress
-from typing import Any, TextIO, cast
+from typing import Any, NoReturn, TextIO, cast
 
 from ringrift.wire.text import CONTROL_SEQUENCE, printable
 
@@ -43,3 +46,29 @@ def filter_echoed_input() -> None:
     if unwanted:
         sys.stdout = cast(TextIO, _FilteredStream(sys.stdout, unwanted))
         sys.stderr = cast(TextIO, _FilteredStream(sys.stderr, unwanted))
+
+
+def exit_when_output_closes() -> None:
+    """Exit with code 0 once standard output is a pipe without a reader, as `tail -f` does.
+
+    Otherwise `ringrift logs --follow | grep -m1 WORD` would run until its next line. Call this only
+    in a command that has nothing to save.
+    """
+    with suppress(OSError):  # The output may have no descriptor.
+        descriptor = sys.stdout.fileno()
+        if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
+            threading.Thread(target=_wait_and_exit, args=(descriptor,), daemon=True).start()
+
+
+def _wait_and_exit(descriptor: int) -> None:
+    poller = select.poll()
+    poller.register(descriptor, select.POLLERR | select.POLLHUP)
+    if any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll()):
+        os._exit(0)
+
+
+def exit_without_cleanup(code: int) -> NoReturn:
+    """Exit immediately. A normal exit can abort while a daemon thread is inside PyTorch."""
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(code)

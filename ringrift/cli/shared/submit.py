@@ -1,41 +1,23 @@
-"""Submit operator actions, and parse the arguments that several actions share."""
+"""Submit operator actions, and resolve the nodes and models that they name."""
 
 import sys
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Annotated
+from pathlib import Path
+from typing import TYPE_CHECKING
 
-from cyclopts import Parameter
-
-from ringrift.cli.identifiers import resolve_node_id
-from ringrift.cli.shared.target import (
-    Target,
-    fail,
-    flag,
-    open_client,
-    print_json,
-    read_answer,
-    warn,
-)
+from ringrift.base.errors import UserError
+from ringrift.cli.shared.output import Console, print_json, warn
+from ringrift.cli.shared.target import Target, open_client, open_registry
+from ringrift.present.nodes import build_display_names
 from ringrift.wire import actions
-from ringrift.wire.impact import ActionWarning, action_warnings
+from ringrift.wire.impact import ActionWarning, action_warnings, stop_warnings
 
 if TYPE_CHECKING:
     from ringrift.client import Client
     from ringrift.wire.views import StatusView
 
 
-# Host names such as "ünit" used to produce node IDs with a leading hyphen, which may still exist.
-NodeName = Annotated[
-    str | None,
-    Parameter(
-        help="Node name or ID. Default: the local node, or the node at --url.",
-        allow_leading_hyphen=True,
-    ),
-]
-Yes = Annotated[bool, flag("Do not ask for confirmation if this would lose the quorum.")]
-ConfigName = Annotated[str, Parameter(help="Game configuration, such as hex8_2p.")]
-
-
+MAX_LISTED_NODES = 20
 INVALID_REQUEST_STATUSES = (400, 404)
 """HTTP statuses for requests that would also fail if retried."""
 
@@ -47,17 +29,18 @@ def submit_action(target: Target, request: actions.ActionRequest, *, as_json: bo
 
 
 def require_upgraded_node(target: Target) -> None:
-    """Exit with an explanation if the node runs ringrift 0.1.0, which lacks this command."""
+    """Raise `UserError` if the node runs ringrift 0.1.0, which lacks this command."""
     with open_client(target) as client:
         status = client.status()
     if status.supported_format is None:
-        fail(
-            f"{status.name} runs an earlier release without this feature. Upgrade and restart it", 1
+        raise UserError(
+            f"{status.name} runs an earlier release without this feature. Upgrade and restart it",
+            exit_code=1,
         )
 
 
 def select_node(client: "Client", status: "StatusView", target: Target, name: str | None) -> str:
-    """Return the ID of the node that an action applies to, or exit with code 2.
+    """Return the ID of the node that an action applies to.
 
     The default is the connected node, unless failover may have chosen it.
     """
@@ -66,7 +49,7 @@ def select_node(client: "Client", status: "StatusView", target: Target, name: st
     if name is not None:
         return resolve_node_id(status, name)
     if target.url is None and isinstance(client.address, Remote):
-        fail("Specify a node by name or ID. `ringrift members` lists the nodes", 2)
+        raise UserError("Specify a node by name or ID. `ringrift members` lists the nodes")
     return status.node_id
 
 
@@ -76,9 +59,9 @@ def confirm_warnings(warnings: Sequence[ActionWarning], *, yes: bool) -> None:
         warn(warning.message)
     needs_confirmation = any(warning.code == "quorum" for warning in warnings) and not yes
     if needs_confirmation and sys.stdin.isatty():
-        answer = read_answer("Continue? [y/N] ")
+        answer = Console().ask("Continue? [y/N] ")
         if answer.lower() not in ("y", "yes"):
-            fail("Cancelled; nothing was changed", 2)
+            raise UserError("Cancelled; nothing was changed")
 
 
 def submit_with_warnings(
@@ -92,7 +75,7 @@ def submit_with_warnings(
 def submit(
     client: "Client", request: actions.ActionRequest, *, as_json: bool = False
 ) -> actions.ActionReply:
-    """Submit an action, then print and return the reply. Exit if the action is rejected."""
+    """Submit an action, then print and return the reply."""
     reply = _send(client, request)
     if as_json:
         print_json(reply)
@@ -104,7 +87,7 @@ def submit(
 def submit_all(
     client: "Client", requests: Iterable[actions.ActionRequest], *, as_json: bool
 ) -> None:
-    """Submit actions in order, and exit at the first failure.
+    """Submit actions in order, and stop at the first failure.
 
     With `as_json`, print a list of the replies. After a failure, it holds the applied actions.
     """
@@ -127,22 +110,55 @@ def _send(client: "Client", request: actions.ActionRequest) -> actions.ActionRep
     try:
         return client.act(request)
     except RefusedError as error:
-        fail(str(error), 2 if error.status in INVALID_REQUEST_STATUSES else 1)
+        raise UserError(str(error), 2 if error.status in INVALID_REQUEST_STATUSES else 1) from error
 
 
-def parse_config_name(name: str) -> str:
-    """Return the canonical name of a game configuration, or exit with code 2."""
-    from ringrift.engine.config import Config, EngineError
+def resolve_hash_prefix(target: Target, text: str, config: str | None) -> str:
+    """Convert a model reference to the hash prefix that an action takes.
+
+    A hash prefix is left for the node to match, because games can outlive their model.
+    """
+    from ringrift.registry import parse_reference
+
+    reference = parse_reference(text, config)
+    if reference.kind == "hash" and reference.config == config:
+        return reference.value
+    with open_registry(target) as registry:
+        return registry.find(reference, live_only=True).sha256
+
+
+def expand_display_name(status: "StatusView", given: str) -> str:
+    """Convert a name with an ID suffix to the member's ID. Return anything else unchanged."""
+    if any(given in (each.id, each.name) for each in (*status.members, *status.nodes)):
+        return given
+    members = {name: member for member, name in build_display_names(status).items()}
+    return members.get(given, given)
+
+
+def resolve_node_id(status: "StatusView", given: str) -> str:
+    """Return the ID of the node with this ID, name or display name."""
+    given = expand_display_name(status, given)
+    matches = [node.id for node in status.nodes if node.id == given]
+    matches = matches or [node.id for node in status.nodes if node.name == given]
+    if not matches:
+        names = build_display_names(status)
+        known = ", ".join(names[node.id] for node in status.nodes[:MAX_LISTED_NODES]) or "none"
+        if len(status.nodes) > MAX_LISTED_NODES:
+            known += " and others; see `ringrift members`"
+        raise UserError(f"Unknown node {given!r}. Available nodes: {known}")
+    if len(matches) > 1:
+        raise UserError(f"Several nodes are named {given!r}. Specify an ID: {', '.join(matches)}")
+    return matches[0]
+
+
+def confirm_stop(directory: Path, *, yes: bool) -> None:
+    """Warn if stopping a running node would break the quorum, and confirm on a terminal."""
+    from ringrift.client import Client, ClientError, node_socket_path
 
     try:
-        return Config.parse(name.lower()).name
-    except EngineError as error:
-        fail(str(error), 2)
-
-
-def parse_hash_prefix(value: str, noun: str = "model hash", alternatives: str = "") -> str:
-    """Normalize a hexadecimal prefix, or exit with code 2."""
-    digits = value.strip().lower()
-    if not (4 <= len(digits) <= 64 and set(digits) <= set("0123456789abcdef")):
-        fail(f"Invalid {noun} {value!r}: expected 4 to 64 hex digits{alternatives}", 2)
-    return digits
+        with Client(node_socket_path(directory)) as client:
+            status = client.status()
+    except ClientError:
+        warn("the node is not responding, so the effect on the quorum is unknown.")
+    else:
+        confirm_warnings(stop_warnings(status), yes=yes)

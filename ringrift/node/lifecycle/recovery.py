@@ -26,6 +26,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
+from ringrift.base.errors import UserError
 from ringrift.base.writing import fsync_path, write_private_file
 from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.net import certificates
@@ -206,7 +207,7 @@ def _rename_durably(old: Path, new: Path) -> None:
     fsync_path(new.parent)
 
 
-class RecoveryError(ValueError):
+class RecoveryError(UserError, ValueError):
     """A recovery or restore cannot proceed. The message is shown to the operator."""
 
 

@@ -13,6 +13,7 @@ from typing import Annotated
 import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.errors import UserError
 from ringrift.base.processes import absolute_path
 from ringrift.base.writing import create_directory
 from ringrift.node.runtime.disk import RealDisk, write_atomically
@@ -27,7 +28,7 @@ MAX_SOCKET_PATH = 107
 """The maximum length of an AF_UNIX path on Linux in bytes, excluding the final NUL (unix(7))."""
 
 
-class PathError(ValueError):
+class PathError(UserError, ValueError):
     """The data directory cannot be used. The message includes the fix."""
 
 

@@ -1,18 +1,10 @@
-"""Count what happened to the games of an import, and show its progress and results."""
+"""Count what happened to the games of an import."""
 
-import shutil
-import sys
-import time
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Final
 
 from ringrift.train.data.archive.errors import REASON_DESCRIPTIONS, Reason
 from ringrift.wire.text import printable
-
-TERMINAL_INTERVAL_S: Final = 0.2
-LOG_INTERVAL_S: Final = 30.0
-"""Time between progress lines when standard error is not a terminal."""
 
 
 @dataclass(slots=True)
@@ -92,35 +84,3 @@ class GameCounts:
             f"{label:{labels}}  {'' if count is None else f'{count:,}':>{numbers}}  {note}".rstrip()
             for label, count, note in rows
         )
-
-
-class ProgressLine:
-    """A status line on standard error: updated in place on a terminal, otherwise logged rarely."""
-
-    def __init__(self) -> None:
-        self._is_terminal = sys.stderr.isatty()
-        self._interval_s = TERMINAL_INTERVAL_S if self._is_terminal else LOG_INTERVAL_S
-        self._next_at = time.monotonic() + self._interval_s
-        self._is_shown = False
-
-    @property
-    def is_due(self) -> bool:
-        return time.monotonic() >= self._next_at
-
-    def show(self, text: str) -> None:
-        """Show `text` if an update is due."""
-        if not self.is_due:
-            return
-        self._next_at = time.monotonic() + self._interval_s
-        if self._is_terminal:
-            width = shutil.get_terminal_size().columns - 1
-            print(f"\r{printable(text)[:width]}\x1b[K", end="", file=sys.stderr, flush=True)
-            self._is_shown = True
-        else:
-            print(printable(text), file=sys.stderr)
-
-    def clear(self) -> None:
-        """Erase the line before other output is printed."""
-        if self._is_shown:
-            print("\r\x1b[K", end="", file=sys.stderr, flush=True)
-            self._is_shown = False

@@ -8,7 +8,7 @@ from typing import Protocol
 from ringrift.client import ClientError
 from ringrift.node.pipeline.training.archive import MAX_ARCHIVE_SHARDS, is_archive
 from ringrift.node.state.shards import Shard
-from ringrift.ops.imports.counts import ProgressLine
+from ringrift.ops import Reporter
 from ringrift.ops.imports.importer import RETRYABLE, Importer, NotImportedError
 from ringrift.ops.imports.index import ImportIndex, IndexedShard
 from ringrift.train.data.archive.batches import Batch
@@ -53,8 +53,8 @@ class DryRunDestination:
 class ClusterDestination:
     """Registers archive shards through a local node."""
 
-    def __init__(self, index: ImportIndex, importer: Importer, progress: ProgressLine) -> None:
-        self.index, self._importer, self._progress = index, importer, progress
+    def __init__(self, index: ImportIndex, importer: Importer, reporter: Reporter) -> None:
+        self.index, self._importer, self._reporter = index, importer, reporter
         state = self._state = importer.fetch_current_state()
         self._archive_shards = sum(map(is_archive, state.shards.rows.values()))
         self._horizons_ms = {
@@ -73,7 +73,7 @@ class ClusterDestination:
         shards = [*self._state.shards.newest_first(config), *self._state.shards.dropped(config)]
         missing = [shard for shard in shards if not self.index.has_shard(shard.facts.sha256)]
         for number, shard in enumerate(missing, 1):
-            self._progress.show(f"Indexing {config} shard {number:,} of {len(missing):,}")
+            self._reporter.progress(f"Indexing {config} shard {number:,} of {len(missing):,}")
             if (games := self._read_games(shard)) is not None:
                 facts = shard.facts
                 self.index.add_shard(

@@ -1,12 +1,10 @@
 """Stream the games of recorded-game files into archive shards, with checkpoints for resuming."""
 
-import signal
 import threading
 import time
 from collections import Counter
-from collections.abc import Generator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +12,8 @@ import msgspec
 
 from ringrift import __version__
 from ringrift.engine.config import Config
-from ringrift.ops.imports.counts import GameCounts, ProgressLine
+from ringrift.ops import Reporter
+from ringrift.ops.imports.counts import GameCounts
 from ringrift.ops.imports.destination import Destination
 from ringrift.ops.imports.index import IndexedShard
 from ringrift.train.data.archive.batches import Batch, PendingBatches
@@ -56,10 +55,8 @@ class GameImporter:
     position.
     """
 
-    def __init__(
-        self, destination: Destination, progress: ProgressLine, stop: threading.Event
-    ) -> None:
-        self._destination, self._progress, self._stop = destination, progress, stop
+    def __init__(self, destination: Destination, reporter: Reporter, stop: threading.Event) -> None:
+        self._destination, self._reporter, self._stop = destination, reporter, stop
         self._converters: dict[Config, Converter] = {}
         self._pending = PendingBatches()
         self._unwritten: dict[bytes, tuple[GameCounts, ConvertedGame]] = {}
@@ -90,12 +87,11 @@ class GameImporter:
                     self.flush()
                 if self._stop.is_set():
                     return
-                if self._progress.is_due:
-                    rate = (counts.read - counts.resumed) / (time.monotonic() - started_at)
-                    self._progress.show(
-                        f"{entry.fraction:.0%}, {counts.format_summary()}, {rate:,.0f} games/s: "
-                        f"{path.name}"
-                    )
+                rate = (counts.read - counts.resumed) / (time.monotonic() - started_at)
+                self._reporter.progress(
+                    f"{entry.fraction:.0%}, {counts.format_summary()}, {rate:,.0f} games/s: "
+                    f"{path.name}"
+                )
         checkpoint.finished = True
         self._checkpoints[path] = checkpoint, counts
 
@@ -221,22 +217,3 @@ def _compute_signature(path: Path) -> str:
             status = file.stat()
             parts.append(f"{status.st_size}:{status.st_mtime_ns}")
     return " ".join(parts)
-
-
-@contextmanager
-def defer_interrupts() -> Generator[threading.Event]:
-    """Set the yielded event on the first SIGINT or SIGTERM. A second signal stops immediately."""
-    requested = threading.Event()
-
-    def handle(_signal: int, _frame: object) -> None:
-        if requested.is_set():
-            raise KeyboardInterrupt
-        requested.set()
-
-    numbers = (signal.SIGINT, signal.SIGTERM)
-    previous = [signal.signal(number, handle) for number in numbers]
-    try:
-        yield requested
-    finally:
-        for number, handler in zip(numbers, previous, strict=True):
-            signal.signal(number, handler)

@@ -1,14 +1,18 @@
 """Copy validated files into a local node's blob store and register them with the cluster."""
 
+import os
 import shutil
 import tempfile
 import time
 from collections.abc import Collection, Generator
 from contextlib import contextmanager
+from http import HTTPStatus
 from pathlib import Path
+from typing import Final
 
 from msgspec import UNSET
 
+from ringrift.base.errors import UserError
 from ringrift.base.format import format_size
 from ringrift.client import Client, ClientError, RefusedError
 from ringrift.node.data.blobs import BlobError, BlobStore
@@ -26,28 +30,16 @@ from ringrift.train.runner.importer import ImportedModel, ImportedShard
 from ringrift.wire.actions import ActionReply, ImportGames, ImportNetwork, Shard
 from ringrift.wire.decoding import convert
 
-INVALID, RETRYABLE = 2, 1
-_BAD_REQUEST, _SERVER_ERROR = 400, 500
+RETRYABLE: Final = 1
+"""The exit code for a failure that repeating the import may fix."""
 
 
-class NotImportedError(Exception):
-    """A file was not imported. `code` is the command's exit code."""
-
-    def __init__(self, message: str, code: int = INVALID) -> None:
-        super().__init__(message)
-        self.code = code
+class NotImportedError(UserError):
+    """A file was not imported."""
 
 
 class DuplicateError(NotImportedError):
     """The cluster already has everything in the file."""
-
-
-def fetch_state(client: Client) -> ClusterState:
-    """Return a copy of the node's state. Raises ClientError, RecoveryError or OSError."""
-    with tempfile.NamedTemporaryFile() as file:
-        file.writelines(client.snapshot())
-        file.flush()
-        return backup.load(Path(file.name)).state
 
 
 class Importer:
@@ -56,11 +48,16 @@ class Importer:
     `options` are the command-line options that select this node in suggested commands.
     """
 
-    def __init__(
-        self, client: Client, state: ClusterState, directory: Path, floor_bytes: int, options: str
-    ) -> None:
-        self.client, self._state, self.options = client, state, options
-        self.directory, self._floor_bytes = directory, floor_bytes
+    def __init__(self, client: Client, directory: Path, floor_bytes: int, options: str) -> None:
+        self.client = client
+        self.directory = directory
+        self.options = options
+        self._floor_bytes = floor_bytes
+        state = self._state = self.fetch_current_state()
+        if directory.stat().st_uid != os.geteuid():
+            raise UserError(
+                f"The node in {directory} belongs to another user. Run the import as that user"
+            )
         self.store = BlobStore(NodePaths(directory).blobs, shared=True)
         registered = (row.facts for row in state.shards.rows.values())
         self._deduplicator = Deduplicator(
@@ -70,7 +67,10 @@ class Importer:
     def fetch_current_state(self) -> ClusterState:
         """Return the node's state, including this import so far. Raises NotImportedError."""
         try:
-            return fetch_state(self.client)
+            with tempfile.NamedTemporaryFile() as file:
+                file.writelines(self.client.snapshot())
+                file.flush()
+                return backup.load(Path(file.name)).state
         except (ClientError, RecoveryError, OSError) as error:
             message = f"Cannot load the node's state to check for duplicates: {error}"
             raise NotImportedError(message, RETRYABLE) from error
@@ -139,13 +139,14 @@ class Importer:
             message = f"Cannot copy the file to the node ({error}). Fix this and import it again."
             raise NotImportedError(message, RETRYABLE) from error
         except ClientError as error:
-            if isinstance(error, RefusedError) and error.status == _BAD_REQUEST:
+            if isinstance(error, RefusedError) and error.status == HTTPStatus.BAD_REQUEST:
                 raise NotImportedError(
                     "The node runs an older version that cannot import this file. Restart it with "
                     f"`ringrift restart{self.options}`."
                 ) from error
-            code = RETRYABLE if _may_be_applied(error) else INVALID
-            raise NotImportedError(str(error), code) from error
+            raise NotImportedError(
+                str(error), RETRYABLE if _may_be_applied(error) else None
+            ) from error
 
     def _add_model(self, model: ImportedModel, source: str) -> str:
         files, state = {model.sha256: model.path}, None
@@ -220,7 +221,7 @@ class Importer:
 
     def _remove_unregistered(self, hashes: list[str]) -> None:
         # A concurrent import may have registered the same files in the meantime.
-        state = fetch_state(self.client)
+        state = self.fetch_current_state()
         self.store.remove(
             sha256
             for sha256 in hashes
@@ -248,7 +249,7 @@ class Importer:
 
 def _may_be_applied(error: Exception) -> bool:
     if isinstance(error, RefusedError):
-        return error.status >= _SERVER_ERROR
+        return error.status >= HTTPStatus.INTERNAL_SERVER_ERROR
     return isinstance(error, ClientError)
 
 

@@ -3,7 +3,6 @@
 import os
 import shlex
 import sqlite3
-import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import closing
@@ -12,19 +11,17 @@ from pathlib import Path
 from typing import Final
 
 from ringrift import builtin
+from ringrift.base.errors import UserError
 from ringrift.base.format import plural
+from ringrift.base.signals import defer_interrupts
 from ringrift.node.runtime.directory import NodePaths
-from ringrift.ops.imports.counts import GameCounts, ProgressLine
+from ringrift.ops import Reporter
+from ringrift.ops.imports.counts import GameCounts
 from ringrift.ops.imports.destination import ClusterDestination, DryRunDestination
-from ringrift.ops.imports.games import GameImporter, defer_interrupts
-from ringrift.ops.imports.importer import (
-    INVALID,
-    RETRYABLE,
-    DuplicateError,
-    Importer,
-    NotImportedError,
-)
+from ringrift.ops.imports.games import GameImporter
+from ringrift.ops.imports.importer import RETRYABLE, DuplicateError, Importer, NotImportedError
 from ringrift.ops.imports.index import INDEX_NAME, ImportIndex
+from ringrift.ops.imports.labels import MAX_LABEL_CHARS, label_directory, normalize_label
 from ringrift.registry import ModelReferenceError, parse_reference
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import restore_original
@@ -44,15 +41,9 @@ from ringrift.train.runner.importer import (
 from ringrift.train.runner.scan import find_artifacts, find_other_files
 from ringrift.wire.text import printable
 
-MAX_SOURCE_CHARS: Final = 200
 MAX_NAMED_FILES: Final = 10
 """Ignored files that are listed in the text output. `--json` lists them all."""
 INTERRUPTED: Final = 130
-
-
-def normalize_label(text: str) -> str:
-    """Normalize a source label to one line of printable text."""
-    return " ".join(printable(text.encode(errors="replace").decode()).split())
 
 
 def _find_builtin_model(argument: Path) -> Path | None:
@@ -80,18 +71,19 @@ class ImportRun:
     Args:
         importer: The connection to the node, or None for a dry run.
         source: The label for all files, or None for the default labels.
+        reporter: Receives the outcome of each file, and the totals.
     """
 
-    def __init__(self, importer: Importer | None, source: str | None) -> None:
+    def __init__(self, importer: Importer | None, source: str | None, reporter: Reporter) -> None:
         self._importer = importer
-        self._source = normalize_label(source or "")[:MAX_SOURCE_CHARS]
+        self._source = normalize_label(source or "")[:MAX_LABEL_CHARS]
         self._origins: dict[Path, _Origin] = {}
         self._game_files: dict[Path, Format | None] = {}  # None is an archive shard.
         self._ignored: dict[Path, None] = {}
         self._earlier_labels = set[str]() if importer is None else importer.list_labels()
         self._restored: dict[Path, Path] = {}
         self._counts: list[GameCounts] = []
-        self._progress = ProgressLine()
+        self._reporter = reporter
         self._imported = self._skipped = self.exit_code = 0
         self._errors: list[str] = []
 
@@ -103,7 +95,7 @@ class ImportRun:
             elif (packaged := _find_builtin_model(path)) is not None:
                 self._origins[packaged] = _Origin(self._source or builtin.NAME, explicit=True)
             else:
-                label = self._source or normalize_label(path.name)[:MAX_SOURCE_CHARS]
+                label = self._source or normalize_label(path.name)[:MAX_LABEL_CHARS]
                 self._origins[path] = _Origin(label or "unnamed file", explicit=True)
         with tempfile.TemporaryDirectory() as scratch:
             ordered, orphans = order_for_import(self._validate(Path(scratch)))
@@ -144,7 +136,7 @@ class ImportRun:
             )
         elif not foreign and not others:
             self._report_error(f"{directory} contains only this node's own files.")
-        label = self._source or normalize_label(str(directory.resolve()))[-MAX_SOURCE_CHARS:]
+        label = self._source or label_directory(directory)
         for path in (*foreign, *others):
             self._origins.setdefault(path, _Origin(label, explicit=False))
 
@@ -152,7 +144,7 @@ class ImportRun:
         """Yield each valid shard and model once, and set the files of recorded games aside."""
         seen: dict[str, Path] = {}
         for number, path in enumerate(self._origins, start=1):
-            self._progress.show(f"Checking file {number} of {len(self._origins)}")
+            self._reporter.progress(f"Checking file {number} of {len(self._origins)}")
             try:
                 if (file_format := detect_format(path)) is not None:
                     self._game_files[path] = file_format
@@ -186,7 +178,7 @@ class ImportRun:
         return original
 
     def _submit(self, found: ImportedShard | ImportedModel) -> None:
-        """Import a shard or a model and print the outcome."""
+        """Import a shard or a model and report the outcome."""
         path, files = self._restored.get(found.path, found.path), 1
         if isinstance(found, ImportedModel) and found.optimiser is not None:
             try:
@@ -200,12 +192,12 @@ class ImportRun:
                 outcome = "valid shard" if isinstance(found, ImportedShard) else "valid model"
             else:
                 outcome = self._importer.add(found, self._origins[path].source)
-            self._print(f"{path}: {outcome}")
+            self._report(f"{path}: {outcome}")
             self._imported += files
         except DuplicateError as error:
             self._report_skipped(f"{path}: {error}", files)
         except NotImportedError as error:
-            self._report_error(f"{path}: {error}", error.code)
+            self._report_error(f"{path}: {error}", error.exit_code)
 
     def _import_game_files(self) -> None:
         index_path = None if self._importer is None else self._importer.directory / INDEX_NAME
@@ -213,8 +205,8 @@ class ImportRun:
             with closing(ImportIndex(index_path)) as index:
                 self._stream_games(index)
         except NotImportedError as error:
-            self._report_error(str(error), error.code)
-            self._print("The import stopped early. Run the same command again to resume.")
+            self._report_error(str(error), error.exit_code)
+            self._report("The import stopped early. Run the same command again to resume.")
         except sqlite3.Error as error:
             if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY:
                 message = "Another import is running on this node. Wait for it to finish."
@@ -229,10 +221,10 @@ class ImportRun:
         if self._importer is None:
             destination = DryRunDestination(index)
         else:
-            destination = ClusterDestination(index, self._importer, self._progress)
+            destination = ClusterDestination(index, self._importer, self._reporter)
         with (
             defer_interrupts() as stop,
-            closing(GameImporter(destination, self._progress, stop)) as games,
+            closing(GameImporter(destination, self._reporter, stop)) as games,
         ):
             for path, file_format in self._game_files.items():
                 if not stop.is_set():
@@ -257,32 +249,33 @@ class ImportRun:
         except (SourceError, RecordError) as error:
             self._report_error(str(error))
         else:
-            self._print(f"{path}: {counts.format_summary()}")
+            self._report(f"{path}: {counts.format_summary()}")
             self._imported += bool(counts.imported)
             self._skipped += not counts.imported
 
     def _finish(self) -> dict[str, object]:
-        """Print the totals, and return them with the error messages."""
+        """Report the totals, and return them with the error messages."""
         games, dry_run = GameCounts(), self._importer is None
         for counts in self._counts:
             games.add(counts)
-        self._progress.clear()
         if games.read:
-            print(f"\n{games.format_report(dry_run=dry_run)}\n")
+            self._reporter.info(f"\n{games.format_report(dry_run=dry_run)}\n")
         if self._importer is not None and games.missing_configs:
             self._report_error(self._importer.explain_missing_configs(games.missing_configs))
         elif self._game_files and not (self.exit_code or self._imported or games.duplicate):
             self._report_error("None of the files holds a game that can be imported.")
         if self._importer is not None:
-            self._print_labels(self._importer, games)
+            self._report_labels(self._importer, games)
         ignored = [printable(str(path)) for path in self._ignored if path not in self._origins]
         if ignored:
             more = len(ignored) - MAX_NAMED_FILES
             names = ", ".join(ignored[:MAX_NAMED_FILES]) + (f" and {more:,} more" * (more > 0))
-            print(f"Ignored {plural(len(ignored), 'file')} of an unknown format: {names}")
+            self._reporter.info(
+                f"Ignored {plural(len(ignored), 'file')} of an unknown format: {names}"
+            )
         skipped = f" Skipped {self._skipped}." if self._skipped else ""
         verb = "would be imported" if dry_run else "imported"
-        print(f"{self._imported} of {len(self._origins)} files {verb}.{skipped}")
+        self._reporter.info(f"{self._imported} of {len(self._origins)} files {verb}.{skipped}")
         return {
             "files": len(self._origins),
             "imported": self._imported,
@@ -293,18 +286,18 @@ class ImportRun:
             "games": games.to_json(),
         }
 
-    def _print_labels(self, importer: Importer, games: GameCounts) -> None:
+    def _report_labels(self, importer: Importer, games: GameCounts) -> None:
         labels = {self._origins[path].source for path in self._game_files}
         if games.imported:
             label = repr(min(labels)) if len(labels) == 1 else "each file's name or directory"
-            print(f"Source label for `ringrift games drop --import`: {label}")
+            self._reporter.info(f"Source label for `ringrift games drop --import`: {label}")
             for shared in sorted(labels & self._earlier_labels):
-                print(
+                self._reporter.info(
                     f"An earlier import has the same label, so dropping {shared!r} drops its games "
                     "too. To keep imports apart, label them with --from."
                 )
         for label in sorted(labels & importer.list_dropped_labels()):
-            print(
+            self._reporter.info(
                 "Dropped games count as duplicates. To train on them again, run "
                 f"`ringrift games undrop --import {shlex.quote(label)}{importer.options}`."
             )
@@ -317,17 +310,15 @@ class ImportRun:
             self._report_skipped(reason)
 
     def _report_skipped(self, reason: str, files: int = 1) -> None:
-        self._print(f"Skipped: {reason}")
+        self._report(f"Skipped: {reason}")
         self._skipped += files
 
-    def _print(self, message: str) -> None:
-        self._progress.clear()
-        print(printable(message))
+    def _report(self, message: str) -> None:
+        self._reporter.info(printable(message))
 
-    def _report_error(self, message: str, code: int = INVALID) -> None:
+    def _report_error(self, message: str, code: int = UserError.exit_code) -> None:
         ending = "" if message.endswith((".", "`")) else "."
-        self._progress.clear()
-        print(printable(message + ending), file=sys.stderr)
+        self._reporter.note(printable(message + ending))
         self._errors.append((message + ending).encode(errors="replace").decode())
         self.exit_code = max(self.exit_code, code)
 

@@ -8,6 +8,7 @@ import subprocess
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from functools import partial
 from importlib import metadata
 from pathlib import Path
@@ -16,16 +17,24 @@ import psutil
 
 from ringrift.base.bounded import MIB, open_bounded
 from ringrift.base.processes import PYTHON, existing_cwd
+from ringrift.base.writing import PRIVATE
 from ringrift.build import build_id
 from ringrift.client import Address, Client, ClientError, NotRunningError, Remote
+from ringrift.connection.failover import NodeConnection
 from ringrift.node.runtime.directory import read_identity, read_profile_name
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.node.runtime.log_reader import read_log
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import redact_settings
 from ringrift.node.state.formats import NEWEST
+from ringrift.ops.exports.output_file import choose_output_path, create_output_file
 from ringrift.ops.local_logs import LocalLogs
-from ringrift.ops.support.archive import CollectionError, SupportArchive, sanitize_file_name
+from ringrift.ops.support.archive import (
+    CollectionError,
+    Manifest,
+    SupportArchive,
+    sanitize_file_name,
+)
 from ringrift.wire.logs import MAX_LOG_LINES, LogLineView
 from ringrift.wire.redaction import REDACTOR, find_secrets
 from ringrift.wire.views import StatusView, WorkView
@@ -39,6 +48,23 @@ MAX_OUTPUT_BYTES = 256 * 1024
 DOCTOR_TIMEOUT_S = 60.0
 CLUSTER_TIMEOUT_S = 60.0
 """The time after which no more requests are made for other nodes and jobs."""
+
+
+def write_support_archive(
+    connection: NodeConnection, out: Path | None, *, run_doctor: bool
+) -> tuple[Path, Manifest]:
+    """Write an archive that only its owner can read to `out`, which may be a directory."""
+    now = datetime.now(UTC)
+    name = f"ringrift-debug-{now:%Y%m%dT%H%M%SZ}"
+    path = choose_output_path(out, f"{name}.tar.gz")
+    try:
+        client = connection.connect()
+    except NotRunningError:  # The archive is most needed then.
+        client = Client(connection.addresses[0])
+    with client, create_output_file(path, force=False, mode=PRIVATE) as file:
+        archive = SupportArchive(name, now)
+        collect_all(archive, client, run_doctor=run_doctor)
+        return path, archive.write(file)
 
 
 def collect_all(archive: SupportArchive, client: Client, *, run_doctor: bool) -> None:

@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import generate_latest
 
-from ringrift.cli.up import format_new_model
 from ringrift.node.api.metrics import StatusCollector
 from ringrift.node.api.views import assess_node_health
 from ringrift.node.health.observed import Observation
@@ -22,6 +21,7 @@ from ringrift.node.pipeline.selfplay.allocation import Shares
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import IMPORTS
+from ringrift.present.live_view import format_new_model
 from ringrift.present.model_index import NO_MODELS
 from ringrift.tui.draw.lines import to_plain
 from ringrift.tui.panels.models import describe_training

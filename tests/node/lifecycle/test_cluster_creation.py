@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 import trio
 
-from ringrift.cli.startup import check_start
+from ringrift.cli.main import exit_on_error
 from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
 from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
 from ringrift.node.lifecycle.options import Options
@@ -18,6 +18,7 @@ from ringrift.node.net import credentials
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity, start_next_boot
 from ringrift.node.runtime.profile import load_settings
+from ringrift.ops.startup import check_start
 from tests.support.paths import ROOT
 
 RELEASED = ROOT / "tests/released/laptop"
@@ -117,6 +118,6 @@ def test_conversion_survives_a_crash_at_every_sync(paths, tmp_path, monkeypatch)
 
 def test_unreadable_directory_is_not_announced_as_new_cluster(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(os, "access", lambda path, mode: path != tmp_path)  # root ignores chmod
-    with pytest.raises(SystemExit, match="2"):
-        check_start(tmp_path, is_default=False)
+    with pytest.raises(SystemExit, match="2"), exit_on_error():
+        check_start(tmp_path, print, is_default=False)
     assert "not readable" in capsys.readouterr().err

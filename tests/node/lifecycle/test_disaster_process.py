@@ -15,7 +15,7 @@ from typing import NamedTuple
 import httpx
 import pytest
 
-from ringrift.cli.main import build_parser
+from ringrift.cli.main import build_parser, exit_on_error
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 from ringrift.wire.actions import CreateToken, SetConfigMode
@@ -40,7 +40,8 @@ def run_cli(*arguments: object, typed: str = "") -> CommandResult:
     with redirect_stdout(out), redirect_stderr(err), pytest.MonkeyPatch.context() as patch:
         patch.setattr(sys, "stdin", io.StringIO(typed))
         try:
-            build_parser()([str(argument) for argument in arguments])
+            with exit_on_error():
+                build_parser()([str(argument) for argument in arguments])
         except SystemExit as end:
             code = end.code if isinstance(end.code, int) else 0
     return CommandResult(code, out.getvalue(), err.getvalue())

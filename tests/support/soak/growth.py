@@ -9,8 +9,8 @@ from pathlib import Path
 
 import psutil
 
-from ringrift.cli.node_processes import find_node_processes
 from ringrift.node.data.placement import MIN_RETENTION_S
+from ringrift.ops.node_processes import find_node_processes
 
 MB = 1_000_000
 MAX_UNUSED_BYTES = 50_000

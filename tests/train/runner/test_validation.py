@@ -8,6 +8,7 @@ import pytest
 import torch
 from msgspec.structs import replace
 
+from ringrift.cli.main import exit_on_error
 from ringrift.cli.match import match
 from ringrift.cli.selfplay import selfplay
 from ringrift.engine.config import Config
@@ -53,7 +54,7 @@ def test_selfplay_and_match_reject_a_diverged_model_before_playing(tmp_path, cap
         lambda: match(model=MODEL, against=[str(bad)]),
         lambda: match(model=MODEL, against=["random-1"], judge=bad),
     ):
-        with pytest.raises(SystemExit, match="2"):
+        with pytest.raises(SystemExit, match="2"), exit_on_error():
             command()
         assert str(bad) in capsys.readouterr().err
     assert not (tmp_path / "out").exists()

@@ -3,13 +3,19 @@
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, Protocol
 
+from ringrift.base.errors import UserError
 
-class BackupError(Exception):
+
+class BackupError(UserError):
     """A backup operation failed."""
+
+    exit_code = 1
 
 
 class BackupUsageError(BackupError):
     """The location, credentials or snapshot selection are invalid."""
+
+    exit_code = 2
 
 
 class ObjectLostError(BackupError):

@@ -9,6 +9,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from ringrift.base.errors import UserError
 from ringrift.base.paths import IsPath
 from ringrift.train.stats.window import MAX_SAMPLES_PER_GAME
 from ringrift.wire.job import ConfigName, Preset, Teacher
@@ -40,7 +41,7 @@ WeightingName = Literal[
 REDACTED = "***"
 
 
-class SettingsError(ValueError):
+class SettingsError(UserError, ValueError):
     """A profile or override is invalid. The message gives the location and the fix."""
 
 

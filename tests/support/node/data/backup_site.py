@@ -12,7 +12,7 @@ from unittest.mock import patch
 import trio
 from msgspec.structs import replace
 
-from ringrift.cli.main import build_parser
+from ringrift.cli.main import build_parser, exit_on_error
 from ringrift.node.data.backup.fallback import BackupFallback
 from ringrift.node.data.backup.location import open_destination
 from ringrift.node.data.backup.repository import Repository, file_name
@@ -52,7 +52,8 @@ def cli(*arguments: object) -> tuple[int, str]:
         patch.object(sys, "stdin", io.StringIO()),
     ):
         try:
-            _parser()(list(map(str, arguments)))
+            with exit_on_error():
+                _parser()(list(map(str, arguments)))
         except SystemExit as end:
             code = end.code or 0
     return code, output.getvalue()

@@ -7,9 +7,12 @@ from contextlib import nullcontext
 import pytest
 from msgspec.structs import replace
 
+from ringrift.base.errors import UserError
 from ringrift.cli import nodes
-from ringrift.cli.rolling_restart import RollingRestart, RollingRestartError, check_cluster
+from ringrift.cli.main import exit_on_error
+from ringrift.cli.shared.output import Console
 from ringrift.client import NotRunningError
+from ringrift.ops.restart import RollingRestart, check_cluster
 from ringrift.wire.actions import TransferLeadership
 from ringrift.wire.rolling import check_restart
 from tests.support import dashboard
@@ -72,7 +75,7 @@ class FakeCluster:
         self.time += seconds
 
     def restart_all(self, parallel: int = 1) -> RollingRestart:
-        rolling = RollingRestart(self, 30, parallel, lambda: self.time, self.sleep)
+        rolling = RollingRestart(self, Console(), 30, parallel, lambda: self.time, self.sleep)
         rolling.run(self.status())
         return rolling
 
@@ -95,7 +98,7 @@ def test_only_non_voters_restart_together():
 def test_restart_stops_at_the_first_node_that_does_not_return(broken, steps):
     cluster = FakeCluster()
     cluster.broken.add(broken)
-    with pytest.raises(RollingRestartError, match=f"{broken} is not ready"):
+    with pytest.raises(UserError, match=f"{broken} is not ready"):
         cluster.restart_all()
     assert cluster.steps == list(steps)
 
@@ -104,9 +107,9 @@ def test_restart_stops_at_the_first_node_that_does_not_return(broken, steps):
 def test_no_other_voter_restarts_while_one_of_three_is_unavailable(condition):
     cluster = FakeCluster()
     getattr(cluster, condition).add("c")
-    with pytest.raises(RollingRestartError, match="quorum"):
+    with pytest.raises(UserError, match="quorum"):
         check_cluster(cluster.status())
-    with pytest.raises(RollingRestartError, match="quorum"):
+    with pytest.raises(UserError, match="quorum"):
         cluster.restart_all()
     assert cluster.steps == ["x", "y"]
 
@@ -137,7 +140,7 @@ def test_small_clusters_need_confirmation_and_earlier_releases_are_refused():
     assert check_cluster(FakeCluster("a", "").status()) == []
     status = FakeCluster().status()
     earlier = replace(status.nodes[-1], version="old", readiness=None)
-    with pytest.raises(RollingRestartError, match="earlier release"):
+    with pytest.raises(UserError, match="earlier release"):
         check_cluster(replace(status, nodes=(*status.nodes[:-1], earlier)))
 
 
@@ -146,10 +149,10 @@ def test_json_result_lists_skipped_nodes_and_exits_1(monkeypatch, capsys):
     cluster.down.add("y")
     monkeypatch.setattr(nodes, "open_client", lambda _: nullcontext(cluster))
     monkeypatch.setattr(
-        "ringrift.cli.rolling_restart.RollingRestart",
+        "ringrift.ops.restart.RollingRestart",
         lambda *arguments: RollingRestart(*arguments, lambda: cluster.time, cluster.sleep),
     )
-    with pytest.raises(SystemExit, match="1"):
+    with pytest.raises(SystemExit, match="1"), exit_on_error():
         nodes.restart(all_nodes=True, as_json=True)
     result = json.loads(capsys.readouterr().out)
     assert result == {"restarted": list("xbca"), "skipped": ["y"], "remaining": [], "error": None}
@@ -164,5 +167,5 @@ def test_json_result_lists_skipped_nodes_and_exits_1(monkeypatch, capsys):
     ],
 )
 def test_invalid_options_exit_2(arguments, options):
-    with pytest.raises(SystemExit, match="2"):
+    with pytest.raises(SystemExit, match="2"), exit_on_error():
         nodes.restart(*arguments, **options)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 
-from ringrift.cli.up import LiveView, format_status_line
+from ringrift.present.live_view import LiveView, format_status_line
 from ringrift.wire.views import ModelsView, VerdictView
 from tests.support import dashboard
 

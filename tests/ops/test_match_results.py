@@ -3,8 +3,9 @@
 from dataclasses import replace
 from pathlib import Path
 
-from ringrift.cli.match import expand_seatings, save_result
-from ringrift.learn.match import MatchPlan
+from ringrift.ops.match import expand_seatings
+from ringrift.ops.match_runner import MatchPlan
+from ringrift.ops.results import save_result
 from ringrift.train.stats.results import read_raw
 from ringrift.wire.job import EvaluationDone, Weights
 

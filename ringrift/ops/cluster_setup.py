@@ -1,0 +1,142 @@
+"""Create a cluster or join one, for `ringrift init` and `ringrift join`."""
+
+import datetime as dt
+import os
+import secrets
+from functools import partial
+from pathlib import Path
+
+from ringrift.base.errors import UserError
+from ringrift.base.writing import write_private_file
+from ringrift.connection import DEFAULT_PROFILE, format_target_options
+from ringrift.node.lifecycle import intent
+from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
+from ringrift.node.lifecycle.create import create_cluster, has_joined_with_token, require_unused
+from ringrift.node.lifecycle.locate import is_member, list_sibling_directories
+from ringrift.node.runtime.directory import (
+    Identity,
+    NodePaths,
+    lock_data_directory,
+    read_identity,
+    resolve_data_directory,
+    save_profile_name,
+)
+from ringrift.node.runtime.profile import load_settings
+from ringrift.ops import Reporter
+from ringrift.ops.enrollment import (
+    begin_join,
+    enroll,
+    find_existing_member,
+    has_joined,
+    resolve_node_name,
+)
+from ringrift.ops.join_token import TokenSource
+from ringrift.ops.startup import explain_setup_errors
+from ringrift.wire.join import JoinReply, Timing
+
+
+@explain_setup_errors()
+def initialize(
+    profile: str,
+    data: Path | None,
+    name: str | None,
+    timing: Timing,
+    root: Path,
+    reporter: Reporter,
+) -> dict[str, object]:
+    """Create a cluster, and write its root key to `root`. Return the result for `--json`."""
+    paths = NodePaths(resolve_data_directory(profile, data))
+    load_settings(profile, os.environ)
+    with lock_data_directory(paths):
+        node_name = resolve_node_name(profile, name)
+        if name is not None and paths.identity.exists() and not has_joined(paths):
+            reporter.warn(
+                f"an existing node keeps its name. To change it, set RINGRIFT_NODE_NAME={name}"
+            )
+        reporter.info(_initialize_cluster(paths, node_name, timing, root))
+        intent.clear(paths)
+        _finish_setup(paths, profile, data, reporter)
+        identity = read_identity(paths)
+    assert identity is not None
+    return _describe_member(identity, paths) | {"root": str(root)}
+
+
+@explain_setup_errors()
+def join(
+    source: TokenSource, profile: str, data: Path | None, name: str | None, reporter: Reporter
+) -> dict[str, object]:
+    """Join a token's cluster unless this machine is a member. Return the result for `--json`."""
+    paths = NodePaths(resolve_data_directory(profile, data))
+    token = begin_join(paths, source)
+    siblings = list_sibling_directories(paths.data) if data is None else []
+    for candidate in [paths, *(each for each in siblings if has_joined_with_token(each, token))]:
+        if member := find_existing_member(candidate, token, reporter):
+            intent.clear(paths)
+            reporter.info(
+                f"{member.node_id} in {candidate.data} is already a member of this cluster; "
+                "nothing changed. To add another member, choose another directory with --data."
+            )
+            return _describe_member(member, candidate) | {"role": None, "changed": False}
+    reply = enroll(paths, token, profile, name, reporter, retry=False)
+    _finish_setup(paths, profile, data, reporter)
+    reporter.info(_format_join_reply(reply, paths, format_target_options(profile, data)))
+    member = {"member": reply.node, "cluster": reply.incarnation, "data": str(paths.data)}
+    return {**member, "role": reply.role, "changed": True}
+
+
+def _describe_member(identity: Identity, paths: NodePaths) -> dict[str, object]:
+    return {"member": identity.node_id, "cluster": identity.incarnation, "data": str(paths.data)}
+
+
+def _initialize_cluster(paths: NodePaths, name: str, timing: Timing, root: Path) -> str:
+    """Create a cluster or convert a standalone node in a locked directory; return a summary."""
+    now, keep_root = dt.datetime.now(dt.UTC), partial(_write_root_key, root)
+    if finish_conversion(paths, int(now.timestamp() * 1000)):
+        return f"Finished the interrupted init in {paths.data}. Keep the root key that it wrote."
+    identity = read_identity(paths)
+    if identity is None or has_joined(paths):
+        require_unused(paths)
+        identity = create_cluster(
+            paths, name, timing, lambda count: secrets.token_hex(count)[:count], now, keep_root
+        )
+        summary = f"{identity.node_id} created cluster {identity.incarnation[:8]} in {paths.data}."
+    else:
+        convert_standalone(paths, identity, timing, now, keep_root)
+        summary = (
+            f"{identity.node_id} in {paths.data} is now the first voter of a cluster that other "
+            "machines can join. It keeps its games, models and ratings."
+        )
+    return f"{summary}\nThe root key is in {root}: move it to a safe place off this machine."
+
+
+def _write_root_key(path: Path, pem: bytes) -> None:
+    if os.path.lexists(path):
+        raise UserError(f"{path} exists; choose another file with --root")
+    try:
+        write_private_file(path, pem)
+    except OSError as error:
+        problem = f"The root key cannot be written to {path} ({error.strerror})"
+        raise UserError(f"{problem}; choose another file with --root") from error
+
+
+def _finish_setup(paths: NodePaths, profile: str, data: Path | None, reporter: Reporter) -> None:
+    """Save a non-default profile name, and warn if this machine has other cluster memberships."""
+    if profile != DEFAULT_PROFILE:
+        save_profile_name(paths, profile)
+    if data is None and is_member(paths):
+        for other in filter(is_member, list_sibling_directories(paths.data)):
+            reporter.warn(
+                f"this machine has another membership in {other.data}. Use --data to choose one."
+            )
+
+
+def _format_join_reply(reply: JoinReply, paths: NodePaths, options: str) -> str:
+    joined = f"{reply.node} joined cluster {reply.incarnation[:8]} as {reply.role}."
+    if reply.role in ("node", "voter"):
+        return f"{joined} Next: ringrift node{options}"
+    return (
+        f"{joined} Next: ringrift tui{options}\n"
+        f"Commands connect to the cluster's nodes automatically; see `ringrift remote{options}`. "
+        f"Keep the credentials in {paths.tls} private. They are valid for 30 days, and any command "
+        "run after 20 days renews them."
+    )

@@ -1,0 +1,52 @@
+"""Prepare the game engine and a model for an operation that plays games on this machine."""
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from ringrift.base.errors import as_user_error
+from ringrift.engine.config import Config
+from ringrift.ops import Reporter
+from ringrift.registry import ModelError, ModelRegistry, ResolvedModel
+from ringrift.wire.job import Weights
+
+if TYPE_CHECKING:
+    from ringrift.player.model import Model
+
+
+def announce_compilation(reporter: Reporter) -> None:
+    """Explain the delay if the game engine's kernels are not cached yet."""
+    from ringrift.engine.jit import has_cached_kernels
+
+    if not has_cached_kernels():
+        reporter.note("Compiling the game engine (first run only).")
+
+
+def load_model(
+    registry: ModelRegistry, option: str, text: str, config: str | None, reporter: Reporter
+) -> tuple[Weights, str]:
+    """Resolve an option's model, check that it runs, and return its file and configuration.
+
+    An existing file takes precedence over other meanings of `text`.
+    """
+    is_file = os.access(text, os.F_OK) and Path(text).is_file()  # Tolerates invalid names.
+    with as_user_error(ModelError, option=option):
+        model = registry.resolve(Path(text) if is_file else text, config)
+    if model.generation is not None or model.is_builtin:
+        reporter.note(f"{option}: using {model.label}.")
+
+    # Import PyTorch last, so that an invalid reference is rejected quickly.
+    from ringrift.train.network.weights import WeightsError
+    from ringrift.train.training.validation import load_validated_model
+
+    announce_compilation(reporter)
+    with as_user_error(WeightsError, option=option):
+        load_validated_model(model.path, Config.parse(model.config), model.sha256)
+    return Weights(model.sha256, str(model.path)), model.config
+
+
+def load_resolved_model(resolved: ResolvedModel) -> "Model":
+    """Import PyTorch, which takes seconds, and load a model. Raises `ModelError`."""
+    from ringrift.player.model import load_resolved
+
+    return load_resolved(resolved)
