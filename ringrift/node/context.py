@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, fields
 
 from ringrift.node.controllers import create_lease_table
 from ringrift.node.data.history import Recorder
-from ringrift.node.health.machine import HostMonitor
+from ringrift.node.health.host import HostMonitor
 from ringrift.node.lifecycle.bootstrap import Bootstrap
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.member import detect_devices

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.health.alert_notifier import BATCH_WAIT_S, TAKEOVER_S
+from ringrift.node.health.alerts.notifier import BATCH_WAIT_S, TAKEOVER_S
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from tests.support.deploy.monitoring import PROMETHEUS, list_panel_queries

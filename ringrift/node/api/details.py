@@ -12,8 +12,8 @@ from ringrift.node.api.listing import MAX_PAGE_ITEMS, build_list_response, parse
 from ringrift.node.api.references import resolve_member
 from ringrift.node.api.work_views import build_work_detail, build_work_view, list_work_items
 from ringrift.node.health.observed import Observation
-from ringrift.node.health.running import RunningWork
-from ringrift.node.health.waiting import QueueExplainer
+from ringrift.node.health.queue.running import RunningWork
+from ringrift.node.health.queue.waiting import QueueExplainer
 from ringrift.node.net.access import (
     Access,
     ApiRoute,

@@ -3,7 +3,7 @@
 from statistics import fmean
 
 from ringrift.node.health.observed import Observation
-from ringrift.node.health.running import RunningWork
+from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.state.members import Member
 from ringrift.wire.views import NodeView, PeerRole, PeerView
 

@@ -10,14 +10,15 @@ from msgspec import UNSET, UnsetType
 
 from ringrift.node.api.peer_views import build_peer_view, get_role
 from ringrift.node.api.work_views import build_work_view, select_work_items
+from ringrift.node.health.detectors.reported import find_ignored_loops
 from ringrift.node.health.fleet import FleetSummary, Hosting, summarize_fleet
-from ringrift.node.health.loop_failures import find_ignored_loops
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.queue.running import RunningWork
+from ringrift.node.health.queue.waiting import QueueExplainer, count_reasons
 from ringrift.node.health.quorum import has_quorum
 from ringrift.node.health.reachability import has_direct_link
 from ringrift.node.health.readiness import readiness
 from ringrift.node.health.reports import ReceivedReport
-from ringrift.node.health.running import RunningWork
 from ringrift.node.health.score import score_cluster_health, score_node_resilience
 from ringrift.node.health.stages import (
     compute_stage_ages,
@@ -27,7 +28,6 @@ from ringrift.node.health.stages import (
 )
 from ringrift.node.health.throughput import measure_throughput
 from ringrift.node.health.upgrade import build_upgrade_view
-from ringrift.node.health.waiting import QueueExplainer, count_reasons
 from ringrift.node.pipeline.cluster.idle_gpus import explain_idle_gpu
 from ringrift.node.pipeline.models.seeding import find_waiting_configs
 from ringrift.node.pipeline.training.fine_tuning import estimate_shortfall

@@ -9,8 +9,8 @@ from msgspec.structs import asdict
 
 from ringrift.base.format import format_size
 from ringrift.node.health.observed import Observation
-from ringrift.node.health.running import RunningWork
-from ringrift.node.health.waiting import QueueExplainer
+from ringrift.node.health.queue.running import RunningWork
+from ringrift.node.health.queue.waiting import QueueExplainer
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     WORK_STATES,

@@ -14,17 +14,25 @@ from msgspec.structs import replace
 
 from ringrift.base.format import format_size
 from ringrift.node.health.codes import BlockCode, BlockReason
-from ringrift.node.health.collapse import find_collapses
-from ringrift.node.health.failing_nodes import find_failing_nodes
-from ringrift.node.health.fleet import find_fleet_problems
-from ringrift.node.health.loop_failures import (
+from ringrift.node.health.detectors.collapse import find_collapses
+from ringrift.node.health.detectors.failed_jobs import find_failing_nodes
+from ringrift.node.health.detectors.panels import find_panel_problems
+from ringrift.node.health.detectors.reported import (
     diagnose_loops,
     diagnose_without_leader,
     find_stranded_files,
 )
+from ringrift.node.health.detectors.stalls import (
+    find_configs_expecting_games,
+    find_missing_nodes,
+    find_stalls,
+    merge_stalls,
+    newest_shard_hash,
+)
+from ringrift.node.health.detectors.tailscale import find_tailscale_problems
+from ringrift.node.health.fleet import find_fleet_problems
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
-from ringrift.node.health.panel_problems import find_panel_problems
 from ringrift.node.health.quorum import (
     diagnose_consensus,
     diagnose_signers,
@@ -32,14 +40,6 @@ from ringrift.node.health.quorum import (
     has_quorum,
 )
 from ringrift.node.health.readiness import DUPLICATE_NODE, readiness
-from ringrift.node.health.stalls import (
-    find_configs_expecting_games,
-    find_missing_nodes,
-    find_stalls,
-    merge_stalls,
-    newest_shard_hash,
-)
-from ringrift.node.health.tailscale import find_tailscale_problems
 from ringrift.node.health.upgrade import find_forgotten_holds
 from ringrift.node.pipeline.cluster.expiry import TimeoutTracker
 from ringrift.node.state.state import ClusterState

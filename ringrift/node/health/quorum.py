@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from ringrift.base.format import inflect
+from ringrift.node.health.detectors.tailscale import Outage, explain_outage
 from ringrift.node.health.names import join_names, member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.reachability import FIRST_CONTACT_S, SILENCE_S
-from ringrift.node.health.tailscale import Outage, explain_outage
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import FixStep, ProblemView

@@ -6,7 +6,7 @@ The cluster score is derived from replicated state and gossip, so it is similar 
 from collections.abc import Iterable
 
 from ringrift.base.format import inflect
-from ringrift.node.health.loop_failures import find_ignored_loops
+from ringrift.node.health.detectors.reported import find_ignored_loops
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum, is_planned_outage
 from ringrift.node.health.readiness import readiness

@@ -7,9 +7,9 @@ together. Background replication is not counted as a sync.
 from collections import Counter
 from collections.abc import Mapping
 
-from ringrift.node.health.learning_problems import PLATEAU_S
+from ringrift.node.health.detectors.learning import PLATEAU_S
 from ringrift.node.health.observed import HistorySource, Observation
-from ringrift.node.health.running import RunningWork
+from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.pipeline.cluster.deadlines import (
     compute_evaluation_deadline_s,
     compute_selfplay_deadline_s,

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from ringrift.node.health.observed import Observation
-from ringrift.node.health.running import RunningWork
+from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.reports import is_in_range
 

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import UNSET
 
 from ringrift.build import build_id
-from ringrift.node.health.machine import GpuReading, query_gpus, torch_can_use_gpus
+from ringrift.node.health.host import GpuReading, query_gpus, torch_can_use_gpus
 from ringrift.node.raft.replica import CommitResult, Replica, ReplicaError
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory

@@ -13,9 +13,9 @@ from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import write_private_file
 from ringrift.node.api.cache import ViewCache
 from ringrift.node.context import NodeContext
-from ringrift.node.health.alert_ledger import MAX_ALERTS, Alert
-from ringrift.node.health.alert_message import encode_notification
-from ringrift.node.health.alert_notifier import MAX_FAILURES, AlertNotifier, Candidacy
+from ringrift.node.health.alerts.ledger import MAX_ALERTS, Alert
+from ringrift.node.health.alerts.message import encode_notification
+from ringrift.node.health.alerts.notifier import MAX_FAILURES, AlertNotifier, Candidacy
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import TOO_OLD, NodeQueries
 from ringrift.node.net.webhook import Webhook, WebhookError

@@ -6,7 +6,7 @@ from collections.abc import Set as AbstractSet
 from contextlib import contextmanager
 from itertools import takewhile
 
-from ringrift.node.health.machine import GpuReading
+from ringrift.node.health.host import GpuReading
 from ringrift.node.runtime.gpu_features import GpuCheckReport, list_disabled_features
 from ringrift.node.runtime.settings import GpuSettings
 from ringrift.node.worker.kinds import get_job_handler, job_kind

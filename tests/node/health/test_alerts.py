@@ -10,9 +10,9 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.health import alert_notifier
-from ringrift.node.health.alert_ledger import MAX_ALERTS
-from ringrift.node.health.alert_notifier import AlertNotifier, Candidacy
+from ringrift.node.health.alerts import notifier
+from ringrift.node.health.alerts.ledger import MAX_ALERTS
+from ringrift.node.health.alerts.notifier import AlertNotifier, Candidacy
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.net.webhook import WebhookError
@@ -199,7 +199,7 @@ async def test_only_sender_remembers_alerts_across_restarts(
         await trio.sleep(60)
         fleet.kill("c")
     await fleet.start("c")
-    await trio.sleep(alert_notifier.WARM_UP_S + 10)
+    await trio.sleep(notifier.WARM_UP_S + 10)
     assert fleet.received == [STARTED, ENDED]
 
 
@@ -290,7 +290,7 @@ async def test_loop_failure_is_the_same_alert_on_every_voter(
     failing.see(replace(remote, kind="backup_failed"))
     await trio.sleep(30)
     fleet.kill("a")
-    await trio.sleep(alert_notifier.WARM_UP_S + 30)
+    await trio.sleep(notifier.WARM_UP_S + 30)
     assert fleet.received == [("firing", "backup_failed")]
 
 
@@ -305,7 +305,7 @@ async def test_failed_delivery_backs_off_and_is_reported(
     assert (node.healthy, node.advice) == (False, "webhook_failed")
     assert 5 <= fleet.attempts <= 8
     node.webhook_fails = False
-    await trio.sleep(alert_notifier.MAX_RETRY_S)
+    await trio.sleep(notifier.MAX_RETRY_S)
     assert (fleet.received, node.healthy) == ([ENDED], True)
 
 
@@ -357,7 +357,7 @@ async def test_many_problems_are_batched_and_bounded(
     (message,) = fleet.messages
     assert len(message["alerts"]) == MAX_ALERTS
     assert len(message["text"]) < 4000
-    assert message["alerts"][0]["fix"] == f"{'x' * 280}. {alert_notifier.SEE_HEALTH}"
+    assert message["alerts"][0]["fix"] == f"{'x' * 280}. {notifier.SEE_HEALTH}"
     assert (node.notifier.overflow, node.healthy) == (5, False)
     assert len(await node.respond(b"")) < MAX_BODY_BYTES
     await fleet.see(*problems, NO_QUORUM, for_s=20)

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 import torch
 
-from ringrift.node.health.machine import GpuReading, diagnose_host, query_gpus, torch_can_use_gpus
+from ringrift.node.health.host import GpuReading, diagnose_host, query_gpus, torch_can_use_gpus
 from ringrift.wire.peer import Gpu
 
 GB = 1_000_000_000

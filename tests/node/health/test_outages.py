@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from ringrift.cli import health as command
 from ringrift.node.api.routes import mark_truncation
-from ringrift.node.health.machine import cpu_percent
+from ringrift.node.health.host import cpu_percent
 from ringrift.node.health.reachability import MAX_RESTART_DOWNTIME_S
 from ringrift.node.state import commands as c
 from ringrift.node.state.legacy_messages import render

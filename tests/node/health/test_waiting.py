@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.queue.running import RunningWork
+from ringrift.node.health.queue.waiting import CHECKS, PREEMPTIBLE_KIND, QueueExplainer
 from ringrift.node.health.reports import ReceivedReport
-from ringrift.node.health.running import RunningWork
-from ringrift.node.health.waiting import CHECKS, PREEMPTIBLE_KIND, QueueExplainer
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import Wakeup
 from ringrift.node.runtime.settings import WorkerSettings

@@ -10,7 +10,7 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from ringrift.node.health.machine import GpuReading
+from ringrift.node.health.host import GpuReading
 from ringrift.node.lifecycle.member import find_gpu_model
 from tests.support.node.drivers import make_membership, run_voter
 from tests.support.node.process import PROFILE, NodeProcess, games

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.health.machine import GpuReading
+from ringrift.node.health.host import GpuReading
 from ringrift.node.worker.devices import GpuAllocator, choose_training_gpus, select_visible_gpus
 from ringrift.node.worker.kinds.training import TrainingHandler
 from ringrift.train.base.gpus import format_cuda_unavailable

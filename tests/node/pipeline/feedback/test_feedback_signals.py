@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from ringrift.engine.baselines import BASELINES
 from ringrift.node.api.setting_changes import build_setting_commands
-from ringrift.node.health.learning_problems import find_learning_problems
+from ringrift.node.health.detectors.learning import find_learning_problems
 from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.settings import Opponent
 from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES

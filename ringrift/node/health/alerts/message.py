@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import msgspec
 
 from ringrift.base.format import format_duration
-from ringrift.node.health.alert_ledger import Alert
+from ringrift.node.health.alerts.ledger import Alert
 from ringrift.wire.text import printable
 
 MAX_LISTED_ALERTS = 10

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ringrift.base.format import plural
 from ringrift.node.health.codes import BlockCode
-from ringrift.node.health.learning_problems import find_learning_problems
+from ringrift.node.health.detectors.learning import find_learning_problems
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.pipeline.cluster.deadlines import (

@@ -19,7 +19,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from ringrift.base.backoff import compute_backoff_s
-from ringrift.node.health.alert_ledger import (
+from ringrift.node.health.alerts.ledger import (
     CONSENSUS_KEY,
     MAX_ALERTS,
     MAX_DETAIL_BYTES,
