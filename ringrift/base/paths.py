@@ -66,3 +66,14 @@ def _is_path(hint: object, text: str) -> bool:
     if isinstance(hint, IsPath):
         return hint.when(text)
     return any(_is_path(inner, text) for inner in get_args(hint))
+
+
+def absolute_path(path: Path) -> Path:
+    """Expand `~` and resolve `..`, so that the result stays valid without the working directory.
+
+    Symbolic links after the last `..` are kept.
+    """
+    result = Path()
+    for part in Path(expand_home(str(path))).absolute().parts:
+        result = result.resolve().parent if part == ".." else result / part
+    return result

@@ -1,4 +1,4 @@
-"""Keep subprocesses and stored paths independent of the working directory."""
+"""Keep subprocesses independent of the working directory."""
 
 import os
 import sys
@@ -20,17 +20,6 @@ def safe_spawning() -> Generator[None]:
     finally:
         if not previous:
             del os.environ["PYTHONSAFEPATH"]
-
-
-def absolute_path(path: Path) -> Path:
-    """Expand `~` and resolve `..`, so that the result stays valid without the working directory.
-
-    Symbolic links after the last `..` are kept.
-    """
-    result = Path()
-    for part in path.expanduser().absolute().parts:
-        result = result.resolve().parent if part == ".." else result / part
-    return result
 
 
 def existing_cwd() -> Path:

@@ -12,8 +12,10 @@ from typing import Annotated
 from cyclopts import App, Parameter
 
 from ringrift.base.errors import UserError
+from ringrift.base.format import plural
 from ringrift.cli.shared.options import AsJson, DataDirectory, Profile, flag
 from ringrift.cli.shared.output import Console, print_json, warn
+from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.connection import DEFAULT_PROFILE
 from ringrift.wire.backup import BackupRequest, BackupView
@@ -22,7 +24,7 @@ from ringrift.wire.text import printable
 app = App(name="backup", help="Run, monitor, list and verify backups.")
 
 Location = Annotated[
-    str | None,
+    NameOrPath | None,
     Parameter(help="Backup directory or s3://BUCKET/PREFIX. Default: this node's destination."),
 ]
 Cluster = Annotated[str | None, Parameter(help="Cluster ID, or a prefix of it.")]
@@ -117,7 +119,8 @@ def verify(
         print_json({"location": repository.location, **result})
     else:
         print(format_snapshots(rows))
-        console.info(f"Checked {len(rows)} snapshot(s) and {files} file(s): {len(damage)} damaged.")
+        checked = f"{plural(len(rows), 'snapshot')} and {plural(files, 'file')}"
+        console.info(f"Checked {checked}: {len(damage)} damaged.")
         report_errors(console, [each.message for each in damage])
     if damage:
         raise UserError(

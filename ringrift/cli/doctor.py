@@ -16,6 +16,7 @@ from cyclopts import Parameter
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AsJson, DataDirectory, PortOffset, flag
 from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.target import Target
 from ringrift.connection import DEFAULT_PROFILE
 from ringrift.connection.addresses import choose_directory, is_user_directory
@@ -40,7 +41,7 @@ def doctor(
         ),
     ] = None,
     profile: Annotated[
-        str | None,
+        NameOrPath | None,
         Parameter(help="Profile name or .toml path. Default: the one that the node last used."),
     ] = None,
     data: DataDirectory = None,

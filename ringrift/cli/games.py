@@ -28,6 +28,7 @@ from ringrift.cli.shared.options import (
     parse_hash_prefix,
 )
 from ringrift.cli.shared.output import Console, print_json
+from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.submit import require_upgraded_node, resolve_hash_prefix, submit
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client, open_registry
 from ringrift.wire.actions import DropGames
@@ -155,7 +156,7 @@ class Selection:
     node: Annotated[str | None, Parameter(help="Games played by this node (name or ID).")] = None
     run: Annotated[str | None, Parameter(help="Games of this self-play run (ID prefix).")] = None
     source: Annotated[
-        str | None,
+        NameOrPath | None,
         Parameter(
             name="--import",
             help="Games with this label from `ringrift import`, or from this directory.",

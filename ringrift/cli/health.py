@@ -18,8 +18,14 @@ from ringrift.cli.shared.submit import resolve_node_id, select_node, submit_all
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.node.health.codes import BACKUP_CIRCUIT, is_peer_circuit
 from ringrift.node.runtime.circuits import scoped_circuit_name
+from ringrift.present import text
 from ringrift.present.nodes import build_display_names
-from ringrift.present.problems import find_unsettled_reason, format_problem
+from ringrift.present.problems import (
+    find_unsettled_reason,
+    format_problem,
+    format_retry,
+    format_tier,
+)
 from ringrift.wire.actions import ResetCircuits
 from ringrift.wire.views import CircuitView, HealthView, StatusView
 from ringrift.wire.work_kinds import WORK_KINDS
@@ -69,7 +75,7 @@ def format_health_score(health: HealthView) -> str:
     """Format a health score out of 100, followed by its health level."""
     if health.score is None or health.level is None:
         return "not known yet"
-    return f"{100 * health.score:.0f} of 100: {health.level.lower()}"
+    return f"{text.health(health)} of 100: {health.level.lower()}"
 
 
 circuits = App(name="circuits", help="List or reset any node's circuit breakers.")
@@ -87,9 +93,9 @@ def show(node: NodeName = None, /, *, target: Target = LOCAL_NODE, as_json: AsJs
         return
     failing = [circuit for circuit in breakers if circuit.state != "closed"]
     for circuit in failing:
-        retry = f"in {circuit.retry_in_s:.0f} s" if circuit.retry_in_s else "now"
+        retry = format_retry(circuit)
         failed = "once" if circuit.failures == 1 else f"{circuit.failures} times"
-        tier = "" if circuit.tier is None else f", tier {circuit.tier} of {circuit.max_tier}"
+        tier = "" if circuit.tier is None else f", tier {format_tier(circuit)}"
         print(f"{circuit.name}: {circuit.state}, failed {failed}, retry {retry}{tier}")
         print(f"  {circuit.reason}")
     name = build_display_names(status).get(node_id, node_id)

@@ -13,6 +13,7 @@ from cyclopts import Parameter
 
 from ringrift.cli.shared.options import AsJson, DataDirectory, JoinFile, Profile
 from ringrift.cli.shared.output import Console, json_result
+from ringrift.cli.shared.paths import NameOrPath
 from ringrift.connection import DEFAULT_PROFILE, format_target_options
 from ringrift.ops.join_token import TokenSource
 from ringrift.wire.join import Timing
@@ -56,7 +57,7 @@ def init(
 def join(
     # Variadic, because the shell splits a wrapped token in `ringrift join $(cat token)`.
     *token: Annotated[
-        str,
+        NameOrPath,
         Parameter(
             help="The output of `ringrift token create`, a file with it, or - for standard input.",
             allow_leading_hyphen=True,

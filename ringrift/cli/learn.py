@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import Parameter
 
 from ringrift.base.errors import UserError
-from ringrift.cli.shared.options import parse_directory
+from ringrift.cli.shared.paths import require_utf8
 
 if TYPE_CHECKING:
     from ringrift.learn.events import Event
@@ -29,7 +29,7 @@ def learn(
         Path | None,
         Parameter(
             help="Run directory. Default: ~/.local/share/ringrift/learn/CONFIG.",
-            converter=parse_directory,
+            validator=require_utf8,
         ),
     ] = None,
     minutes: Annotated[

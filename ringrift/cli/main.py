@@ -49,10 +49,13 @@ def build_parser() -> "cyclopts.App":
     """Build the argument parser. A command's module is imported only when the command is used."""
     import cyclopts
 
+    from ringrift.cli.shared.paths import expand_paths
+
     app = cyclopts.App(
         name="ringrift",
         help=DESCRIPTION,
         version=format_version,
+        config=expand_paths,
         help_format="plaintext",  # Parsing Markdown would double the startup time.
     )
     for command in COMMANDS:

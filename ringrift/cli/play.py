@@ -17,6 +17,7 @@ from ringrift.base.bounded import UnsuitableFileError
 from ringrift.base.errors import UserError, as_user_error
 from ringrift.cli.shared.options import flag, number
 from ringrift.cli.shared.output import Console
+from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.streams import exit_without_cleanup
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_registry
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
@@ -33,7 +34,7 @@ def play(
         Parameter(help="Game configuration. Default: the model's, or hex8 for the given seats."),
     ] = None,
     seats: Annotated[
-        str | None,
+        NameOrPath | None,
         Parameter(
             help="Player in each seat, such as human,builtin: human, a baseline or a model "
             "(builtin, champion, latest, a generation, a hash prefix or a file). Omit human to "
@@ -84,7 +85,10 @@ def play(
             sys.stdout.write("".join(printable(move) + "\n" for move in trace.moves))
             return
         with open_registry(target) as registry:
-            session = create_session(trace, config, swap, seats, seed, simulations, registry)
+            saved_in = Path() if load is None else load.parent
+            session = create_session(
+                trace, config, swap, seats, seed, simulations, registry, saved_in
+            )
     if load is not None and not from_shard:
         session.own_files.add(load.resolve())
     _run_session(session)

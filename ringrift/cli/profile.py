@@ -18,6 +18,7 @@ from ringrift.base.errors import UserError
 from ringrift.base.writing import atomic_write
 from ringrift.cli.shared.options import AsJson, Profile, flag
 from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.paths import NameOrPath
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import printable
 
@@ -100,7 +101,7 @@ def new(
     path: Annotated[Path, Parameter(help="File to create, such as worker.toml.")],
     /,
     *,
-    extends: Annotated[str, Parameter(help="Profile to inherit settings from.")] = "cpu",
+    extends: Annotated[NameOrPath, Parameter(help="Profile to inherit settings from.")] = "cpu",
     as_json: AsJson = False,
 ) -> None:
     """Create a profile file from a template."""

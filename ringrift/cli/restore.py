@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 from ringrift.cli.backup import Cluster, MachineRole, SnapshotName, list_snapshots
 from ringrift.cli.shared.options import flag
 from ringrift.cli.shared.output import json_result
+from ringrift.cli.shared.paths import NameOrPath
 
 
 @Parameter(name="*")
@@ -49,7 +50,7 @@ DEFAULT_FLAGS = RestoreFlags()
 
 
 def restore_backup(
-    location: Annotated[str, Parameter(help="Backup directory or s3://BUCKET/PREFIX.")],
+    location: Annotated[NameOrPath, Parameter(help="Backup directory or s3://BUCKET/PREFIX.")],
     /,
     *,
     cluster: Cluster = None,

@@ -18,20 +18,21 @@ from typing import Annotated
 from cyclopts import App, Parameter
 
 from ringrift.base.errors import UserError
-from ringrift.base.processes import absolute_path
+from ringrift.base.paths import absolute_path
 from ringrift.cli.shared.options import (
     AsJson,
     AutoProfile,
     DataDirectory,
     PortOffset,
     Yes,
-    parse_directory,
 )
 from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.paths import require_utf8
 from ringrift.cli.shared.submit import confirm_stop
 from ringrift.connection import DEFAULT_PROFILE
 from ringrift.connection.addresses import locate_directory
 from ringrift.deploy import service
+from ringrift.deploy.env_file import check_env_file
 from ringrift.deploy.service_spec import (
     DEFAULT_NAME,
     ManagerName,
@@ -57,7 +58,7 @@ Name = Annotated[str, Parameter(help="Name of the service. Each node on a machin
 
 
 def _path_option(description: str) -> Parameter:
-    return Parameter(help=description, converter=parse_directory)
+    return Parameter(help=description, validator=require_utf8)
 
 
 @Parameter(name="*")
@@ -146,6 +147,9 @@ def print_definition(
         spec = build_spec(options)
         driver = service.build_manager(manager or service.detect_manager() or "systemd", spec.scope)
         definition = driver.render(spec)
+    # The definition may be meant for another machine, so the file need not be readable here.
+    if spec.env_file is not None and os.access(spec.env_file, os.R_OK):
+        check_env_file(spec.env_file)
     if as_json:
         path = service.get_definition_path(driver, spec.name)
         print_json({"path": str(path), "definition": definition})

@@ -30,7 +30,7 @@ from ringrift.present.fleet import (
     get_upgrade_label,
     has_hosting,
 )
-from ringrift.present.nodes import build_display_names
+from ringrift.present.nodes import build_display_names, format_raft_role
 from ringrift.present.status_report import format_full_report, format_screen
 from ringrift.present.table import format_table
 from ringrift.present.work_report import fetch_work
@@ -115,7 +115,6 @@ HOSTING_COLUMNS = ("PROVIDER", "COST/H")
 
 
 def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
-    vote = "leader" if member.id == status.leader_id else "voter" if member.votes else ""
     if not member.machine or member.left or member.revoked:
         liveness = ""
     elif member.id == status.node_id:
@@ -130,7 +129,7 @@ def _format_member(member: MemberView, status: StatusView) -> tuple[str, ...]:
     return (
         member.id,
         member.role,
-        vote,
+        format_raft_role(status, member),
         liveness,
         "revoked" if member.revoked else "left" if member.left else mode,
         member.version or "",

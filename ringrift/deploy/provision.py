@@ -5,8 +5,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
-from ringrift.base.bounded import MIB, read_bounded
-from ringrift.base.text import decode_text
+from ringrift.base.bounded import MIB
+from ringrift.base.text import read_text
 from ringrift.base.writing import write_private_file
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
@@ -167,7 +167,7 @@ class Deployment:
     def _read_root_key(self) -> str:
         path = self._inventory.root_key
         try:
-            return decode_text(read_bounded(path, MIB))
+            return read_text(path, MIB)
         except OSError as error:
             raise HostError(f"cannot read the root key {path}: {error.strerror}") from None
 

@@ -88,8 +88,10 @@ def format_event(progress: Progress, event: Event) -> list[str]:
             candidate = progress.candidate(event.candidate)
             pairing = candidate.pairings[event.opponent]
             against = progress.display_name(event.opponent)
-            games = len(pairing.blocks) * pairing.rotations
-            result = format_match_result(games, *confidence_interval(pairing.histogram))
+            openings = len(pairing.blocks)
+            games = openings * pairing.rotations
+            _, low, high = confidence_interval(pairing.histogram)
+            result = format_match_result(sum(pairing.blocks), games, openings, low, high)
             text = f"model {candidate.number} against {against}: {result}"
             text += _format_warm_start_label(progress)
         case PromotionDecided():

@@ -8,6 +8,7 @@ from http import HTTPStatus
 from pathlib import Path
 
 from ringrift.base.errors import UserError
+from ringrift.base.format import plural
 from ringrift.client import Client, RefusedError
 from ringrift.connection import DEFAULT_PROFILE, Warn
 from ringrift.connection.addresses import load_proxy, locate_directory
@@ -97,7 +98,9 @@ def format_snapshots(snapshots: Sequence[SnapshotSummary]) -> str:
 
     def format_row(each: SnapshotSummary) -> tuple[str, ...]:
         games = "unknown" if each.games is None else f"{each.games:,}"
-        missing = f": {each.missing_files} file(s) unavailable" if each.missing_files else ""
+        missing = (
+            f": {plural(each.missing_files, 'file')} unavailable" if each.missing_files else ""
+        )
         return each.id, format_time(each.at), each.cluster[:8], games, each.status + missing
 
     header = ("SNAPSHOT", "TIME", "CLUSTER", "GAMES", "STATUS")

@@ -24,6 +24,7 @@ from ringrift.registry import (
     is_model_reference,
     parse_reference,
 )
+from ringrift.registry.references import rebase_reference
 from ringrift.train.data.shards import RecordError, read_shard
 from ringrift.wire.views import ModelQuery
 
@@ -74,8 +75,15 @@ def create_session(
     seed: int | None,
     simulations: int,
     registry: ModelRegistry,
+    saved_in: Path,
 ) -> Session:
-    """Resolve the players, and start a new game unless `trace` is given. Raises EngineError."""
+    """Resolve the players, and start a new game unless `trace` is given. Raises EngineError.
+
+    Model paths in `trace` start at the directory `saved_in`, and those in `seats` at the working
+    directory. Earlier releases saved paths as typed, so a model that is not in `saved_in` is
+    looked up in the working directory too.
+    """
+    directory = saved_in if seats is None else Path()
     if trace is not None:
         config = trace.start.game().config
         seats = trace.seats if seats is None else seats
@@ -83,14 +91,20 @@ def create_session(
     names = () if seats is None else split_seats(seats, is_model_reference)
     if RECORDED in names and (trace is None or set(names) != {RECORDED}):
         raise EngineError(f"The player {RECORDED} requires --load FILE and must be in every seat.")
-    references = [name for name in dict.fromkeys(names) if name not in BUILT_IN_PLAYERS]
-    models = resolve_models(references, config, len(names), registry) if references else {}
+    references = {
+        name: rebase_reference(name, directory, Path())
+        for name in names
+        if name not in BUILT_IN_PLAYERS
+    }
+    unique = list(dict.fromkeys(references.values()))
+    models = resolve_models(unique, config, len(names), registry) if references else {}
     if trace is None:
         default = choose_default_config(len(names))
         config = next((model.config for model in models.values()), config or default)
         trace = Trace(new_start(config.lower(), swap), (), None, None)
     start = trace.start.game()
-    players = parse_seats(seats, start.tables.players, is_model_reference)
+    written = parse_seats(seats, start.tables.players, is_model_reference)
+    players = tuple(references.get(name, name) for name in written)
     for model in models.values():
         check_position(start, model.config)
     advisors = {name: ModelAdvisor(model) for name, model in models.items()}

@@ -152,17 +152,9 @@ def format_next_steps(cluster: str, profile: str, data: Path, rejoin: str | None
 def load_root(path: Path) -> Authority:
     """Read a root key file. Raises `CertificateError` if its content is invalid."""
     try:
-        return recovery.read_root(read_text(expand_home(path), MIB).encode(errors="replace"))
+        return recovery.read_root(read_text(path, MIB).encode(errors="replace"))
     except OSError as error:
         raise UserError(f"{path} cannot be used ({error.strerror})") from error
-
-
-def expand_home(path: Path) -> Path:
-    """Expand a leading `~`, which the shell does not do in options such as `--root=~/root.pem`."""
-    try:
-        return path.expanduser()
-    except RuntimeError:
-        raise UserError(f"Unknown home directory in {path}") from None
 
 
 def parse_addresses(values: tuple[str, ...]) -> tuple[Place, ...]:

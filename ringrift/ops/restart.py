@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from ringrift.base.errors import UserError
+from ringrift.base.format import format_duration
 from ringrift.client import Client, ClientError, OutcomeUnknownError, RefusedError
 from ringrift.deploy.fleet import Runtime
 from ringrift.deploy.rollout import roll
@@ -112,7 +113,9 @@ class RollingRestart:
             self._wait_for_restart(node)
             self.remaining.remove(node.id)
             self.restarted.append(node.id)
-            self.reporter.info(f"{node.name} is ready after {self.now() - started_at:.0f} s.")
+            self.reporter.info(
+                f"{node.name} is ready after {format_duration(self.now() - started_at)}."
+            )
 
     def _wait_for_restart(self, node: NodeView) -> None:
         deadline = self.now() + self.timeout_s

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from ringrift.base.errors import UserError
+from ringrift.base.format import plural
 from ringrift.connection import format_target_options
 from ringrift.connection.addresses import load_proxy, locate_directory
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
@@ -44,7 +45,6 @@ from ringrift.ops.backups import format_snapshots, format_time, report_errors, r
 from ringrift.ops.enrollment import resolve_node_name
 from ringrift.ops.recovery import (
     confirm_cluster,
-    expand_home,
     explain_storage_errors,
     format_next_steps,
     load_root,
@@ -97,7 +97,6 @@ def run_snapshot_restore(
     """Restore cluster state from a local snapshot file, and return a summary."""
     paths = NodePaths(locate_directory(request.profile, request.data, reporter.warn))
     with _lock_for_restore(paths, request):
-        file = expand_home(file)
         if file.is_dir() or file.parts[0] == "s3:":
             raise UserError(
                 "Expected a local snapshot file. To restore a backup, use `ringrift restore`"
@@ -153,7 +152,7 @@ class _Restore:
             node=f"{resolve_node_name(request.profile, request.name)}-{secrets.token_hex(3)}",
             root=None if request.root is None else load_root(request.root),
             replace=request.replace,
-            inputs=[source] if request.root is None else [source, expand_home(request.root)],
+            inputs=[source] if request.root is None else [source, request.root],
         )
 
     def from_backup(self, cluster: str | None, selector: str | None) -> None:
@@ -288,10 +287,10 @@ class _Restore:
             return
         report_errors(self._reporter, list(failures.values()))
         if self._request.allow_missing:
-            self._reporter.warn(f"continuing without {len(failures)} file(s).")
+            self._reporter.warn(f"continuing without {plural(len(failures), 'file')}.")
             return
         self._fail_with_suggestion(
-            f"The restore is incomplete: {len(failures)} file(s) are unavailable. Copy another "
+            f"The restore is incomplete: {plural(len(failures), 'file')} unavailable. Copy another "
             f"node's blobs/ to {self._paths.blobs} and run the command again, or add "
             "--allow-missing to continue without them.",
             key,

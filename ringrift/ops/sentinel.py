@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from ringrift.base.errors import UserError
+from ringrift.base.format import format_duration
 from ringrift.base.processes import PYTHON
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.wire.views import ModelQuery
@@ -98,7 +99,9 @@ class Sentinel:
             time.sleep(POLL_INTERVAL_S)
         waited = time.monotonic() - started
         reason = self.read_last_message() or problem
-        raise UserError(f"The node did not respond within {waited:.0f} s: {reason}", exit_code=1)
+        raise UserError(
+            f"The node did not respond within {format_duration(waited)}: {reason}", exit_code=1
+        )
 
     def require_alive(self) -> None:
         """Raise `UserError` with the sentinel's last message if it has exited."""
@@ -114,7 +117,7 @@ class Sentinel:
         try:
             return self.process.wait(STOP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
-            message = f"{node} is still running after {STOP_TIMEOUT_S:.0f} s."
+            message = f"{node} is still running after {STOP_TIMEOUT_S:g} s."
         except KeyboardInterrupt:
             message = f"Stopped waiting. {node} is still shutting down."
         raise UserError(message, exit_code=1)

@@ -10,6 +10,7 @@ from pathlib import Path
 from ringrift.base.errors import UserError
 from ringrift.connection import Warn
 from ringrift.deploy import service
+from ringrift.deploy.env_file import check_env_file
 from ringrift.deploy.service_spec import (
     ManagerName,
     Scope,
@@ -30,9 +31,9 @@ def check_startable(spec: ServiceSpec, warn: Warn) -> None:
         raise UserError(f"{spec.command[0]} is not an executable file. Check --executable")
     if spec.profile is not None:
         load_settings(spec.profile, os.environ)
-    if spec.env_file is not None and not os.access(spec.env_file, os.R_OK):
-        raise UserError(f"Cannot read {spec.env_file}. Check --env-file")
-    if spec.env_file is None and (names := sorted(os.environ.keys() & set(PUBLIC))):
+    if spec.env_file is not None:
+        check_env_file(spec.env_file)
+    elif names := sorted(os.environ.keys() & set(PUBLIC)):
         warn(f"the service does not inherit {', '.join(names)}. Use a profile or --env-file.")
     if spec.scope == "system":
         account = _require_account(spec.account)

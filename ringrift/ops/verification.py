@@ -3,7 +3,6 @@
 import os
 from pathlib import Path
 
-from ringrift.base.bounded import open_bounded
 from ringrift.base.errors import UserError
 from ringrift.base.text import read_text
 from ringrift.node.net import certificates
@@ -100,8 +99,7 @@ def _read_root(path: Path) -> bytes:
 
 def _read_members(path: Path) -> list[MemberView]:
     try:
-        with open_bounded(path, MAX_MEMBER_LIST_BYTES) as file:
-            return json_decoder(list[MemberView]).decode(file.read())
+        return json_decoder(list[MemberView]).decode(read_text(path, MAX_MEMBER_LIST_BYTES))
     except OSError as error:
         raise UserError(f"Cannot read {path}: {error.strerror or error}") from error
     except (ValueError, RecursionError) as error:

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from ringrift.present import text
+from ringrift.present.models import format_losses, format_match_result
+from ringrift.present.work import format_short_progress
 from ringrift.wire.events import event_level
 from ringrift.wire.views import EventView, ModelQuery, ModelsView, ModelView, StatusView
 
@@ -82,13 +84,11 @@ class LiveView:
                 match for match in (*model.matches, *model.rating_matches) if match not in old
             ]
             for match in changed:
-                yield (
-                    f"evaluated {_format_model_name(model)} against {text.player(match.opponent)}: "
-                    "won "
-                    f"{match.wins} of {match.games} = {100 * match.score:.1f}% "
-                    f"(95% CI {100 * match.low:.1f} to {100 * match.high:.1f}%, "
-                    f"{match.openings} openings)"
+                pairing = f"{_format_model_name(model)} against {text.player(match.opponent)}"
+                result = format_match_result(
+                    match.wins, match.games, match.openings, match.low, match.high
                 )
+                yield f"evaluated {pairing}: {result}"
             if model.verdict is not None and (known is None or known.verdict != model.verdict):
                 yield from format_verdict(model)
                 yield from format_ratings(models, model.config)
@@ -116,9 +116,7 @@ def format_status_line(status: StatusView) -> str:
         parts.append(f"{subject}: waiting for a model from {source}")
     for work in status.work:
         if work.state == "claimed":
-            progress = work.progress
-            detail = f"{progress.done}/{progress.total} {progress.unit}" if progress else "starting"
-            parts.append(f"{work.kind} #{work.id} {detail}")
+            parts.append(f"{work.kind} #{work.id} {format_short_progress(work)}")
     waiting = [stage for stage in status.stages if stage.state == "blocked"]
     parts += [f"{stage.name} is blocked: {stage.reason}" for stage in waiting]
     if status.healthy is False:
@@ -132,21 +130,12 @@ def format_status_line(status: StatusView) -> str:
 
 def format_new_model(model: ModelView) -> str:
     """Describe a new model and its training metrics on one line."""
-    metrics = model.training
-    if metrics is None:
-        return f"new model {_format_model_name(model)}" + (
-            f", {model.origin}" if model.origin else ""
-        )
-    validation = ""
-    if metrics.holdout_policy_loss is not None and metrics.holdout_value_loss is not None:
-        validation = (
-            f", validation {metrics.holdout_policy_loss:.3f} and {metrics.holdout_value_loss:.3f}"
-        )
+    name = _format_model_name(model)
+    if (job := model.training) is None:
+        return f"new model {name}" + (f", {model.origin}" if model.origin else "")
     return (
-        f"trained {_format_model_name(model)} on {metrics.rows:,} samples in {metrics.steps:,} "
-        "steps, "
-        f"{text.age(metrics.seconds)}: policy loss {metrics.policy_loss:.3f}, value loss "
-        f"{metrics.value_loss:.3f}{validation}, sample reuse {metrics.reuse:.1f}"
+        f"trained {name} on {job.rows:,} samples in {job.steps:,} steps, {text.age(job.seconds)}: "
+        f"{format_losses(job)}, sample reuse {job.reuse:.1f}"
     )
 
 

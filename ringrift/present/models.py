@@ -2,6 +2,8 @@
 
 from typing import Protocol
 
+from ringrift.base.format import plural
+
 
 def format_status(status: str) -> str:
     """Return the display name of a model's status."""
@@ -29,7 +31,7 @@ def format_losses(job: Losses) -> str:
     return f"{losses}, validation {job.holdout_policy_loss:.3f} and {job.holdout_value_loss:.3f}"
 
 
-def format_match_result(games: int, score: float, low: float, high: float) -> str:
-    """Format the share of games won, with its 95% confidence interval."""
-    interval = f"95% CI {100 * low:.1f} to {high:.1%}"
-    return f"won {round(score * games)} of {games} = {score:.1%} ({interval})"
+def format_match_result(wins: int, games: int, openings: int, low: float, high: float) -> str:
+    """Format the share of games won, with the bounds of its 95% confidence interval."""
+    interval = f"95% CI {100 * low:.1f} to {high:.1%}, {plural(openings, 'opening')}"
+    return f"won {wins} of {games} = {wins / max(games, 1):.1%} ({interval})"

@@ -71,3 +71,10 @@ def format_tier(circuit: CircuitView) -> str:
     if circuit.state == "closed":
         return ""
     return text.UNKNOWN if circuit.tier is None else f"{circuit.tier} of {circuit.max_tier}"
+
+
+def format_retry(circuit: CircuitView) -> str:
+    """Format the time of the next attempt, as in "in 4 min". A closed breaker has none."""
+    if circuit.state == "closed":
+        return ""
+    return f"in {text.age(circuit.retry_in_s)}" if circuit.retry_in_s else "now"

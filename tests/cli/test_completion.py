@@ -1,5 +1,7 @@
 """Run the generated completion scripts in real shells."""
 
+import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -24,6 +26,18 @@ zpty -w shell "ringrift $2"
 zpty -r shell output '*> 42*'
 print -r -- $output
 """
+COMPLETE_IN_INTERACTIVE_BASH = """
+source ../ringrift.bash
+ringrift() { printf '<%s>' "$@"; echo; }
+"""
+PATH_CASES = {
+    "import ol\t": "old games.db",
+    "import ar\to\t": "archive/one.db",
+    "serve be\t": "best.safetensors",
+    "match --model be\t": "best.safetensors",
+    "match --model=be\t": "--model=best.safetensors",
+    "join --join-file jo\t": "join.token",
+}
 CASES = {
     "ringrift sta": {"status"},
     "ringrift work s": {"show"},
@@ -44,6 +58,14 @@ def save_script(shell: str, directory: Path) -> Path:
     return path
 
 
+@pytest.fixture
+def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "files/archive").mkdir(parents=True)
+    monkeypatch.chdir(tmp_path / "files")
+    for name in ("old games.db", "archive/one.db", "best.safetensors", "join.token"):
+        Path(name).touch()
+
+
 def run(*arguments: str | Path) -> str:
     return subprocess.run(arguments, capture_output=True, text=True, check=True, timeout=120).stdout
 
@@ -55,6 +77,24 @@ def test_bash_completes_commands_options_and_choices(tmp_path: Path) -> None:
         assert set(output.split()) == expected, line
 
 
+@pytest.mark.usefixtures("files")
+def test_bash_completes_paths(tmp_path: Path) -> None:
+    save_script("bash", tmp_path)
+    typed = COMPLETE_IN_INTERACTIVE_BASH + "".join(f"ringrift {line}\n" for line in PATH_CASES)
+    done = subprocess.run(
+        ["bash", "--norc", "-i"],
+        input=typed,
+        env={"PATH": os.environ["PATH"], "TERM": "dumb", "INPUTRC": os.devnull, "HISTFILE": ""},
+        start_new_session=True,  # An interactive shell would take over pytest's terminal.
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=120,
+    )
+    assert re.findall(r"<([^<]*)>$", done.stdout, re.MULTILINE) == list(PATH_CASES.values())
+
+
+@pytest.mark.usefixtures("files")
 def test_fish_completes_commands_options_and_choices(tmp_path: Path) -> None:
     script = save_script("fish", tmp_path)
     (tmp_path / "empty").mkdir()  # Fish also offers file names.
@@ -62,9 +102,14 @@ def test_fish_completes_commands_options_and_choices(tmp_path: Path) -> None:
         commands = f"source {script}; cd {tmp_path}/empty; complete -C '{line}'"
         output = run("fish", "--no-config", "-c", commands)
         assert {row.split("\t")[0] for row in output.splitlines()} == expected, line
+    output = run("fish", "--no-config", "-c", f"source {script}; complete -C 'ringrift serve b'")
+    assert {row.split("\t")[0] for row in output.splitlines()} == {"best.safetensors", "builtin"}
 
 
+@pytest.mark.usefixtures("files")
 def test_zsh_completes_on_the_first_tab(tmp_path: Path) -> None:
     save_script("zsh", tmp_path).rename(tmp_path / "_ringrift")
     output = run("zsh", "-fc", COMPLETE_IN_ZSH, "zsh", tmp_path, "work list --state cl\t")
     assert "<work list --state claimed>" in output
+    for line in ("serve be\t", "match --model be\t", "match --model=be\t"):
+        assert f"{PATH_CASES[line]}>" in run("zsh", "-fc", COMPLETE_IN_ZSH, "zsh", tmp_path, line)

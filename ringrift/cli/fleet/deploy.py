@@ -21,6 +21,7 @@ from ringrift.cli.fleet.hosts import (
 )
 from ringrift.cli.shared.options import AsJson, flag
 from ringrift.cli.shared.output import print_json, print_note
+from ringrift.cli.shared.paths import NameOrPath
 from ringrift.deploy.fleet import Fleet, RefusedRequestError
 from ringrift.deploy.inventory import Inventory
 from ringrift.deploy.inventory_file import load_inventory
@@ -33,7 +34,7 @@ def deploy(
     inventory: InventoryFile = DEFAULT_INVENTORY,
     *,
     source: Annotated[
-        str | None,
+        NameOrPath | None,
         Parameter(
             help="Wheel, checkout or git URL to install on new hosts. Default: the release of the "
             "deployed hosts, or else the checkout that this command runs from."

@@ -26,6 +26,7 @@ from ringrift.cli.fleet.hosts import (
 )
 from ringrift.cli.shared.options import AsJson, flag, number, parse_duration
 from ringrift.cli.shared.output import print_note
+from ringrift.cli.shared.paths import NameOrPath
 from ringrift.deploy.fleet import Fleet
 from ringrift.deploy.follow import follow_branch
 from ringrift.deploy.host_rollout import restart_fleet
@@ -64,7 +65,7 @@ def restart(
 
 def upgrade(
     source: Annotated[
-        str,
+        NameOrPath,
         Parameter(
             help="Wheel, checkout, git URL with an optional @BRANCH, @TAG or @COMMIT, or a release "
             "from `ringrift fleet status`."

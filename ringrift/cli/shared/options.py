@@ -1,14 +1,14 @@
 """The options that several commands take, and parsers that raise `UserError`."""
 
 import re
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Literal
 
-from cyclopts import Parameter, Token, validators
+from cyclopts import Parameter, validators
 
 from ringrift.base import format as formatting
 from ringrift.base.errors import UserError, as_user_error
+from ringrift.cli.shared.paths import NameOrPath, require_utf8
 from ringrift.wire.join import TOKEN_VARIABLE
 
 
@@ -22,9 +22,9 @@ def number(description: str, minimum: int, maximum: int | None = None) -> Parame
     return Parameter(help=description, validator=validators.Number(gte=minimum, lte=maximum))
 
 
-Profile = Annotated[str, Parameter(help="Built-in profile name or path to a .toml file.")]
+Profile = Annotated[NameOrPath, Parameter(help="Built-in profile name or path to a .toml file.")]
 AutoProfile = Annotated[
-    str | None,
+    NameOrPath | None,
     Parameter(
         help="Built-in profile name or path to a .toml file. Default: the profile last used with "
         "the data directory or, for a new node, one that matches the hardware."
@@ -32,23 +32,12 @@ AutoProfile = Annotated[
 ]
 
 
-def parse_directory(_kind: object, tokens: Sequence[Token]) -> Path:
-    # An empty shell variable would otherwise select the working directory.
-    if not tokens[0].value:
-        raise ValueError("the path is empty; specify a directory or omit the option")
-    try:
-        tokens[0].value.encode()
-    except UnicodeEncodeError as error:  # The path is passed to job processes as JSON.
-        raise ValueError("the path is not valid UTF-8; rename the directory") from error
-    return Path(tokens[0].value)
-
-
 DataDirectory = Annotated[
     Path | None,
     Parameter(
         help="Data directory. Default: ~/.local/share/ringrift/PROFILE or, if that holds no node, "
         "the directory of this machine's cluster membership.",
-        converter=parse_directory,
+        validator=require_utf8,
     ),
 ]
 PortOffset = Annotated[
@@ -67,14 +56,15 @@ Yes = Annotated[bool, flag("Do not ask for confirmation if this would lose the q
 ConfigName = Annotated[str, Parameter(help="Game configuration, such as hex8_2p.")]
 Force = Annotated[bool, flag("Replace the output file if it exists.")]
 JoinFile = Annotated[
-    str | None,
+    NameOrPath | None,
     Parameter(
         help=f"File that holds a join token, or - for standard input. Default: ${TOKEN_VARIABLE}.",
         allow_leading_hyphen=True,
     ),
 ]
 MODEL_HELP = "champion, latest, builtin, a generation, a hash prefix or a file"
-ModelName = Annotated[Literal["champion", "latest", "builtin"] | str, Parameter(show_choices=False)]
+ModelKeyword = Literal["champion", "latest", "builtin"]
+ModelName = Annotated[ModelKeyword | NameOrPath, Parameter(show_choices=False)]
 """A model reference as an argument. The keywords are listed for shell completion."""
 
 

@@ -12,9 +12,9 @@ from typing import Annotated
 
 import msgspec
 
-from ringrift.base.bounded import MIB, read_bounded
+from ringrift.base.bounded import MIB, UnsuitableFileError, read_bounded
 from ringrift.base.errors import UserError
-from ringrift.base.processes import absolute_path
+from ringrift.base.paths import absolute_path
 from ringrift.base.writing import create_directory
 from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.lock import DirectoryLock, LockError
@@ -86,7 +86,7 @@ def resolve_directory(profile: str, given: Path | None) -> Path:
         raise PathError(
             "The working directory was deleted. Change directory, or pass an absolute --data."
         ) from error
-    except RuntimeError as error:
+    except (RuntimeError, UnsuitableFileError) as error:
         location = f"in {given}" if given else "of this user"
         raise PathError(
             f"cannot determine the home directory {location}; specify a data directory with --data"

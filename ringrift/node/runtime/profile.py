@@ -17,8 +17,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from ringrift.base.bounded import MIB
-from ringrift.base.paths import expand_home, resolve_field, resolve_path
-from ringrift.base.processes import absolute_path
+from ringrift.base.paths import absolute_path, expand_home, resolve_field, resolve_path
 from ringrift.base.text import normalize_input, normalize_keyword, read_text
 from ringrift.base.toml import TomlError, parse_toml
 from ringrift.engine.config import CONFIGS

@@ -208,7 +208,7 @@ class _ClusterLogs:
 
     def _check_deadline(self) -> None:
         if time.monotonic() > self._deadline:
-            raise CollectionError(f"Collection took longer than {CLUSTER_TIMEOUT_S:.0f} s.")
+            raise CollectionError(f"Collection took longer than {CLUSTER_TIMEOUT_S:g} s.")
 
 
 def _limit_jobs(archive: SupportArchive, directory: str, items: list[int]) -> list[int]:
@@ -241,7 +241,7 @@ def _run_doctor(address: Address) -> object:
             output, errors = process.communicate(timeout=DOCTOR_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             raise CollectionError(
-                f"`ringrift doctor` took longer than {DOCTOR_TIMEOUT_S:.0f} s; run it separately."
+                f"`ringrift doctor` took longer than {DOCTOR_TIMEOUT_S:g} s; run it separately."
             ) from None
         finally:
             if process.returncode is None:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from ringrift.present import text
-from ringrift.present.problems import format_tier
+from ringrift.present.problems import format_retry, format_tier
 from ringrift.tui.draw.lines import Line, Span, bad, dim, join, separate, strong, warn
 from ringrift.tui.draw.table import Column, Folding, Table
 from ringrift.tui.state import ClusterData
@@ -52,11 +52,6 @@ def build_circuit_table(
     tripped = sum(row.view.state != "closed" for row in rows) + unlisted
     is_known, count = total is not None or bool(rows), max(total or 0, len(rows))
 
-    def format_retry(row: NodeCircuit) -> str:
-        if row.view.state == "closed":
-            return ""
-        return f"in {text.age(row.view.retry_in_s)}" if row.view.retry_in_s else "now"
-
     columns: list[Column[NodeCircuit]] = [
         Column("NODE", lambda row: data.get_name(row.node)),
         Column("BREAKER", lambda row: strong(row.view.name)),
@@ -66,7 +61,9 @@ def build_circuit_table(
         ),
         Column("FAILURES", lambda r: str(r.view.failures), lambda r: r.view.failures, True, drop=2),
         Column("TIER", lambda r: format_tier(r.view), lambda r: r.view.tier, True, drop=1),
-        Column("RETRY", format_retry, lambda row: row.view.retry_in_s, right=True, drop=1),
+        Column(
+            "RETRY", lambda r: format_retry(r.view), lambda r: r.view.retry_in_s, right=True, drop=1
+        ),
         Column("LAST ERROR", lambda row: row.view.reason, flex=24),
     ]
     return Table(
