@@ -3,18 +3,21 @@
 Coroutine tests run under trio unless they are marked `asyncio`, as Textual's are. Property tests
 are derandomized and have no deadline, so failures are reproducible and independent of load.
 
-On a new machine one process compiles the kernels, which takes minutes. Tests that need no kernels
-run first.
+`make test` leaves out the tests marked `extended`, and `make test-extended` runs only those.
+On a new machine the workers share the compilation of the kernels, which takes minutes.
 """
 
+import gc
 import inspect
+import os
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import hypothesis
 import pytest
+import structlog
 
 from ringrift.node.runtime.limits import detect_usable_cores
 from tests.support.power_loss import PowerLoss, track_power_loss
@@ -23,16 +26,44 @@ from tests.support.replacing import ConstantPatcher, ObjectPatcher
 hypothesis.settings.register_profile("suite", deadline=None, derandomize=True)
 hypothesis.settings.load_profile("suite")
 
-DIRECTORIES_WITHOUT_KERNELS = frozenset({"base", "client", "connection", "learn", "node", "tui"})
+# Idle OpenMP threads would spin, and take CPU time from the other workers.
+os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")
+
+# The default renderer spends 0.1 s on highlighting each traceback.
+structlog.configure(
+    processors=[
+        *structlog.get_config()["processors"][:-1],
+        structlog.dev.ConsoleRenderer(
+            colors=False, exception_formatter=structlog.dev.plain_traceback
+        ),
+    ]
+)
+
+DIRECTORIES_WITHOUT_KERNELS = frozenset(
+    {"base", "capacity", "client", "connection", "deploy", "learn", "node", "tools", "tui"}
+)
 
 # Shells ignore SIGINT in background jobs, and test subprocesses would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_xdist_auto_num_workers() -> int:
-    # Many tests wait for the nodes that they started.
-    return 2 * detect_usable_cores()
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    # Quick tests keep a core busy, while many others wait for the processes that they started.
+    workers_per_core = 1 if "not extended" in config.option.markexpr else 2
+    return workers_per_core * detect_usable_cores()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    # Collection creates millions of objects that live until the end. Scanning them would take
+    # a fifth of its time, and would later stall tests that measure the event loop's latency.
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def _is_coroutine(item: pytest.Function) -> bool:
@@ -43,6 +74,15 @@ def _is_coroutine(item: pytest.Function) -> bool:
 
 def _needs_kernels(item: pytest.Item) -> bool:
     return item.path.relative_to(Path(__file__).parent).parts[0] not in DIRECTORIES_WITHOUT_KERNELS
+
+
+def _rank(item: pytest.Item) -> tuple[bool, bool]:
+    """Order tests so that no core is idle at the end of a run.
+
+    Files that are `extended` as a whole take longest, so they start first.
+    """
+    module = item.getparent(pytest.Module)
+    return module.get_closest_marker("extended") is None, _needs_kernels(item)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -68,7 +108,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if "autojump_clock" in set(item.fixturenames) - set(inspect.signature(item.obj).parameters):
             # pytest-trio ignores a clock that only a fixture requests, and sleeps in real time.
             raise pytest.UsageError(f"{item.nodeid} must request autojump_clock itself.")
-    items.sort(key=_needs_kernels)
+    items.sort(key=_rank)
 
 
 @pytest.fixture

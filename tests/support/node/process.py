@@ -131,7 +131,8 @@ def wait_for_all(
         statuses = [status for node in nodes if (status := node.status()) is not None]
         return statuses if len(statuses) == len(nodes) and predicate(statuses) else None
 
-    return wait_until(check, lambda: [node.status() for node in nodes])
+    # A node refreshes its status twice a second, so faster polling would only use CPU time.
+    return wait_until(check, lambda: [node.status() for node in nodes], interval_s=0.15)
 
 
 def descendants(pid: int) -> list[psutil.Process]:
