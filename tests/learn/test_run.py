@@ -7,9 +7,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import psutil
 import pytest
@@ -38,11 +36,12 @@ from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state.commands import ImportNetwork, JoinMember
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done
+from tests.support.blocking import run_inline
 from tests.support.learn import make_run
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import make_boot
+from tests.support.waiting import wait_until
 
-T = TypeVar("T")
 TIMEOUT_S = 240.0
 
 
@@ -159,9 +158,6 @@ async def test_directory_with_imported_models_is_rejected(tmp_path: Path) -> Non
 
 async def import_model(data: Path) -> None:
     """Append a model import to the run's Raft log, as a node would."""
-
-    async def run_inline(function: Callable[[], T]) -> T:
-        return function()
 
     me, clock = json.loads((data / "identity.json").read_text()), SystemClock()
     node, boot = me["node_id"], me["boot"] + 1
@@ -300,10 +296,3 @@ def events_so_far(directory: Path) -> list[Event]:
 def statuses(parent: "subprocess.Popen[bytes]") -> set[str]:
     family = psutil.Process(parent.pid)
     return {process.status() for process in (family, *family.children(recursive=True))}
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, "timed out waiting for the run"
-        time.sleep(0.01)

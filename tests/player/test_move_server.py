@@ -36,6 +36,7 @@ from ringrift.serve.queue import QueueFullError, SearchQueue
 from tests.support import dashboard
 from tests.support.fake_node import fake_node
 from tests.support.player import RECOVERY, get_model, get_start, save_model
+from tests.support.waiting import wait_until
 
 LIMITS = Limits(simulations=2, max_simulations=16, max_queue=1, max_body_bytes=20_000)
 TOKEN = "0123456789abcdef"
@@ -321,10 +322,7 @@ def check_promotion_and_shutdown(client, pool, process, promote, hashes):
 
     assert get_answering_model() == hashes[0]
     promote(hashes[1])
-    deadline = time.monotonic() + 60
-    while get_answering_model() != hashes[1]:
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    wait_until(lambda: get_answering_model() == hashes[1])
     accepted = [pool.submit(get_answering_model, 1024) for _ in range(2)]
     while not client.get("/status").json()["queued"] and not all(f.done() for f in accepted):
         time.sleep(0.01)

@@ -129,7 +129,9 @@ def list_coded_formats(first_format: int) -> set[int]:
 
 def trace_scenarios() -> tuple[str, set[tuple[str, int]]]:
     """Run all scenarios. Return the strings they store, one per line, and the executed lines."""
-    stored, executed = set[str](), set[tuple[str, int]]()
+    stored = set[str]()
+    rows = set[bytes]()
+    executed = set[tuple[str, int]]()
     package = str(STATE_PACKAGE)
 
     class Collector(Transcript):
@@ -142,8 +144,7 @@ def trace_scenarios() -> tuple[str, set[tuple[str, int]]]:
                 sys.settrace(previous)
             stored.update(strings_in(msgspec.to_builtins(applied.result)))
             for table in self.state.tables().values():
-                for key, row in table.items():
-                    stored.update(strings_in(msgspec.msgpack.decode(encode_row(key, row))))
+                rows.update(encode_row(key, row) for key, row in table.items())
             return applied
 
     def trace(frame, event, argument):
@@ -155,6 +156,8 @@ def trace_scenarios() -> tuple[str, set[tuple[str, int]]]:
     for scenario, first_format in FIRST_FORMAT.items():
         for state_format in {first_format, *list_coded_formats(first_format)}:
             run(scenario, state_format, Collector)
+    for row in rows:
+        stored.update(strings_in(msgspec.msgpack.decode(row)))
     return "\n".join(stored), executed
 
 

@@ -138,7 +138,9 @@ def assert_symmetries_commute(
                 apply_choice(t, transformed, mapped),
             )
             same = position_hash(t, one) == position_hash(t, other)
-            assert same == (format_state(t, one) == format_state(t, other)) or one[PART] != 0
+            # Formatting is slow, and identical rows have the same text.
+            if one[PART] == 0 and not (same and np.array_equal(one, other)):
+                assert same == (format_state(t, one) == format_state(t, other))
             if same:
                 seen["equal"] += 1
             elif move_kind(choice) == REGION and not y.exact[k]:
