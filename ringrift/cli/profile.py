@@ -19,6 +19,7 @@ from ringrift.base.writing import atomic_write
 from ringrift.cli.shared.options import AsJson, Profile, flag
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.paths import NameOrPath
+from ringrift.present.table import format_fields
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import printable
 
@@ -37,8 +38,7 @@ def list_profiles(*, as_json: AsJson = False) -> None:
     if as_json:
         print_json(profiles)
         return
-    width = max(map(len, profiles))
-    print("\n".join(f"{name:<{width}}  {description}" for name, description in profiles.items()))
+    print("\n".join(format_fields(list(profiles.items()))))
 
 
 @app.command

@@ -236,7 +236,7 @@ class _Restore:
         node = plan.target.identity
         self._reporter.info(
             f"Restoring cluster {snapshot.incarnation} at log index {state.index}: "
-            f"{count_games(state):,} games, {len(state.models.rows):,} models.\n"
+            f"{plural(count_games(state), 'game')}, {plural(len(state.models.rows), 'model')}.\n"
             f"Later changes are not included. {node.node_id} will be the only voter."
         )
         if plan.root_is_unverified:

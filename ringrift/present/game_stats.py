@@ -39,6 +39,7 @@ def _format_row(config: ConfigView) -> tuple[str, ...]:
 
 def list_victories(stats: GameStatsView) -> list[tuple[str, str]]:
     """Return the label and percentage of each victory type that occurred, most frequent first."""
+    # A share of 0.5% or less would be rounded to 0%.
     ranked = sorted(stats.victories.items(), key=lambda entry: -entry[1])
     return [
         (

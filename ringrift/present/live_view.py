@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from ringrift.base.format import plural
 from ringrift.present import text
 from ringrift.present.models import format_losses, format_match_result
 from ringrift.present.work import format_short_progress
@@ -100,7 +101,7 @@ def format_status_line(status: StatusView) -> str:
     for config in status.configs:
         if config.waits_for or (config.games == 0 and config.mode == "paused"):
             continue
-        summary = f"{config.name}: {text.count(config.games)} games"
+        summary = f"{config.name}: {plural(config.games, 'game')}"
         if config.current_games_per_s is not None:
             summary += f" at {text.rate(config.current_games_per_s)}"
         summary += f", generation {config.generation}"
@@ -169,7 +170,7 @@ def _format_intro(status: StatusView, models: ModelsView) -> Iterator[str]:
     yield f"node {status.name} ({status.profile}), process {status.pid}{trains}"
     if games or models.models:
         count = sum(models.counts.values()) or len(models.models)
-        yield f"resuming: {games:,} games and {count} models so far"
+        yield f"resuming: {plural(games, 'game')} and {plural(count, 'model')} so far"
         for config in sorted({model.config for model in models.models}):
             yield from format_ratings(models, config)
 

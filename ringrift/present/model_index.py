@@ -102,7 +102,8 @@ class ModelIndex:
         """
         gains: dict[str, Gain] = {}
         for config, champions in self.recent_champions.items():
-            then, now = champions[0].rating, champions[-1].rating
+            then = champions[0].rating
+            now = champions[-1].rating
             if champions[0] is not champions[-1]:
                 error = hypot(now.standard_error or 0.0, then.standard_error or 0.0)
                 gains[config] = Gain((now.elo or 0.0) - (then.elo or 0.0), error)

@@ -143,7 +143,8 @@ def _format_omissions(sections: Sequence[_Section], columns: int) -> Block:
 
 def _fit_topic(topic: Topic, columns: int) -> str:
     """Format as many facts as fit on one line, followed by the number of the others."""
-    line, rest = "", ""
+    line = ""
+    rest = ""
     for shown in range(min(len(topic.facts), columns), 0, -1):
         line = f"{topic.label:<{LABEL_WIDTH}}{' · '.join(topic.facts[:shown])}"
         rest = f" · {len(topic.facts) - shown} more" if shown < len(topic.facts) else ""

@@ -19,6 +19,7 @@ from ringrift.present.work import sort_wait_reasons
 from ringrift.wire.views import NodeView, StatusView
 
 MAX_NODES_WITHOUT_TOTALS = 2
+"""More unusual nodes than this rarely fit on the line, so their totals come first."""
 
 
 class Topic(NamedTuple):

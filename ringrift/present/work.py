@@ -28,7 +28,8 @@ def format_progress(progress: ProgressView) -> str:
         parts.append(f"score {text.percent(100 * score)}")
     elif decisions := progress.figures.get("decisions"):
         parts.append(f"{decisions:,.0f} decisions")
-    policy, value = progress.figures.get("policy_loss"), progress.figures.get("value_loss")
+    policy = progress.figures.get("policy_loss")
+    value = progress.figures.get("value_loss")
     if policy is not None and value is not None:
         parts.append(f"loss {text.losses(policy, value)}")
     return " · ".join(parts)

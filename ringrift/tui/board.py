@@ -14,7 +14,9 @@ SEAT_COLORS = ("#6cb8ff", "#ffb454", "#d9a0ff", "#7fe0a0")
 _TERRITORY_STYLES = tuple(
     f"#0e131b on {color}" for color in ("#4d86bd", "#c78a3c", "#a277c2", "#58a876")
 )
-_GRID_STYLE, _DOT_STYLE, _LABEL_STYLE = "#35435a", "#44546c", "#707d91"
+_GRID_STYLE = "#35435a"
+_DOT_STYLE = "#44546c"
+_LABEL_STYLE = "#707d91"
 _MIN_WALLED_CELL_WIDTH = 4
 _ROW_LABEL_WIDTH = 2
 
@@ -188,10 +190,13 @@ def _build_layout(game: GameView, density: _Density) -> _Layout:
     outline = 0
     if density.outlined:
         outline = density.cell_height - 1 if game.hexagonal else density.cell_height // 2
-    top, left = outline, density.wall_width
+    top = outline
+    left = density.wall_width
     if not game.hexagonal:
-        top, left = top + 1, left + _ROW_LABEL_WIDTH + 1 - density.wall_width
-    top, left = top - min(lines), left - min(columns)
+        top = top + 1
+        left = left + _ROW_LABEL_WIDTH + 1 - density.wall_width
+    top = top - min(lines)
+    left = left - min(columns)
     return _Layout(
         density,
         width=left + max(columns) + density.cell_width,
@@ -214,9 +219,11 @@ def _draw_labels(canvas: Canvas, layout: _Layout, game: GameView) -> None:
 
 
 def _draw_hexagons(canvas: Canvas, layout: _Layout) -> None:
-    width, slope_lines = layout.density.cell_width, layout.density.cell_height - 1
+    width = layout.density.cell_width
+    slope_lines = layout.density.cell_height - 1
     for line, column in layout.positions:
-        left, right = column - 1, column - 1 + width
+        left = column - 1
+        right = column - 1 + width
         canvas.put(line, left, "│", _GRID_STYLE)
         canvas.put(line, right, "│", _GRID_STYLE)
         for distance in range(1, slope_lines + 1):
@@ -227,13 +234,16 @@ def _draw_hexagons(canvas: Canvas, layout: _Layout) -> None:
 
 
 def _draw_squares(canvas: Canvas, layout: _Layout) -> None:
-    density, left, top = layout.density, _ROW_LABEL_WIDTH, 1
+    density = layout.density
+    left = _ROW_LABEL_WIDTH
+    top = 1
     cells_per_row = (layout.width - left) // density.cell_width
     for line in range(top, layout.height):
         if (line - top) % density.cell_height:
             first, middle, last, fill = "│││ "
         else:
-            is_top, is_bottom = line == top, line == layout.height - 1
+            is_top = line == top
+            is_bottom = line == layout.height - 1
             first, middle, last, fill = "┌┬┐─" if is_top else "└┴┘─" if is_bottom else "├┼┤─"
         interior = middle.join([fill * density.content_width] * cells_per_row)
         canvas.put(line, left, first + interior + last, _GRID_STYLE)

@@ -12,7 +12,7 @@ from typing import Final
 
 from ringrift import builtin
 from ringrift.base.errors import UserError
-from ringrift.base.format import plural
+from ringrift.base.format import join_names, plural
 from ringrift.base.signals import defer_interrupts
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops import Reporter
@@ -268,8 +268,7 @@ class ImportRun:
             self._report_labels(self._importer, games)
         ignored = [printable(str(path)) for path in self._ignored if path not in self._origins]
         if ignored:
-            more = len(ignored) - MAX_NAMED_FILES
-            names = ", ".join(ignored[:MAX_NAMED_FILES]) + (f" and {more:,} more" * (more > 0))
+            names = join_names(ignored, MAX_NAMED_FILES)
             self._reporter.info(
                 f"Ignored {plural(len(ignored), 'file')} of an unknown format: {names}"
             )
