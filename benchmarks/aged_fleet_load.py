@@ -33,6 +33,7 @@ from benchmarks.aged_fleet import NODES, FleetTraffic, add_fleet
 from benchmarks.voter_cluster import LagMonitor
 from ringrift.node.__main__ import main as run_node
 from ringrift.node.lifecycle import recovery
+from ringrift.node.lifecycle.cluster_switch import write_log
 from ringrift.node.lifecycle.sentinel import build_node_environment
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.node import Node
@@ -233,7 +234,7 @@ def create_cluster(directory: Path) -> tuple[NodeProcess, NodeProcess]:
     first_entry = recovery.build_initial_entry(state, voter, state.term + 1, now_ms)
     shutil.rmtree(paths.log)
     disk = RealDisk(paths.log)
-    recovery.write_log(disk, identity.incarnation, identity.node_id, state, first_entry)
+    write_log(disk, identity.incarnation, identity.node_id, state, first_entry)
     disk.close()
     return leader, worker
 

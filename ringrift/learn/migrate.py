@@ -21,12 +21,8 @@ from ringrift.learn.events import (
 )
 from ringrift.learn.progress import Pairing, Progress, is_model
 from ringrift.node.data.blobs import BlobError, BlobStore
-from ringrift.node.lifecycle.recovery import (
-    InitialVoter,
-    build_initial_entry,
-    stage_log,
-    switch_cluster,
-)
+from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
+from ringrift.node.lifecycle.recovery import InitialVoter, build_initial_entry
 from ringrift.node.runtime.directory import Identity, NodePaths, lock_data_directory, read_identity
 from ringrift.node.state.commands import truncate_reason
 from ringrift.node.state.members import Member

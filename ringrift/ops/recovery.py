@@ -14,6 +14,8 @@ from ringrift.base.text import read_text
 from ringrift.connection import format_target_options
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.lifecycle import recovery
+from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
+from ringrift.node.lifecycle.root_key import authorize_signer, read_root, renew_expired_certificate
 from ringrift.node.net import credentials
 from ringrift.node.net.certificates import Authority, CertificateError
 from ringrift.node.raft.log import LogCorruptError
@@ -112,12 +114,12 @@ def authorize(paths: NodePaths, root: Path, options: str, reporter: Reporter) ->
     """
     key = load_root(root)
     now = dt.datetime.now(dt.UTC)
-    renewed = recovery.renew_expired_certificate(paths, key, now)
+    renewed = renew_expired_certificate(paths, key, now)
     if renewed:
         reporter.info(f"Renewed the certificate in {paths.data}. Restart the node to use it.")
         if not recovery.require_identity(paths).votes:
             return {"renewed": True, "authorized": False, "signs_until": None}
-    changed, until = recovery.authorize_signer(paths, key, now)
+    changed, until = authorize_signer(paths, key, now)
     if changed:
         reporter.info(
             f"The voter in {paths.data} can sign until {until:%Y-%m-%d} after its next start. "
@@ -152,7 +154,7 @@ def format_next_steps(cluster: str, profile: str, data: Path, rejoin: str | None
 def load_root(path: Path) -> Authority:
     """Read a root key file. Raises `CertificateError` if its content is invalid."""
     try:
-        return recovery.read_root(read_text(path, MIB).encode(errors="replace"))
+        return read_root(read_text(path, MIB).encode(errors="replace"))
     except OSError as error:
         raise UserError(f"{path} cannot be used ({error.strerror})") from error
 
@@ -173,7 +175,7 @@ def parse_addresses(values: tuple[str, ...]) -> tuple[Place, ...]:
 def _lock_stopped_node(paths: NodePaths) -> Generator[None]:
     recovery.require_identity(paths)
     with lock_data_directory(paths):
-        recovery.finish_cluster_switch(paths)
+        finish_cluster_switch(paths)
         yield
 
 

@@ -22,7 +22,8 @@ from ringrift.node.data.backup.location import find_backup
 from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_games
 from ringrift.node.data.backup.store import ObjectLostError
 from ringrift.node.lifecycle import backup, intent
-from ringrift.node.lifecycle.recovery import finish_cluster_switch, inspect_log, require_identity
+from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
+from ringrift.node.lifecycle.recovery import inspect_log, require_identity
 from ringrift.node.lifecycle.restore import (
     RestoreOptions,
     check_root,

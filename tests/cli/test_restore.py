@@ -16,7 +16,8 @@ from msgspec.structs import replace
 from ringrift.node.data.backup.snapshots import count_games
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle import intent
-from ringrift.node.lifecycle.recovery import finish_cluster_switch, inspect_log
+from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
+from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.net import certificates
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state import commands as c

@@ -25,7 +25,7 @@ from cluster_support import (
 from msgspec.structs import replace
 from tests.node.backup_site import Site
 
-from ringrift.node.lifecycle.recovery import write_log
+from ringrift.node.lifecycle.cluster_switch import write_log
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from ringrift.client.errors import InvalidResponseError
-from ringrift.node.lifecycle.recovery import OverlayDisk, inspect_log
+from ringrift.node.lifecycle.recovery import inspect_log
 from ringrift.node.raft.storage import Storage
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import CHECKED_REPORTS, NEWEST
 from ringrift.node.state.shards import Totals

@@ -18,11 +18,12 @@ from msgspec.structs import replace
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.history import History, open_history
 from ringrift.node.lifecycle import creation_guard
+from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.convert import finish_conversion
 from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.lifecycle.member import build_boot, node_name
 from ringrift.node.lifecycle.options import Options
-from ringrift.node.lifecycle.recovery import RecoveryError, finish_cluster_switch
+from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.membership.addresses import InvalidSeedError
 from ringrift.node.net import credentials as own
 from ringrift.node.net.certificates import CertificateError, is_node_certificate

@@ -19,13 +19,9 @@ from contextlib import closing
 from msgspec.structs import replace
 
 from ringrift.base.writing import fsync_path
+from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.creation_guard import build_missing_credentials_error, check_standalone
-from ringrift.node.lifecycle.recovery import (
-    RecoveryError,
-    finish_cluster_switch,
-    inspect_log,
-    require_identity,
-)
+from ringrift.node.lifecycle.recovery import RecoveryError, inspect_log, require_identity
 from ringrift.node.net import certificates, credentials
 from ringrift.node.raft import storage
 from ringrift.node.raft.ready import HardState, Ready

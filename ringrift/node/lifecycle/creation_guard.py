@@ -7,9 +7,9 @@ missing identity, Raft log or certificate indicates data loss, which a new clust
 import os
 
 from ringrift.node.lifecycle import intent
-from ringrift.node.lifecycle.recovery import OverlayDisk
 from ringrift.node.raft import storage
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
+from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.runtime.preflight import require_usable
 
 _FIX = (

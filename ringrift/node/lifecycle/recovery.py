@@ -2,22 +2,9 @@
 
 `recover_cluster` creates a new cluster from a stopped voter's Raft log or a saved snapshot, and
 `rejoin_cluster` moves the other members to it. Both run offline, with the data directory locked by
-the caller. A directory switches to the new cluster ID atomically:
-
-    1. Write, sync and verify the new Raft log in `log.draft`.
-    2. Rename `log.draft` to `log.NEW`.
-    3. Replace `identity.json`. This is the commit point.
-    4. Rename `log` to `log.OLD`, which is kept.
-    5. Rename `log.NEW` to `log`.
-
-Each step is durable before the next begins. Before step 3, the node uses the old log, not the
-staged log. After step 3, `finish_cluster_switch`, which runs on every start, completes any steps
-that a crash interrupted.
+the caller. `cluster_switch.py` makes the change atomic.
 """
 
-import datetime as dt
-import errno
-import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -27,24 +14,19 @@ import msgspec
 from msgspec.structs import replace
 
 from ringrift.base.errors import UserError
-from ringrift.base.writing import fsync_path, write_private_file
+from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
 from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
-from ringrift.node.raft.log import LogCorruptError
-from ringrift.node.raft.ready import HardState, Ready, SnapshotMetadata
 from ringrift.node.raft.storage import (
     Storage,
-    bootstrap_empty_storage,
-    delete_log_and_snapshots,
-    read_vote,
 )
-from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
-from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk, write_atomically
+from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
+from ringrift.node.runtime.disk import RealDisk, write_atomically
+from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.state.apply_members import revoke_member
 from ringrift.node.state.charter import AuditLine
 from ringrift.node.state.commands import ChangeVoters, CommandError, RevokeMember, encode_command
-from ringrift.node.state.formats import CHECKED_REPORTS, RESULT_CODES
 from ringrift.node.state.members import NODE_ROLES, Member
 from ringrift.node.state.repair import repair_state
 from ringrift.node.state.results import Refused, format_result_message
@@ -53,158 +35,12 @@ from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.wire.join import Place, RejoinToken
 from ringrift.wire.raft import NO_SESSION, Entry
 
-DRAFT = "log.draft"
-DAMAGED = "damaged"
-"""The placeholder cluster ID of a log whose vote file is missing or corrupt."""
 INDEX_GAP = 1_000_000_000
 """The number of indexes to skip for entries that the old cluster may have committed elsewhere.
 
 Claims, sessions and promotions use their log index as a fencing token, so the new cluster must not
 reuse an index.
 """
-
-
-class OverlayDisk:
-    """A `Disk` that keeps changes in memory, for opening a real Raft log without modifying it.
-
-    It is intended for the small repairs made by `Storage.recover`, such as truncating a torn write.
-    """
-
-    def __init__(self, root: Path) -> None:
-        self._root = root
-        self._changed: dict[str, bytes | None] = {}
-
-    def names(self) -> list[str]:
-        """See `Disk`; a directory that does not exist is empty."""
-        real = {path.name for path in self._root.iterdir()} if self._root.is_dir() else set[str]()
-        gone = {name for name, data in self._changed.items() if data is None}
-        return sorted((real | self._changed.keys()) - gone)
-
-    def read(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
-        """See `Disk`."""
-        if name in self._changed:
-            end = None if length is None else offset + length
-            return (self._changed[name] or b"")[offset:end]
-        with (self._root / name).open("rb") as file:
-            file.seek(offset)
-            return file.read() if length is None else file.read(length)
-
-    def append(self, name: str, data: bytes) -> None:
-        """See `Disk`."""
-        self._changed[name] = (self.read(name) if name in self.names() else b"") + data
-
-    def truncate(self, name: str, size: int) -> None:
-        """See `Disk`."""
-        self._changed[name] = self.read(name, 0, size)
-
-    def fsync(self, name: str) -> None:
-        """Do nothing, because changes are never persisted."""
-
-    def rename(self, old: str, new: str) -> None:
-        """See `Disk`."""
-        self._changed[new], self._changed[old] = self.read(old), None
-
-    def remove(self, name: str) -> None:
-        """See `Disk`."""
-        self._changed[name] = None
-
-    def fsync_dir(self) -> None:
-        """Do nothing, because changes are never persisted."""
-
-
-def inactive_log_path(paths: NodePaths, cluster_id: str) -> Path:
-    """Return the path of a staged or retired Raft log for a cluster ID."""
-    return paths.data / f"log.{cluster_id}"
-
-
-def write_log(
-    disk: Disk, cluster_id: str, node: str, state: ClusterState, first_entry: Entry
-) -> None:
-    """Write a Raft log containing a snapshot and one entry to an empty directory."""
-    bootstrap_empty_storage(disk, cluster_id, node)
-    storage, _ = Storage.recover(disk, cluster_id, node)
-    parts = list(state.snapshot(cluster_id))
-    for number, part in enumerate(parts):
-        if not storage.store_chunk(state.index, number, part, final=number == len(parts) - 1):
-            raise DiskFullError(errno.ENOSPC, "not enough disk space for the new Raft log")
-    origin = SnapshotMetadata(state.index, state.term, state.voters)
-    storage.write(Ready(1, HardState(first_entry.term), reset_to=origin, entries=(first_entry,)))
-    storage.sync()
-    storage.seal()
-
-
-def stage_log(
-    paths: NodePaths, identity: Identity, state: ClusterState, first_entry: Entry
-) -> None:
-    """Write and verify the new Raft log without activating it (steps 1 and 2).
-
-    Raises `DiskFullError`, or `LogCorruptError` if verification fails.
-    """
-    draft = paths.data / DRAFT
-    shutil.rmtree(draft, ignore_errors=True)
-    disk = RealDisk(draft)
-    write_log(disk, identity.incarnation, identity.node_id, state, first_entry)
-    disk.close()
-    _, reread = Storage.recover(OverlayDisk(draft), identity.incarnation, identity.node_id)
-    if reread.state.digest() != state.digest() or reread.entries != [first_entry]:
-        raise LogCorruptError("The new Raft log failed verification. Nothing was changed.")
-    _rename_durably(draft, inactive_log_path(paths, identity.incarnation))
-
-
-def switch_cluster(paths: NodePaths, identity: Identity) -> None:
-    """Commit the new identity and activate its Raft log (steps 3 to 5)."""
-    write_identity(paths, identity)
-    finish_cluster_switch(paths)
-
-
-def finish_cluster_switch(paths: NodePaths) -> None:
-    """Complete an interrupted cluster switch, if there is one.
-
-    Also delete a former voter's log, which would be stale if the node became a voter again. The
-    caller must hold the directory lock. Raises `PathError` if identity.json is damaged.
-    """
-    identity = read_identity(paths)
-    if identity is None:
-        return
-    staged, log_cluster = (
-        inactive_log_path(paths, identity.incarnation),
-        _read_log_cluster_id(paths.log),
-    )
-    # A non-voter ignores an old cluster's log, but would open it after becoming a voter.
-    retire = staged.is_dir() or (log_cluster != DAMAGED and not identity.votes)
-    if retire and log_cluster not in (None, identity.incarnation):
-        _rename_durably(paths.log, _find_unused_path(inactive_log_path(paths, log_cluster)))
-    if staged.is_dir() and not paths.log.exists():
-        _rename_durably(staged, paths.log)
-    if not identity.votes and _read_log_cluster_id(paths.log) == identity.incarnation:
-        disk = RealDisk(paths.log)
-        delete_log_and_snapshots(disk)
-        disk.close()
-
-
-def _read_log_cluster_id(log: Path) -> str | None:
-    """Return the cluster ID of a Raft log, or None if the log does not exist."""
-    if not log.is_dir():
-        return None
-    try:
-        vote = read_vote(OverlayDisk(log))
-    except LogCorruptError:
-        return DAMAGED
-    return DAMAGED if vote is None else vote.incarnation
-
-
-def _find_unused_path(wanted: Path) -> Path:
-    """Return `wanted`, with a numeric suffix if it already exists."""
-    path, number = wanted, 1
-    while path.exists():
-        number += 1
-        path = wanted.with_name(f"{wanted.name}.{number}")
-    return path
-
-
-def _rename_durably(old: Path, new: Path) -> None:
-    old.rename(new)
-    fsync_path(new.parent)
 
 
 class RecoveryError(UserError, ValueError):
@@ -256,7 +92,7 @@ def prepare_recovered_state(
 def _repair(state: ClusterState, node: str, operation: str, now_ms: int) -> list[str]:
     """Repair the state now, because an outdated member or a format hold can delay the upgrade."""
     # A repair writes fields and result codes that earlier formats lack.
-    if not RESULT_CODES <= state.charter.current.format < CHECKED_REPORTS:
+    if not state.features.result_codes or state.features.checked_reports:
         return []
     # The audit log has one record per index, and the recovery itself takes `state.index`.
     position = LogPosition(state.index - 1, now_ms, None, state.voters, node)
@@ -281,7 +117,8 @@ def build_initial_entry(state: ClusterState, voter: InitialVoter, term: int, now
 
 def _ensure_voter(state: ClusterState, voter: InitialVoter) -> None:
     """Ensure that the node is a member with the voter role and a matching key."""
-    members, row = state.members, state.members.rows.get(voter.node)
+    members = state.members
+    row = state.members.rows.get(voter.node)
     if row is None:
         _admit(state, voter)
     elif row.revoked is not None or row.role not in NODE_ROLES:
@@ -342,7 +179,8 @@ def inspect_log(paths: NodePaths) -> LogInspection:
         )
     disk = OverlayDisk(paths.log)
     _, recovered = Storage.recover(disk, identity.incarnation, identity.node_id)
-    state, at_ms = recovered.state, None
+    state = recovered.state
+    at_ms = None
     for entry in recovered.entries:
         try:
             state.apply(entry)
@@ -375,75 +213,6 @@ def require_newest_log(local: LogInspection, others: list[LogInspection]) -> Non
             f"{local.data} (entry {local.state.index}, term {local.state.term}). "
             "Recover from the newer log."
         )
-
-
-def read_root(pem: bytes) -> certificates.Authority:
-    """Parse the root key file written by `ringrift init`. Raises `CertificateError`."""
-    root = certificates.Authority(
-        certificates.read_key(pem), certificates.read_certificates(pem)[0]
-    )
-    if root.key.public_key() != root.certificate.public_key():
-        raise certificates.CertificateError(
-            "The key and the certificate in the root file do not match."
-        )
-    return root
-
-
-def renew_expired_certificate(
-    paths: NodePaths, root: certificates.Authority, now: dt.datetime
-) -> bool:
-    """Reissue an expired certificate with the root key, and return whether that was necessary.
-
-    A node with an expired certificate cannot connect to a peer to renew it. Raises `PathError`,
-    `CertificateError` or `RecoveryError`.
-    """
-    identity, credentials = require_identity(paths), own.read(paths.tls)
-    if credentials is None or root.certificate != credentials.root:
-        return False  # `authorize_signer` reports the error
-    if all(certificates.is_valid_at(certificate, now) for certificate in credentials.chain):
-        return False
-    signer = certificates.create_signer(root, identity.node_id, now)
-    new = certificates.issue_certificate(
-        signer,
-        identity.node_id,
-        credentials.key.public_key(),
-        now,
-        server_auth=certificates.is_node_certificate(credentials.chain[0]),
-    )
-    write_private_file(
-        paths.tls / own.CHAIN, certificates.encode_certificates(new, signer.certificate)
-    )
-    return True
-
-
-def authorize_signer(
-    paths: NodePaths, root: certificates.Authority, now: dt.datetime
-) -> tuple[bool, dt.datetime]:
-    """Issue a signing certificate to a running or stopped voter.
-
-    An existing certificate is kept if a third of its lifetime remains. Raises `PathError`,
-    `CertificateError` or `RecoveryError`.
-
-    Returns:
-        Whether a certificate was issued, and when the signing certificate expires.
-    """
-    identity, credentials = require_identity(paths), own.read(paths.tls)
-    if credentials is None:
-        raise RecoveryError(f"The node in {paths.data} is standalone and cannot admit other nodes.")
-    if not identity.votes:
-        raise RecoveryError(f"{identity.node_id} is not a voter. Only voters can admit members.")
-    if root.certificate != credentials.root:
-        raise RecoveryError("The root key belongs to another cluster.")
-    if credentials.signer is not None and not certificates.is_renewal_due(
-        credentials.signer.certificate, now
-    ):
-        return False, credentials.signer.certificate.not_valid_after_utc
-    signer = certificates.create_signer(root, identity.node_id, now)
-    # A key without a certificate is ignored, so a crash cannot leave a mismatched pair.
-    (paths.tls / own.SIGNER).unlink(missing_ok=True)
-    write_private_file(paths.tls / own.SIGNER_KEY, certificates.encode_key(signer.key))
-    write_private_file(paths.tls / own.SIGNER, certificates.encode_certificates(signer.certificate))
-    return True, signer.certificate.not_valid_after_utc
 
 
 @dataclass(frozen=True, slots=True)
@@ -485,7 +254,8 @@ def build_rejoin(
 
     Raises `RecoveryError` if the new voter's address is needed but unknown.
     """
-    state, node = source.state, target.identity.node_id
+    state = source.state
+    node = target.identity.node_id
     if target.credentials is None or len(list(state.members.nodes())) <= 1:
         return None
     root = certificates.root_fingerprint(target.credentials.root)
@@ -505,7 +275,9 @@ def recover_cluster(
     Returns:
         The rejoin token for the other members, or None if there are no others.
     """
-    me, state, credentials = target.identity, source.state, target.credentials
+    me = target.identity
+    state = source.state
+    credentials = target.credentials
     rejoin = build_rejoin(source, target, at, new)
     key = None if credentials is None else credentials.subject.fingerprint
     voter = InitialVoter(
@@ -552,7 +324,8 @@ def check_rejoin(paths: NodePaths, rejoin: RejoinToken, *, lose_newer: bool) -> 
     Raises `PathError`, `CertificateError` or `RecoveryError` if the node cannot rejoin. A Raft log
     that is newer than the recovered log is an error unless `lose_newer` is set.
     """
-    identity, credentials = require_identity(paths), own.read(paths.tls)
+    identity = require_identity(paths)
+    credentials = own.read(paths.tls)
     if credentials is None or certificates.root_fingerprint(credentials.root) != rejoin.root:
         raise RecoveryError(f"The node in {paths.data} is not in the rejoin token's cluster.")
     if identity.incarnation == rejoin.new:

@@ -5,10 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.lifecycle import recovery
+from ringrift.node.lifecycle.cluster_switch import (
+    DRAFT,
+    finish_cluster_switch,
+    inactive_log_path,
+    switch_cluster,
+    write_log,
+)
 from ringrift.node.lifecycle.recovery import (
     InitialVoter,
-    OverlayDisk,
     RecoverySource,
     RecoveryTarget,
     build_initial_entry,
@@ -24,6 +29,7 @@ from ringrift.node.raft.ready import HardState
 from ringrift.node.raft.storage import Storage
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk
+from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.wire.join import Place, RejoinToken
 from tests.support.node.lifecycle.recovery_site import (
     LATER,
@@ -45,7 +51,7 @@ def test_written_log_is_durable() -> None:
     entry = build_initial_entry(state, me, 8, 2)
 
     def write(disk: Disk) -> None:
-        recovery.write_log(disk, NEW, "n", state, entry)
+        write_log(disk, NEW, "n", state, entry)
 
     whole = make_disk()
     write(whole)
@@ -86,7 +92,7 @@ def test_recovery_is_atomic_at_every_crash_point(
         if seen[-1] == OLD:
             recover(crashed, LATER)
             assert simulate_start(crashed)[0].incarnation == LATER
-        assert read_files(recovery.inactive_log_path(crashed, OLD)) == old_files
+        assert read_files(inactive_log_path(crashed, OLD)) == old_files
     assert seen == sorted(seen), "the switch must never be undone"
     assert {OLD, NEW} == set(seen)
     assert len(seen) > 5
@@ -95,7 +101,7 @@ def test_recovery_is_atomic_at_every_crash_point(
         == verify_start(paths, cluster)
         == NEW
     )
-    assert not (paths.data / recovery.DRAFT).exists()
+    assert not (paths.data / DRAFT).exists()
 
 
 def verify_start(paths: NodePaths, cluster: StoppedCluster) -> str:
@@ -144,7 +150,7 @@ def test_rejoin_is_atomic_at_every_crash_point(
             assert current == identity and (state is not None) == (name == "c")
         else:
             assert not current.votes and not crashed.log.exists()
-            assert recovery.inactive_log_path(crashed, OLD).exists() == (name == "c")
+            assert inactive_log_path(crashed, OLD).exists() == (name == "c")
             assert crashed.seeds.read_bytes() == paths.seeds.read_bytes()
     assert seen == sorted(seen) and set(seen) == {OLD, NEW}
 
@@ -155,9 +161,9 @@ def test_switching_to_previous_cluster_restores_log_and_vote(tmp_path: Path) -> 
     before = read_files(paths.log)
     back = read_identity(paths)
     assert back is not None
-    recovery.switch_cluster(paths, Identity("c", NEW, 4, votes=False, timing="lan"))
+    switch_cluster(paths, Identity("c", NEW, 4, votes=False, timing="lan"))
     assert not paths.log.exists()
-    recovery.switch_cluster(paths, back)
+    switch_cluster(paths, back)
     assert read_files(paths.log) == before
 
 
@@ -166,16 +172,16 @@ def test_normal_start_moves_no_files(tmp_path: Path) -> None:
     before = {
         p.relative_to(paths.data): p.is_dir() or p.read_bytes() for p in paths.data.rglob("*")
     }
-    recovery.finish_cluster_switch(paths)
+    finish_cluster_switch(paths)
     # A log from another cluster also stays in place, and opening it reports the mismatch.
     write_identity(paths, Identity("c", NEW, 4, timing="lan"))
-    recovery.finish_cluster_switch(paths)
+    finish_cluster_switch(paths)
     with pytest.raises(LogCorruptError, match=OLD):
         simulate_start(paths)
     write_identity(paths, Identity("c", OLD, 4, timing="lan"))
     after = {p.relative_to(paths.data): p.is_dir() or p.read_bytes() for p in paths.data.rglob("*")}
     assert after == before
-    recovery.finish_cluster_switch(NodePaths(tmp_path / "nowhere"))
+    finish_cluster_switch(NodePaths(tmp_path / "nowhere"))
 
 
 def test_recovery_keeps_damaged_log(tmp_path: Path) -> None:

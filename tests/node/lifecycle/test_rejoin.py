@@ -11,13 +11,11 @@ from hypothesis import strategies as st
 from ringrift.node.lifecycle.backup import load, save, summarize_snapshot
 from ringrift.node.lifecycle.recovery import (
     RecoveryError,
-    authorize_signer,
     check_rejoin,
     inspect_log,
-    read_root,
-    renew_expired_certificate,
     require_newest_log,
 )
+from ringrift.node.lifecycle.root_key import authorize_signer, read_root, renew_expired_certificate
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.net.link import FrameError, FrameReader, encode_frame

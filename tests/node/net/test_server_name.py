@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from ringrift.node.lifecycle.recovery import renew_expired_certificate
+from ringrift.node.lifecycle.root_key import renew_expired_certificate
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from tests.node.net.test_renewal import RenewalHarness

@@ -3,7 +3,7 @@
 import datetime as dt
 from pathlib import Path
 
-from ringrift.node.lifecycle import recovery
+from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.ready import HardState, Ready
@@ -87,7 +87,7 @@ class StoppedCluster:
 
 def simulate_start(paths: NodePaths) -> tuple[Identity, ClusterState | None]:
     """Return the identity and state that a node would start with. A non-voter has no state."""
-    recovery.finish_cluster_switch(paths)
+    finish_cluster_switch(paths)
     identity = read_identity(paths)
     assert identity is not None
     if not identity.votes:

@@ -1,0 +1,83 @@
+"""Issue certificates with the cluster's root key, which operators keep offline."""
+
+import datetime as dt
+
+from ringrift.base.writing import write_private_file
+from ringrift.node.lifecycle.recovery import (
+    RecoveryError,
+    require_identity,
+)
+from ringrift.node.net import certificates
+from ringrift.node.net import credentials as own
+from ringrift.node.runtime.directory import NodePaths
+
+
+def read_root(pem: bytes) -> certificates.Authority:
+    """Parse the root key file written by `ringrift init`. Raises `CertificateError`."""
+    root = certificates.Authority(
+        certificates.read_key(pem), certificates.read_certificates(pem)[0]
+    )
+    if root.key.public_key() != root.certificate.public_key():
+        raise certificates.CertificateError(
+            "The key and the certificate in the root file do not match."
+        )
+    return root
+
+
+def renew_expired_certificate(
+    paths: NodePaths, root: certificates.Authority, now: dt.datetime
+) -> bool:
+    """Reissue an expired certificate with the root key, and return whether that was necessary.
+
+    A node with an expired certificate cannot connect to a peer to renew it. Raises `PathError`,
+    `CertificateError` or `RecoveryError`.
+    """
+    identity = require_identity(paths)
+    credentials = own.read(paths.tls)
+    if credentials is None or root.certificate != credentials.root:
+        return False  # `authorize_signer` reports the error
+    if all(certificates.is_valid_at(certificate, now) for certificate in credentials.chain):
+        return False
+    signer = certificates.create_signer(root, identity.node_id, now)
+    new = certificates.issue_certificate(
+        signer,
+        identity.node_id,
+        credentials.key.public_key(),
+        now,
+        server_auth=certificates.is_node_certificate(credentials.chain[0]),
+    )
+    write_private_file(
+        paths.tls / own.CHAIN, certificates.encode_certificates(new, signer.certificate)
+    )
+    return True
+
+
+def authorize_signer(
+    paths: NodePaths, root: certificates.Authority, now: dt.datetime
+) -> tuple[bool, dt.datetime]:
+    """Issue a signing certificate to a running or stopped voter.
+
+    An existing certificate is kept if a third of its lifetime remains. Raises `PathError`,
+    `CertificateError` or `RecoveryError`.
+
+    Returns:
+        Whether a certificate was issued, and when the signing certificate expires.
+    """
+    identity = require_identity(paths)
+    credentials = own.read(paths.tls)
+    if credentials is None:
+        raise RecoveryError(f"The node in {paths.data} is standalone and cannot admit other nodes.")
+    if not identity.votes:
+        raise RecoveryError(f"{identity.node_id} is not a voter. Only voters can admit members.")
+    if root.certificate != credentials.root:
+        raise RecoveryError("The root key belongs to another cluster.")
+    if credentials.signer is not None and not certificates.is_renewal_due(
+        credentials.signer.certificate, now
+    ):
+        return False, credentials.signer.certificate.not_valid_after_utc
+    signer = certificates.create_signer(root, identity.node_id, now)
+    # A key without a certificate is ignored, so a crash cannot leave a mismatched pair.
+    (paths.tls / own.SIGNER).unlink(missing_ok=True)
+    write_private_file(paths.tls / own.SIGNER_KEY, certificates.encode_key(signer.key))
+    write_private_file(paths.tls / own.SIGNER, certificates.encode_certificates(signer.certificate))
+    return True, signer.certificate.not_valid_after_utc
