@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
+from itertools import filterfalse
 from typing import Final, cast
 from urllib.parse import quote, unquote
 
@@ -17,6 +18,10 @@ REDACTED: Final = "[REDACTED]"
 MIN_SECRET_CHARS: Final = 6
 """Shorter values are not searched for, because they would match ordinary text."""
 _MAX_CACHED_CHARS: Final = 300
+_PUBLIC_TEXT: Final = f"{REDACTED} ringrift"
+"""Parts of this text are never searched for. Their replacement would reveal them."""
+_FIELD_WORD = re.compile(r"[a-z_.]{1,19}")
+"""A secret like this occurs in a field name only by chance, and the name would reveal it."""
 
 _SECRET_NAME = re.compile(
     r"(?:secret|token|password|passwd|passphrase|credential|cookie|authorization|webhook)s?"
@@ -94,19 +99,20 @@ class Redactor:
 
     def __init__(self) -> None:
         self._known: tuple[str, ...] = ()
+        self._known_in_names: tuple[str, ...] = ()
 
     def add_secrets(self, secrets: Iterable[str]) -> None:
         """Also redact these values, each of their lines, and their common encodings."""
         forms = {form for secret in secrets for form in _list_forms(secret)}
-        usable = {form for form in forms if len(form) >= MIN_SECRET_CHARS and form not in REDACTED}
+        usable = {
+            form for form in forms if len(form) >= MIN_SECRET_CHARS and form not in _PUBLIC_TEXT
+        }
         self._known = tuple(sorted(usable.union(self._known), key=len, reverse=True))
+        self._known_in_names = tuple(filterfalse(_FIELD_WORD.fullmatch, self._known))
 
     def redact(self, text: str) -> str:
         """Return `text` without secrets."""
-        for secret in self._known:
-            text = text.replace(secret, REDACTED)
-        is_short = len(text) <= _MAX_CACHED_CHARS
-        return _redact_patterns_cached(text) if is_short else _redact_patterns(text)
+        return _redact(text, self._known)
 
     def redact_value(self, value: object) -> object:
         """Return a JSON-compatible copy of `value` without secrets. Other objects become text."""
@@ -114,7 +120,7 @@ class Redactor:
             return value
         if isinstance(value, Mapping):
             return {
-                self.redact(str(name)): self._redact_field(str(name), field)
+                _redact(str(name), self._known_in_names): self._redact_field(str(name), field)
                 for name, field in cast(Mapping[object, object], value).items()
             }
         if isinstance(value, list | tuple):
@@ -150,6 +156,13 @@ def _list_forms(secret: str) -> Iterator[str]:
     yield json.dumps(secret)[1:-1]
     yield quote(secret, safe="", errors="replace")
     yield from (line.strip() for line in secret.splitlines() if not line.startswith("-----"))
+
+
+def _redact(text: str, secrets: Iterable[str]) -> str:
+    for secret in secrets:
+        text = text.replace(secret, REDACTED)
+    is_short = len(text) <= _MAX_CACHED_CHARS
+    return _redact_patterns_cached(text) if is_short else _redact_patterns(text)
 
 
 def _redact_patterns(text: str) -> str:

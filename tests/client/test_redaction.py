@@ -118,3 +118,15 @@ def test_secret_added_after_text_was_cached_is_redacted():
     assert redactor.redact(text) == text
     redactor.add_secrets(["opensesame"])
     assert redactor.redact(text) == f"connecting with {REDACTED}"
+
+
+def test_secret_that_is_an_ordinary_word_is_not_revealed_by_its_replacement() -> None:
+    redactor = Redactor()
+    redactor.add_secrets(["ringrift", "python", "s3cret-value"])
+    public = {"ringrift": "0.2.0", "python": "3.11", "packages": ["ringrift==0.2.0"]}
+    assert redactor.redact_value(public) == public
+    private = {"s3cret-value": "it is python", "error": "POSTGRES_PASSWORD=ringrift"}
+    assert redactor.redact_value(private) == {
+        REDACTED: f"it is {REDACTED}",
+        "error": f"POSTGRES_PASSWORD={REDACTED}",
+    }
