@@ -76,7 +76,12 @@ def test_valid_certificate_is_accepted(tmp_path: Path) -> None:
     ids=["uncertified", "too few votes", "copied certificate"],
 )
 def test_model_without_a_valid_certificate_exits_1(tmp_path: Path, changes: dict) -> None:
-    assert ringrift("models", "verify", export(tmp_path, **changes)).returncode == 1
+    model = export(tmp_path, **changes)
+    assert ringrift("models", "verify", model)[:2] == (1, "")
+    done = ringrift("models", "verify", model, "--json")
+    result = json.loads(done.stdout)
+    assert (done.returncode, result["ok"], len(result["sha256"])) == (1, False, 64)
+    assert result["error"] in done.stderr
 
 
 def test_key_from_another_cluster_exits_1(tmp_path: Path) -> None:
