@@ -11,6 +11,7 @@ import pytest
 
 from ringrift.cli import service as service_command
 from ringrift.deploy import service
+from ringrift.deploy.agent.service import format_env_file
 from ringrift.deploy.service_launchd import Launchd
 from ringrift.deploy.service_spec import ServiceSpec
 from ringrift.deploy.service_unit import read_data_directory
@@ -158,3 +159,14 @@ def test_launchd_loads_a_service_once(data: Path, tmp_path: Path) -> None:
 def test_service_command_line_never_creates_a_cluster(data: Path) -> None:
     result = ringrift("node", "--no-create", "--profile", "voter", "--data", data / "empty")
     assert result.returncode == 2 and not (data / "empty").exists()
+
+
+@pytest.mark.parametrize(
+    ("content", "code"),
+    [(format_env_file({"KEY": AWKWARD, "PEM": 'a"\nexport b=c'}), 0), ("export KEY=hunter2\n", 2)],
+)
+def test_print_and_install_check_the_env_file(data: Path, content: str, code: int) -> None:
+    (data / "env").write_text(content)
+    printed = ringrift("service", "print", "--data", data, "--env-file", data / "env")
+    for result in (printed, install(data, "--env-file", data / "env")):
+        assert result.returncode == code and "hunter2" not in result.stderr

@@ -157,7 +157,7 @@ def test_node_stops_when_the_terminal_closes(data: Path) -> None:
 
 
 def test_startup_error_shortens_the_startup_timeout(data: Path) -> None:
-    script = UP.replace("\nmain()", "\nup.START_ERROR_GRACE_S = 0.0\nmain()")
+    script = UP.replace("\nmain()", "\nops.START_ERROR_GRACE_S = 0.0\nmain()")
     with start(data, RETRYING_SENTINEL, script=script) as process:
         _, errors = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == 1
