@@ -1,11 +1,11 @@
 """What the autoscaler reads from and requests of the cluster."""
 
 import hashlib
-from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
 from ringrift.capacity.policy import ClusterSnapshot, Worker
 from ringrift.client import Client, ClientError, InvalidResponseError
+from ringrift.connection.failover import NodeConnection
 from ringrift.wire.actions import CreateToken, RevokeToken, SetNodeMode
 from ringrift.wire.join import read_token
 from ringrift.wire.views import StatusView
@@ -44,21 +44,17 @@ class Cluster(Protocol):
 class ClusterConnection:
     """A `Cluster` that connects to a node on first use. Use a new one for each round."""
 
-    def __init__(self, connect: Callable[[], Client]) -> None:
-        self._connect = connect
-        self._client: Client | None = None
+    def __init__(self, connection: NodeConnection) -> None:
+        self._connection = connection
 
     @property
     def client(self) -> Client:
         """The node's client. Raises `ClientError` if no node is available."""
-        if self._client is None:
-            self._client = self._connect()
-        return self._client
+        return self._connection.connect()
 
     def close(self) -> None:
         """Close the connection, if there is one."""
-        if self._client is not None:
-            self._client.close()
+        self._connection.close()
 
     def observe(self) -> ClusterSnapshot:
         return build_snapshot(read_current_status(self.client))

@@ -20,8 +20,9 @@ from ringrift.capacity.providers import (
     ProviderInstance,
     find_accounts,
 )
-from ringrift.client import Client, ClientError
+from ringrift.client import ClientError
 from ringrift.connection import Warn
+from ringrift.connection.failover import NodeConnection
 from ringrift.ops.scaling import publish_report
 from ringrift.wire.fleet import Finding
 
@@ -44,7 +45,7 @@ class ProviderCheck:
 
 
 def check_providers(
-    connect: Callable[[], Client], ignore: Sequence[str], interval_s: int | None, warn: Warn
+    connect: Callable[[], NodeConnection], ignore: Sequence[str], interval_s: int | None, warn: Warn
 ) -> Iterator[ProviderCheck]:
     """Check once or, with `interval_s`, repeatedly. Repeated checks are also published."""
     accounts = find_accounts(os.environ)
@@ -61,7 +62,7 @@ def check_providers(
 
 def _check(
     clients: Sequence[ProviderClient],
-    connect: Callable[[], Client],
+    connect: Callable[[], NodeConnection],
     ignore: Sequence[str],
     report_ttl_s: int | None,
     warn: Warn,
@@ -75,7 +76,7 @@ def _check(
             summaries[client.provider] = plural(len(instances), "instance")
         except ProviderError as error:
             errors[client.provider], summaries[client.provider] = str(error), "unreachable"
-    with closing(ClusterConnection(connect)) as cluster:
+    with closing(ClusterConnection(connect())) as cluster:
         try:
             status = read_current_status(cluster.client)
         except ClientError as error:

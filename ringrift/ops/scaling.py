@@ -20,23 +20,31 @@ from ringrift.capacity.pool import Pool
 from ringrift.capacity.pool_file import PoolError, load_pool
 from ringrift.capacity.pool_report import build_report
 from ringrift.capacity.slurm import SlurmBackend
-from ringrift.client import Client, ClientError
+from ringrift.client import ClientError
+from ringrift.connection.failover import NodeConnection
 from ringrift.wire.fleet import FleetReport
 
 OnRound = Callable[[Pool, Round, list[str]], None]
 """Receives the pool's current settings, the result of a round, and any warnings."""
 
 
-def preview_pool(file: Path, size: int | None, connect: Callable[[], Client]) -> tuple[Pool, Round]:
+def preview_pool(
+    file: Path, size: int | None, connect: Callable[[], NodeConnection]
+) -> tuple[Pool, Round]:
     """Return a pool's settings and its next round, without acting. `size` overrides the target."""
     pool = _load_pool(file, size)
     ledger = read_ledger(find_ledger_path(pool), pool.name)
-    with httpx.Client() as http, closing(ClusterConnection(connect)) as cluster:
+    with httpx.Client() as http, closing(ClusterConnection(connect())) as cluster:
         return pool, _create_autoscaler(pool, cluster, http).preview(ledger)
 
 
 def scale_pool(
-    file: Path, size: int | None, connect: Callable[[], Client], on_round: OnRound, *, once: bool
+    file: Path,
+    size: int | None,
+    connect: Callable[[], NodeConnection],
+    on_round: OnRound,
+    *,
+    once: bool,
 ) -> tuple[Pool, Round]:
     """Launch and stop workers, and return the last round. The file is read again for each round.
 
@@ -48,7 +56,7 @@ def scale_pool(
     with httpx.Client() as http, lock_ledger(path) as store:
         ledger = read_ledger(path, pool.name)
         while True:
-            with closing(ClusterConnection(connect)) as cluster:
+            with closing(ClusterConnection(connect())) as cluster:
                 result = _create_autoscaler(pool, cluster, http).apply(ledger, store.save)
                 report = build_report(pool, result, time.time())
                 report_error = None if result.cluster_error else publish_report(cluster, report)

@@ -50,7 +50,7 @@ def providers(
         None if watch is None else parse_duration(watch, "--watch", minimum="10s", maximum="1h")
     )
     previous: list[str] = []
-    for check in check_providers(target.connect, ignore, interval_s, warn):
+    for check in check_providers(target.create_connection, ignore, interval_s, warn):
         lines = _format_check(check)
         if as_json:
             print_json(_summarize(check))

@@ -75,7 +75,7 @@ def scale(
     if apply:
         on_round = _print_json_round if as_json else partial(_print_changes, set())
         try:
-            pool, result = scale_pool(file, size, target.connect, on_round, once=once)
+            pool, result = scale_pool(file, size, target.create_connection, on_round, once=once)
         except KeyboardInterrupt:
             print_note(
                 "Workers keep running until their time limit. To stop them, run this command "
@@ -83,7 +83,7 @@ def scale(
             )
             raise
     else:
-        pool, result = preview_pool(file, size, target.connect)
+        pool, result = preview_pool(file, size, target.create_connection)
         if as_json:
             print_json(_summarize(pool, result, is_dry_run=True))
         else:

@@ -45,10 +45,6 @@ class Target:
 
         return NodeConnection(self.locate(), warn, probe=self.url is None)
 
-    def connect(self) -> "Client":
-        """Return a client, which the caller must close."""
-        return self.create_connection().connect()
-
 
 LOCAL_NODE = Target()
 
