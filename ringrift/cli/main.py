@@ -144,6 +144,7 @@ def main() -> None:
     except KeyboardInterrupt:
         raise SystemExit(130) from None
     except BrokenPipeError:
-        # Redirect stdout so that the flush at exit does not raise another BrokenPipeError.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        from ringrift.cli.shared.streams import discard_output
+
+        discard_output()
         raise SystemExit(0) from None

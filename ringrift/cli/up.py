@@ -10,12 +10,12 @@ import sys
 import time
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AutoProfile, DataDirectory, JoinFile, PortOffset
 from ringrift.cli.shared.output import Console, warn
+from ringrift.cli.shared.streams import discard_output
 from ringrift.connection import DEFAULT_PROFILE
 from ringrift.connection.addresses import load_proxy, locate_directory
 from ringrift.node.runtime.directory import NodePaths
@@ -167,10 +167,8 @@ def _print_with_fallback(line: str) -> None:
     try:
         _print_line(line)
     except BrokenPipeError:
-        out = sys.stdout.fileno()
-        with Path(os.devnull).open("wb") as devnull:
-            os.dup2(devnull.fileno(), out)
-            sys.stdout.flush()  # Discard any buffered output.
-        os.dup2(sys.stderr.fileno(), out)
+        discard_output()
+        sys.stdout.flush()  # Discard any buffered output.
+        os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
         with suppress(BrokenPipeError):  # A closed terminal breaks both streams.
             _print_line(line)

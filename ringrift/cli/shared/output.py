@@ -7,6 +7,7 @@ from collections.abc import Generator
 from contextlib import contextmanager, redirect_stdout
 from typing import Final, Self
 
+from ringrift.cli.shared.streams import discard_output
 from ringrift.wire.text import printable, printable_lines
 
 TERMINAL_INTERVAL_S: Final = 0.2
@@ -69,7 +70,10 @@ class Console:
 
     def info(self, message: str) -> None:
         self._erase_progress()
-        print(printable_lines(message), flush=True)
+        try:
+            print(printable_lines(message), flush=True)
+        except BrokenPipeError:  # `| head` must not abort an import or a restore halfway.
+            discard_output()
 
     def note(self, message: str) -> None:
         self._erase_progress()

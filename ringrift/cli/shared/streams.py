@@ -11,6 +11,7 @@ import stat
 import sys
 import threading
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, NoReturn, TextIO, cast
 
 from ringrift.wire.text import CONTROL_SEQUENCE, printable
@@ -72,3 +73,9 @@ def exit_without_cleanup(code: int) -> NoReturn:
     sys.stdout.flush()
     sys.stderr.flush()
     os._exit(code)
+
+
+def discard_output() -> None:
+    """Send standard output nowhere, so that later writes do not raise another `BrokenPipeError`."""
+    with Path(os.devnull).open("wb") as devnull:
+        os.dup2(devnull.fileno(), sys.stdout.fileno())

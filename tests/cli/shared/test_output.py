@@ -1,5 +1,7 @@
 """Progress on a terminal and in redirected output."""
 
+import os
+import stat
 import sys
 from types import SimpleNamespace
 
@@ -27,3 +29,13 @@ def test_progress_line_is_redrawn_and_erased_on_a_terminal(monkeypatch, capsys):
     show_progress(monkeypatch, is_terminal=True)
     shown = capsys.readouterr().err.replace("\x1b[K", "").split("\r")
     assert shown == ["", "a", "b", "c", "d", "note\n", "e", ""]
+
+
+def test_closed_output_does_not_abort_an_operation(monkeypatch):
+    reader, writer = os.pipe()
+    os.close(reader)
+    with os.fdopen(writer, "w") as pipe, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", pipe)
+        output.Console().info("first file")
+        output.Console().info("second file")
+        assert not stat.S_ISFIFO(os.fstat(writer).st_mode)
