@@ -109,7 +109,8 @@ def verify(
     with Console() as console:
         catalog = Catalog(repository, verify=True, on_progress=partial(report_files, console))
         rows = catalog.summaries(catalog.matching(cluster, named if snapshot is None else snapshot))
-    damage, files = list(catalog.damage.values()), len(catalog.checked_files)
+    damage = list(catalog.damage.values())
+    files = len(catalog.checked_files)
     if not rows:
         raise UserError(
             "The snapshots were deleted during verification. Run the command again.", exit_code=1
@@ -137,7 +138,8 @@ def _print_status(view: BackupView, as_json: bool) -> None:
     elif view.state == "disabled":
         print(printable(view.message))
     else:
-        at, needed = view.last_success_at, view.files_needed
+        at = view.last_success_at
+        needed = view.files_needed
         rows = [
             ("Destination", view.location or "unknown"),
             ("Status", view.state.replace("_", " ") + (" (running)" if view.running else "")),

@@ -112,7 +112,8 @@ def history(
 ) -> None:
     """Show the change history of one setting or of all settings, newest first."""
     with open_client(target) as client:
-        view, member_names = client.settings(), build_display_names(client.status())
+        view = client.settings()
+        member_names = build_display_names(client.status())
     settings = view.settings if name is None else (_find_setting(view, name),)
     if any(setting.history is None for setting in settings):
         raise UserError(
@@ -142,7 +143,8 @@ def _format_change(
 
 def _find_setting(view: SettingsView, name: str) -> SettingView:
     """Look up a setting by its display name or stored name, or exit with code 2."""
-    settings, key = {setting.name: setting for setting in view.settings}, stored_name(name.lower())
+    settings = {setting.name: setting for setting in view.settings}
+    key = stored_name(name.lower())
     if key not in settings:
         raise UserError(f"Unknown cluster setting {name!r}{_suggest_name(name, list(settings))}")
     return settings[key]

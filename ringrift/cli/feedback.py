@@ -32,7 +32,8 @@ def show_feedback(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> No
     """Show each feedback loop's signal and effect for each game configuration."""
     with open_client(target) as client:
         status = client.status()
-    found, member_names = status.feedback, build_display_names(status)
+    found = status.feedback
+    member_names = build_display_names(status)
     if found is None:
         raise UserError(
             "This node's version does not support feedback loops. Upgrade it", exit_code=1

@@ -202,7 +202,8 @@ def _submit_drop(
 ) -> None:
     from ringrift.ops.imports.labels import resolve_label
 
-    run, model = selection.run, selection.model
+    run = selection.run
+    model = selection.model
     config = None if selection.config is None else parse_config_name(selection.config)
     if not (selection.node or run or selection.source or model):
         raise UserError("Select games with --node, --run, --import or --model")

@@ -144,7 +144,8 @@ class _RunDisplay:
     """
 
     def __init__(self, learning: "LearningRun", *, as_json: bool) -> None:
-        self._learning, self._json = learning, as_json
+        self._learning = learning
+        self._json = as_json
         self._last = -STATUS_INTERVAL_S
         self._live = None
         self.pipe_closed = False

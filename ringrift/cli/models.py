@@ -183,7 +183,8 @@ def transfer(
     """Convert a scout model to another board or player count, as a candidate for promotion."""
     from ringrift.registry import parse_reference
 
-    name, source_hash = parse_config_name(config), None
+    name = parse_config_name(config)
+    source_hash = None
     if source is not None:
         with as_user_error(UserError, option="--from"), open_registry(target) as registry:
             source_hash = registry.find(parse_reference(source, None), live_only=True).sha256

@@ -118,7 +118,8 @@ def revoke(
     """Permanently revoke a member. Its key will be rejected."""
     with open_client(target) as client:
         status = client.status()
-        given, member = member, expand_display_name(status, member)
+        given = member
+        member = expand_display_name(status, member)
         members = [each for each in status.members if member in (each.id, each.name)]
         if len(members) == 1 and members[0].id in status.voters:
             demote = f"ringrift operator role {members[0].id} node"

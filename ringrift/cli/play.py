@@ -74,7 +74,8 @@ def play(
     from ringrift.ops.play import create_session, is_shard, load_shard_game
 
     with as_user_error(EngineError):
-        trace, from_shard = None, load is not None and is_shard(load)
+        trace = None
+        from_shard = load is not None and is_shard(load)
         if load is not None:
             trace = (
                 load_shard_game(load, game, Console())

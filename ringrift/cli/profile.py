@@ -54,7 +54,8 @@ def show(
     from ringrift.node.runtime.settings import redact_settings
     from ringrift.node.runtime.variables import find_setting_variables
 
-    settings, given = load_settings(profile, os.environ), read_setting_origins(profile)
+    settings = load_settings(profile, os.environ)
+    given = read_setting_origins(profile)
     values = redact_settings(settings)
     overrides = find_setting_variables(os.environ)
     origins = given | {".".join(field): f"variable {name}" for name, field in overrides.items()}

@@ -90,7 +90,8 @@ def selfplay(
         "opponent_share": 0.0 if opponent is None else opponent_share,
     }
     if model is None:
-        weights, config = None, "hex8_2p" if config is None else parse_config_name(config)
+        weights = None
+        config = "hex8_2p" if config is None else parse_config_name(config)
     else:
         from ringrift.ops.models import load_model
 
@@ -176,9 +177,11 @@ class ProgressDisplay:
     def _format_progress(self, line: Progress) -> str:
         if line.unit != "games":
             return f"compiling the game engine (first run only): {line.done} of {line.total} parts"
-        total, left = f" of {text.count(line.total)}", None
+        total = f" of {text.count(line.total)}"
+        left = None
         if self.ends_at is not None:
-            total, left = "", max(0.0, self.ends_at - self._clock())
+            total = ""
+            left = max(0.0, self.ends_at - self._clock())
         elif line.rate:
             left = (line.total - line.done) / line.rate
         speeds = {"games": line.rate} | {

@@ -151,7 +151,8 @@ def _watch_node(client: "Client", sentinel: Sentinel | None, profile: str) -> No
                 return
             sentinel.require_alive()
         try:
-            status, models = client.status(watch=False), client.models(WATCHED_MODELS)
+            status = client.status(watch=False)
+            models = client.models(WATCHED_MODELS)
             events = client.recent_events(1000, view.last_seq)
         except ClientError as error:
             lines = view.report_unreachable(str(error))

@@ -90,7 +90,8 @@ def _describe_member(identity: Identity, paths: NodePaths) -> dict[str, object]:
 
 def _initialize_cluster(paths: NodePaths, name: str, timing: Timing, root: Path) -> str:
     """Create a cluster or convert a standalone node in a locked directory; return a summary."""
-    now, keep_root = dt.datetime.now(dt.UTC), partial(_write_root_key, root)
+    now = dt.datetime.now(dt.UTC)
+    keep_root = partial(_write_root_key, root)
     if finish_conversion(paths, int(now.timestamp() * 1000)):
         return f"Finished the interrupted init in {paths.data}. Keep the root key that it wrote."
     identity = read_identity(paths)

@@ -14,7 +14,8 @@ def await_drained(
     client: Client, node: str, log_index: int, timeout_s: int | None, reporter: Reporter
 ) -> None:
     """Report progress until the node is drained. An interruption does not cancel the drain."""
-    last_count, started = -1, time.monotonic()
+    last_count = -1
+    started = time.monotonic()
     while True:
         status = client.status()
         if status.applied_index < log_index:  # The cached status predates the drain request.

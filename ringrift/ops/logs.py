@@ -76,7 +76,8 @@ class LogSource:
 
 def follow_log(source: LogSource, page: LogsView) -> Iterator[LogsView]:
     """Yield the pages after `page` until the log is finished, waiting through outages."""
-    is_connected, is_idle = True, True
+    is_connected = True
+    is_idle = True
     while not page.finished:
         if is_idle:
             time.sleep(POLL_INTERVAL_S)
@@ -87,9 +88,11 @@ def follow_log(source: LogSource, page: LogsView) -> Iterator[LogsView]:
                 raise
             if is_connected:
                 source.warn(f"{str(error).rstrip('.')}. Waiting to reconnect.")
-            is_connected, is_idle = False, True
+            is_connected = False
+            is_idle = True
         else:
-            is_connected, is_idle = True, not page.lines
+            is_connected = True
+            is_idle = not page.lines
             yield page
 
 

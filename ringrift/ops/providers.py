@@ -75,7 +75,8 @@ def _check(
             instances = listed[client.provider] = client.list_instances()
             summaries[client.provider] = plural(len(instances), "instance")
         except ProviderError as error:
-            errors[client.provider], summaries[client.provider] = str(error), "unreachable"
+            errors[client.provider] = str(error)
+            summaries[client.provider] = "unreachable"
     with closing(ClusterConnection(connect())) as cluster:
         try:
             status = read_current_status(cluster.client)

@@ -62,7 +62,8 @@ def verify_summaries(
     differences: dict[str, list[MetricComparison]] = {}
     raw = {folder / name for name in read_folder(folder)}
     for path in sorted(folder.rglob(SUMMARY)):
-        stated, files = read_summary(path), read_folder(path.parent)
+        stated = read_summary(path)
+        files = read_folder(path.parent)
         raw -= {path.parent / name for name in files}
         metrics = compare(stated, summarise(files, stated.anchor, stated.anchor_elo))
         mismatches = differences[str(path)] = [metric for metric in metrics if not metric.equal]

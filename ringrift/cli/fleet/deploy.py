@@ -51,7 +51,8 @@ def deploy(
     settings. A second run changes nothing. Exits 1 if a host failed or is unreachable; the other
     hosts are still deployed.
     """
-    timeout_s, hosts = parse_timeout(timeout), load_inventory(inventory, print_note)
+    timeout_s = parse_timeout(timeout)
+    hosts = load_inventory(inventory, print_note)
     if check:
         _print_inventory(hosts, as_json)
         return

@@ -79,7 +79,8 @@ def _summarize(check: ProviderCheck) -> dict[str, object]:
 
 def _format_check(check: ProviderCheck) -> list[str]:
     def format_row(match: Match) -> list[str]:
-        instance, member = match.instance, match.member
+        instance = match.instance
+        member = match.member
         is_running = instance.state not in ("stopped", "terminated")
         price = "unknown" if instance.cost_per_hour is None else f"{instance.cost_per_hour:.2f}"
         no_member = "unknown" if check.cluster_error else "none"

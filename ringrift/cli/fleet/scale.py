@@ -132,7 +132,8 @@ def _print_changes(printed: set[str], pool: Pool, result: Round, warnings: list[
 
 
 def _summarize(pool: Pool, result: Round, *, is_dry_run: bool) -> dict[str, object]:
-    ledger, has_prices = result.ledger, pool.budget is not None
+    ledger = result.ledger
+    has_prices = pool.budget is not None
     return {
         "pool": pool.name,
         "dry_run": is_dry_run,

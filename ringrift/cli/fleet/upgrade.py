@@ -50,7 +50,8 @@ def restart(
     """
     if every == bool(hosts):
         raise UserError("Name the hosts to restart, or pass --all, but not both")
-    timeout_s, loaded = parse_timeout(timeout), load_inventory(inventory, print_note)
+    timeout_s = parse_timeout(timeout)
+    loaded = load_inventory(inventory, print_note)
     names = list(dict.fromkeys(hosts)) or [host.name for host in loaded.hosts]
     failed = list[str]()
 

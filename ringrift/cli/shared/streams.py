@@ -21,7 +21,8 @@ class _FilteredStream:
     """A stream wrapper that filters only the given control sequences, so colours still work."""
 
     def __init__(self, stream: TextIO, unwanted: set[str]) -> None:
-        self._stream, self._unwanted = stream, unwanted
+        self._stream = stream
+        self._unwanted = unwanted
 
     def write(self, text: str) -> int:
         self._stream.write(CONTROL_SEQUENCE.sub(self._replace, text))

@@ -79,7 +79,8 @@ class GameCounts:
         for reason, count in self.rejected.most_common():
             rows.append((f"  {reason}", count, REASON_DESCRIPTIONS[reason]))
             rows.append(("", None, f"first: {printable(self.examples[reason])}"))
-        labels, numbers = max(len(row[0]) for row in rows), len(f"{self.read:,}")
+        labels = max(len(row[0]) for row in rows)
+        numbers = len(f"{self.read:,}")
         return "\n".join(
             f"{label:{labels}}  {'' if count is None else f'{count:,}':>{numbers}}  {note}".rstrip()
             for label, count, note in rows

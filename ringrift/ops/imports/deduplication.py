@@ -47,7 +47,8 @@ class Deduplicator:
         was_retired: Callable[[str, int], bool],
         read: Callable[[str], ShardContents | None],
     ) -> None:
-        self._was_retired, self._read = was_retired, read
+        self._was_retired = was_retired
+        self._read = read
         self._families: defaultdict[str, list[ShardFacts]] = defaultdict(list)
         self._summaries: dict[str, _Summary] = {}
         for facts in registered:
@@ -91,7 +92,8 @@ class Deduplicator:
                 f"Games with these numbers in run {header.run_id[:12]} were already counted and "
                 "have since been removed, so they cannot be imported again."
             )
-        free, settings = True, derive_run_id(header)
+        free = True
+        settings = derive_run_id(header)
         for facts in (facts for facts in relatives if facts.run_id == header.run_id):
             summary = self._summaries.get(facts.sha256)
             if summary is not None:

@@ -54,7 +54,9 @@ class ClusterDestination:
     """Registers archive shards through a local node."""
 
     def __init__(self, index: ImportIndex, importer: Importer, reporter: Reporter) -> None:
-        self.index, self._importer, self._reporter = index, importer, reporter
+        self.index = index
+        self._importer = importer
+        self._reporter = reporter
         state = self._state = importer.fetch_current_state()
         self._archive_shards = sum(map(is_archive, state.shards.rows.values()))
         self._horizons_ms = {

@@ -56,7 +56,9 @@ class GameImporter:
     """
 
     def __init__(self, destination: Destination, reporter: Reporter, stop: threading.Event) -> None:
-        self._destination, self._reporter, self._stop = destination, reporter, stop
+        self._destination = destination
+        self._reporter = reporter
+        self._stop = stop
         self._converters: dict[Config, Converter] = {}
         self._pending = PendingBatches()
         self._unwritten: dict[bytes, tuple[GameCounts, ConvertedGame]] = {}
@@ -139,8 +141,10 @@ class GameImporter:
             saved = json_decoder(_Checkpoint).decode(stored)
             has_new_config = any(map(self._destination.accepts, saved.missing_configs))
             if saved.signature == signature and not has_new_config:
-                counts.duplicate, counts.rejected = saved.accepted, Counter(saved.rejected)
-                counts.examples, counts.missing_configs = saved.examples, saved.missing_configs
+                counts.duplicate = saved.accepted
+                counts.rejected = Counter(saved.rejected)
+                counts.examples = saved.examples
+                counts.missing_configs = saved.missing_configs
                 counts.resumed = counts.read
                 return saved
         return _Checkpoint(signature)
@@ -180,7 +184,8 @@ class GameImporter:
     def _write(self, batch: Batch) -> None:
         """Compress and register a batch in the background, after the previous batch."""
         self._await_write()
-        self._writing = batch, self._writer.submit(self._destination.store, batch, self._source)
+            batch, result = self._writing
+            self._writing = None
 
     def _await_write(self) -> None:
         if self._writing is not None:
@@ -204,7 +209,8 @@ def _count_rejection(counts: GameCounts, error: RejectedGameError, location: str
 
 def _encode_checkpoint(checkpoint: _Checkpoint, counts: GameCounts) -> bytes:
     checkpoint.accepted = counts.imported.total() + counts.duplicate
-    checkpoint.rejected, checkpoint.examples = dict(counts.rejected), counts.examples
+    checkpoint.rejected = dict(counts.rejected)
+    checkpoint.examples = counts.examples
     checkpoint.missing_configs = counts.missing_configs
     return msgspec.json.encode(checkpoint)
 

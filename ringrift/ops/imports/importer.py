@@ -149,7 +149,8 @@ class Importer:
             ) from error
 
     def _add_model(self, model: ImportedModel, source: str) -> str:
-        files, state = {model.sha256: model.path}, None
+        files = {model.sha256: model.path}
+        state = None
         if model.optimiser is not None:
             state = model.optimiser.sha256
             files[state] = model.optimiser.path
@@ -165,7 +166,8 @@ class Importer:
         return _format_import_result(reply, f"model {model.sha256[:12]}", source)
 
     def _add_games(self, found: ImportedShard, source: str) -> str:
-        path, sha256 = found.path, found.sha256
+        path = found.path
+        sha256 = found.sha256
         if (known := self._state.shards.rows.get(sha256)) is not None and not known.dropped:
             return self._repair({sha256: path}, "these games")
         header, games = read_shard(path, sha256)
@@ -175,7 +177,8 @@ class Importer:
         with tempfile.TemporaryDirectory() as scratch:
             if selected[0] != header:
                 rewritten = write_shard(Path(scratch), *selected)
-                path, sha256 = rewritten.path, rewritten.sha256
+                path = rewritten.path
+                sha256 = rewritten.sha256
             with self._stage({sha256: path}):
                 facts = read_shard_facts(self.store.path(sha256))
                 shard = convert(facts, Shard, from_attributes=True)

@@ -179,7 +179,8 @@ class ImportRun:
 
     def _submit(self, found: ImportedShard | ImportedModel) -> None:
         """Import a shard or a model and report the outcome."""
-        path, files = self._restored.get(found.path, found.path), 1
+        path = self._restored.get(found.path, found.path)
+        files = 1
         if isinstance(found, ImportedModel) and found.optimiser is not None:
             try:
                 check_optimizer(found)
@@ -237,7 +238,8 @@ class ImportRun:
     def _import_game_file(
         self, games: GameImporter, path: Path, file_format: Format | None
     ) -> None:
-        source, counts = self._origins[path].source, GameCounts()
+        source = self._origins[path].source
+        counts = GameCounts()
         self._counts.append(counts)
         try:
             if file_format is None:
@@ -255,7 +257,8 @@ class ImportRun:
 
     def _finish(self) -> dict[str, object]:
         """Report the totals, and return them with the error messages."""
-        games, dry_run = GameCounts(), self._importer is None
+        games = GameCounts()
+        dry_run = self._importer is None
         for counts in self._counts:
             games.add(counts)
         if games.read:

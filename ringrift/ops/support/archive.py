@@ -40,7 +40,8 @@ class SupportArchive:
     """The files of a support archive, which are kept in memory until `write`."""
 
     def __init__(self, directory: str, created_at: datetime) -> None:
-        self._directory, self._created_at = directory, created_at
+        self._directory = directory
+        self._created_at = created_at
         self._files: dict[str, bytes] = {}
         self._missing: dict[str, str] = {}
 
@@ -68,7 +69,8 @@ class SupportArchive:
         with tarfile.open(fileobj=file, mode="w:gz") as archive:
             for name, content in files.items():
                 member = tarfile.TarInfo(f"{self._directory}/{name}")
-                member.size, member.mode = len(content), 0o600
+                member.size = len(content)
+                member.mode = 0o600
                 member.mtime = int(self._created_at.timestamp())
                 archive.addfile(member, io.BytesIO(content))
         return manifest

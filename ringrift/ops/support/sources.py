@@ -174,7 +174,9 @@ class _ClusterLogs:
     """Collects the details and logs of nodes and failed jobs, within `CLUSTER_TIMEOUT_S`."""
 
     def __init__(self, archive: SupportArchive, client: Client, status: StatusView) -> None:
-        self._archive, self._client, self._status = archive, client, status
+        self._archive = archive
+        self._client = client
+        self._status = status
         self._deadline = time.monotonic() + CLUSTER_TIMEOUT_S
 
     def collect(self) -> None:
