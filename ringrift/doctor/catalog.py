@@ -292,7 +292,7 @@ CHECKS = (
         "signers",
         "cluster",
         "signers",
-        "At least two live voters can sign certificates.",
+        "At least two voters can sign certificates, and one of them is up.",
         cluster.check_signers,
         remote=True,
     ),

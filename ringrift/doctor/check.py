@@ -28,10 +28,7 @@ Raises `OSError` or `ScriptError` on failure.
 class Finding(msgspec.Struct, frozen=True):
     """The value that a check observed, with a cause and a fix if there is a problem.
 
-    Attributes:
-        repair: The repair that `--fix` performs.
-        explains: The symptoms that other checks must not report again: names of background loops,
-            problem kinds, `KIND:SUBJECT` for a single problem, or `CONNECTION`.
+    `repair` is the repair that `--fix` performs.
     """
 
     state: State
@@ -39,11 +36,6 @@ class Finding(msgspec.Struct, frozen=True):
     cause: str = ""
     fix: str = ""
     repair: Repair | None = None
-    explains: tuple[str, ...] = ()
-
-
-CONNECTION = "connection"
-"""The symptom that this machine cannot connect to any other node."""
 
 
 class PrerequisiteError(Exception):
@@ -97,14 +89,12 @@ def unknown(reason: str) -> Finding:
     return Finding("unknown", f"unknown: {reason}")
 
 
-def warning(
-    value: str, *, cause: str, fix: str, repair: Repair | None = None, explains: Sequence[str] = ()
-) -> Finding:
-    return Finding("warning", value, cause, fix, repair, tuple(explains))
+def warning(value: str, *, cause: str, fix: str, repair: Repair | None = None) -> Finding:
+    return Finding("warning", value, cause, fix, repair)
 
 
-def failed(value: str, *, cause: str, fix: str, explains: Sequence[str] = ()) -> Finding:
-    return Finding("failed", value, cause, fix, None, tuple(explains))
+def failed(value: str, *, cause: str, fix: str) -> Finding:
+    return Finding("failed", value, cause, fix)
 
 
 def format_list(items: Sequence[str], separator: str = ", ") -> str:
@@ -115,7 +105,8 @@ def format_list(items: Sequence[str], separator: str = ", ") -> str:
 
 def once(function: Callable[[], T]) -> Callable[[], T]:
     """Wrap a function so that all threads share the result or exception of its first call."""
-    lock, outcome = threading.Lock(), Future[T]()
+    lock = threading.Lock()
+    outcome = Future[T]()
 
     def call() -> T:
         with lock:

@@ -1,6 +1,8 @@
-"""Check the cluster in a node's status: certificates, clocks, versions and workers."""
+"""Check the cluster in a node's status: certificates, clocks, versions and workers.
 
-import statistics
+The node detects missing signers, wrong clocks and blocked work, which `doctor.problems` adds.
+"""
+
 from collections import defaultdict
 from collections.abc import Sequence
 
@@ -17,16 +19,14 @@ from ringrift.doctor.check import (
 )
 from ringrift.doctor.context import OLDER_NODE, Context, list_live_nodes
 from ringrift.doctor.credentials import AUTHORITY_COMMAND, RENEWAL_OVERDUE_S
-from ringrift.doctor.credentials import LOOP as CREDENTIALS_LOOP
+from ringrift.wire.problems.kinds import CLOCK_SKEW, NO_SIGNER
 from ringrift.wire.views import NodeView
 from ringrift.wire.work_kinds import WORK_KINDS
 
 AUTHORITY = f"ringrift {' '.join(AUTHORITY_COMMAND)}"
 
-SKEW_WARNING_S = 60.0
-SKEW_FAILURE_S = 3600.0
-"""The skew at which a node stops signing certificates."""
-CLOCK_FIX = "enable time synchronization on that machine: sudo timedatectl set-ntp true"
+MAX_SKEW_S = 60.0
+"""The difference at which a node reports a wrong clock."""
 
 
 def _report_partial(value: str, unreported: Sequence[NodeView]) -> Finding:
@@ -56,7 +56,6 @@ def check_certificates(context: Context) -> Finding:
             f"expired on {format_list(expired)}",
             cause="peers reject new connections from a node with an expired certificate",
             fix=f"on that machine, run `{AUTHORITY}` with the cluster's root key, and restart it",
-            explains=[CREDENTIALS_LOOP],
         )
     due = [
         f"{name} expires in {format_duration(left_s)}"
@@ -68,7 +67,6 @@ def check_certificates(context: Context) -> Finding:
             format_list(due),
             cause="certificates are normally renewed ten days before they expire",
             fix="start that node and a signer, and run `ringrift doctor` on the node's machine",
-            explains=[CREDENTIALS_LOOP],
         )
     value = f"the first expires in {format_duration(expiries[0][0])}" if expiries else ""
     unreported = [n for n in nodes if n.certificate_expires_s is None and n.id in live]
@@ -76,65 +74,38 @@ def check_certificates(context: Context) -> Finding:
 
 
 def check_signers(context: Context) -> Finding:
-    """Check that at least two live voters can sign certificates, if there are several nodes."""
+    """List the live voters that can sign certificates."""
     context.require_cluster()
-    status = context.require_status()
-    live = list_live_nodes(status)
+    live = list_live_nodes(context.require_status())
     signers = [node.name for node in live if node.signer]
     value = f"{format_list(signers)} can sign certificates" if signers else ""
-    if len(signers) >= min(2, len(status.nodes)) and signers:
-        return ok(value)
-    if unreported := [node for node in live if node.votes and node.signer is None]:
-        return _report_partial(value, unreported)
-
-    down = [node.name for node in status.nodes if node.signer and node not in live]
-    candidates = [node.name for node in (*live, *status.nodes) if node.votes and not node.signer]
-    if down:
-        fix = f"start {format_list(down)}"
-    elif candidates:
-        fix = f"on {candidates[0]}, run `{AUTHORITY}` with the cluster's root key, and restart it"
-    else:
-        token = context.format_command("token", "create", "--role", "voter")
-        fix = f"add two voters with `{token}`, then run `{AUTHORITY}` on one of them"
-    effect = "no machine can join and no certificate is renewed"
-    if signers:
-        cause = f"while it is down, {effect}"
-        return warning(f"only {value}", cause=cause, fix=fix, explains=["single_signer"])
-    explains = ["no_signer", "single_signer", CREDENTIALS_LOOP]
-    return failed("no live voter can sign certificates", cause=effect, fix=fix, explains=explains)
+    unreported = [node for node in live if node.votes and node.signer is None]
+    if not signers and not unreported:
+        fix = f"start a signer, or run `{AUTHORITY}` with the cluster's root key on a voter"
+        return failed("no live voter can sign certificates", cause=NO_SIGNER.effect, fix=fix)
+    return _report_partial(value, unreported if len(signers) < 2 else ())
 
 
 def check_clocks(context: Context) -> Finding:
-    """Compare each node's clock, and with `--url` this machine's clock, with the median."""
+    """Measure the spread of the nodes' clocks, and with `--url` compare this machine's clock."""
     context.require_cluster()
     status = context.require_status()
     peers = [node for node in list_live_nodes(status) if node.id != status.node_id]
-    clocks = [(status.name, 0.0)]
-    clocks += [(n.name, n.clock_offset_s) for n in peers if n.clock_offset_s is not None]
-    median = statistics.median_low(offset for _, offset in clocks)
-    if len(clocks) == 2:  # Either clock could be wrong, so compare the peer with this node.
-        median = 0.0
-    reference = "the other nodes" if len(clocks) > 2 else status.name
+    offsets = [0.0, *(node.clock_offset_s for node in peers if node.clock_offset_s is not None)]
+    if (spread_s := max(offsets) - min(offsets)) >= MAX_SKEW_S:
+        return unknown(f"the clocks differ by {format_duration(spread_s)}; no node is blamed yet")
     if context.url and status.readiness != "stalled":  # A stalled node sends an old timestamp.
-        clocks.append(("this machine", context.fetch_report().received_at - status.at))
-    if len(clocks) == 1 and not peers:
+        offsets.append(skew_s := context.fetch_report().received_at - status.at)
+        if abs(skew_s) >= MAX_SKEW_S:
+            direction = "ahead of" if skew_s > 0 else "behind"
+            value = f"this machine is {format_duration(abs(skew_s))} {direction} {status.name}"
+            fix = CLOCK_SKEW.build("", name="this machine").fix[0].text
+            return warning(value, cause=CLOCK_SKEW.effect, fix=fix)
+    if len(offsets) == 1 and not peers:
         return not_applicable("no other node is alive")
-
-    skewed = [(name, at - median) for name, at in clocks if abs(at - median) >= SKEW_WARNING_S]
-    if not skewed:
-        spread = max(offset for _, offset in clocks) - min(offset for _, offset in clocks)
-        value = f"{len(clocks)} clocks agree within {spread:.1f} s" if len(clocks) > 1 else ""
-        return _report_partial(value, [node for node in peers if node.clock_offset_s is None])
-    value = format_list(
-        [
-            f"{name} is {format_duration(abs(skew))} {'ahead of' if skew > 0 else 'behind'} "
-            f"{reference}"
-            for name, skew in skewed
-        ]
-    )
-    report = failed if any(abs(skew) >= SKEW_FAILURE_S for _, skew in skewed) else warning
-    cause = "timestamps disagree; a node stops signing at one hour, and TLS can fail at one day"
-    return report(value, cause=cause, fix=CLOCK_FIX, explains=[CREDENTIALS_LOOP])
+    value = f"{len(offsets)} clocks agree within {max(offsets) - min(offsets):.1f} s"
+    unreported = [node for node in peers if node.clock_offset_s is None]
+    return _report_partial(value if len(offsets) > 1 else "", unreported)
 
 
 def check_versions(context: Context) -> Finding:
@@ -142,7 +113,8 @@ def check_versions(context: Context) -> Finding:
     status = context.require_status()
     members = [each for each in status.members if each.machine and not (each.revoked or each.left)]
     formats = {m.name: m.supported_format for m in members if m.supported_format is not None}
-    active, fix = status.active_format, "install the same build everywhere: docs/guides/upgrade.md"
+    active = status.active_format
+    fix = "install the same build everywhere: docs/guides/upgrade.md"
     if outdated := [name for name, newest in formats.items() if active and newest < active]:
         value = f"state format {active} is not supported by {format_list(outdated)}"
         return failed(value, cause="such a node exits until it is upgraded", fix=fix)
@@ -179,8 +151,7 @@ def check_versions(context: Context) -> Finding:
 def check_workers(context: Context) -> Finding:
     """Check that each kind of work is accepted by a live node that is not drained."""
     status = context.require_status()
-    live = list_live_nodes(status)
-    active = [node for node in live if node.mode == "active"]
+    active = [node for node in list_live_nodes(status) if node.mode == "active"]
     counts = {kind: sum(kind in (node.kinds or ()) for node in active) for kind in WORK_KINDS}
     missing = [kind for kind, count in counts.items() if not count]
     if not missing:
@@ -189,17 +160,10 @@ def check_workers(context: Context) -> Finding:
         return unknown("the node has not registered yet")
     if unreported := [node for node in active if node.kinds is None]:
         return _report_partial("", unreported)
-
-    capable = [node for node in status.nodes if set(node.kinds or ()) & set(missing)]
-    if drained := [node.name for node in capable if node in live]:
-        cause = f"drained: {format_list(drained)}"
-        fix = context.format_command("undrain", drained[0])
-    elif capable:
-        names = format_list([node.name for node in capable])
-        cause, fix = f"unreachable: {names}", f"start {names}, or add a worker"
-    else:
-        cause = "worker.kinds excludes this work on every node"
-        token = context.format_command("token", "create")
-        fix = f"add it to worker.kinds and restart that node, or add a worker with `{token}`"
-    value = f"no node accepts {', '.join(missing)}"
-    return warning(value, cause=cause, fix=fix, explains=["nobody_can"])
+    # The node reports blocked work only while some is pending.
+    token = context.format_command("token", "create")
+    return warning(
+        f"no node accepts {', '.join(missing)}",
+        cause="no live, undrained node has it in worker.kinds",
+        fix=f"start or undrain such a node, or add a worker with `{token}`",
+    )

@@ -21,7 +21,6 @@ from ringrift.doctor.check import (
     Finding,
     Installation,
     PrerequisiteError,
-    State,
     not_applicable,
     once,
     skipped,
@@ -70,11 +69,9 @@ class Context:
     """
 
     def __init__(self, installation: Installation) -> None:
-        self.profile, self.data, self.url = (
-            installation.profile,
-            installation.data,
-            installation.url,
-        )
+        self.profile = installation.profile
+        self.data = installation.data
+        self.url = installation.url
         self.paths = NodePaths(self.data)
         self.fetch_report = once(self._fetch_report)
         self.load_settings = once(partial(load_settings, self.profile, os.environ))
@@ -86,7 +83,9 @@ class Context:
         if self.url is None and is_unserved(self.paths.socket):
             raise NotRunningError(NOT_RUNNING)
         with Client(self.url or self.paths.socket) as client:
-            status, received_at, settings = client.status(), time.time(), None
+            status = client.status()
+            received_at = time.time()
+            settings = None
             with suppress(ClientError):
                 settings = client.settings().settings
         return NodeReport(status, received_at, settings)
@@ -178,11 +177,10 @@ class Context:
             raise PrerequisiteError(finding) from error
         return {voter: tuple(map(str, places)) for voter, places in seeds.items() if places}
 
-    def collect_explained(self, *check_ids: str) -> dict[str, State]:
-        """Wait for other checks, and return the state of the finding that explains each symptom."""
-        findings = [self.checks[each]() for each in check_ids if each in self.checks]
-        findings.sort(key=lambda finding: finding.state == "failed")
-        return {symptom: finding.state for finding in findings for symptom in finding.explains}
+    def cannot_connect(self) -> bool:
+        """Wait for the proxy and credentials checks, and return whether either failed."""
+        checks = (self.checks.get(check) for check in ("proxy", "credentials"))
+        return any(check is not None and check().state == "failed" for check in checks)
 
     def format_command(self, *arguments: str) -> str:
         """Format a ringrift command that addresses the same node."""

@@ -11,7 +11,6 @@ from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.format import format_duration, plural
 from ringrift.client import NODE_SCHEME
 from ringrift.doctor.check import (
-    CONNECTION,
     Finding,
     failed,
     not_applicable,
@@ -30,7 +29,6 @@ RENEWAL_OVERDUE_S = 9 * 86_400.0
 SIGNER_WARNING_S = 60 * 86_400.0
 GROUP_AND_OTHERS = stat.S_IRWXG | stat.S_IRWXO
 AUTHORITY_COMMAND = ("operator", "authority", "--root", "ringrift-root.pem")
-LOOP = "credentials"
 
 
 class InvalidCredentialsError(Exception):
@@ -42,7 +40,8 @@ def check_credentials(context: Context) -> Finding:
     if isinstance(context.url, str):
         return not_applicable("plain HTTP uses no credentials")
     context.require_cluster()
-    tls, now = context.paths.tls, dt.datetime.now(dt.UTC)
+    tls = context.paths.tls
+    now = dt.datetime.now(dt.UTC)
     try:
         root = _read_certificates(tls / "root.pem")[0]
         chain = _read_verified_chain(tls / "node.pem", tls / "node.key", root)
@@ -52,7 +51,7 @@ def check_credentials(context: Context) -> Finding:
             f"restore {tls} from a backup, or join with a new token and a new data directory: "
             "ringrift join TOKEN --data NEW_DIR"
         )
-        return failed(f"unusable in {tls}", cause=str(error), fix=fix, explains=[CONNECTION])
+        return failed(f"unusable in {tls}", cause=str(error), fix=fix)
     finding = _check_validity(context, member, [*chain, root], now)
     if finding.state == "failed" or not (tls / "signer.pem").exists():
         return finding
@@ -69,7 +68,6 @@ def _check_validity(
             f"the certificate of {member} is not valid until {begin:%Y-%m-%d %H:%M} UTC",
             cause=f"this machine's clock reads {now:%Y-%m-%d %H:%M} UTC",
             fix="correct the clock of this machine or of the signer: sudo timedatectl set-ntp true",
-            explains=[CONNECTION, LOOP],
         )
     is_user = context.holds_user_credentials
     if now >= end:
@@ -80,7 +78,6 @@ def _check_validity(
             fix="join again with a new token: ringrift join TOKEN --data NEW_DIR"
             if is_user
             else f"renew it with the cluster's root key, then restart the node: {authority}",
-            explains=[CONNECTION, LOOP],
         )
     left_s = (end - now).total_seconds()
     value = f"the certificate of {member} is valid for {format_duration(left_s)}"
@@ -92,12 +89,13 @@ def _check_validity(
         fix = f"start the node, which renews it: {context.format_command('node')}"
     else:
         fix = "start a voter that can sign certificates, and check that this node can reach it"
-    return warning(value, cause="its renewal is overdue", fix=fix, explains=[LOOP])
+    return warning(value, cause="its renewal is overdue", fix=fix)
 
 
 def _check_signer(context: Context, root: "Certificate", now: dt.datetime) -> Finding | None:
     """Return a finding if this voter's signing certificate needs attention."""
-    certificate, key = context.paths.tls / "signer.pem", context.paths.tls / "signer.key"
+    certificate = context.paths.tls / "signer.pem"
+    key = context.paths.tls / "signer.key"
     authority = shlex.join(["ringrift", *AUTHORITY_COMMAND, "--data", str(context.data)])
     fix = f"issue a new signing certificate with the cluster's root key, then restart: {authority}"
     try:
@@ -107,10 +105,10 @@ def _check_signer(context: Context, root: "Certificate", now: dt.datetime) -> Fi
         return failed("the signing certificate is unusable", cause=str(error), fix=fix)
     if now >= end:
         value = f"the signing certificate expired on {end:%Y-%m-%d}"
-        return failed(value, cause="this voter cannot sign certificates", fix=fix, explains=[LOOP])
+        return failed(value, cause="this voter cannot sign certificates", fix=fix)
     if (left_s := (end - now).total_seconds()) < SIGNER_WARNING_S:
         value = f"the signing certificate expires in {format_duration(left_s)}"
-        return warning(value, cause="it is not renewed automatically", fix=fix, explains=[LOOP])
+        return warning(value, cause="it is not renewed automatically", fix=fix)
     return None
 
 

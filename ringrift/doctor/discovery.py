@@ -29,7 +29,8 @@ from ringrift.wire.address import parse_address
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.proxy import parse_proxy
 
-MDNS_GROUP, MDNS_PORT = "224.0.0.251", 5353
+MDNS_GROUP = "224.0.0.251"
+MDNS_PORT = 5353
 MDNS_ALTERNATIVE = "or set discovery.mdns = false and list the voters in discovery.seeds"
 
 KEY_WARNING_S = 14 * 86_400.0
@@ -58,7 +59,7 @@ def check_mdns(context: Context) -> Finding:
         return not_applicable("discovery.mdns is false")
     if loop.healthy is False:
         fix = f"correct discovery.interfaces and allow UDP port {MDNS_PORT}, {MDNS_ALTERNATIVE}"
-        return failed("the node cannot use mDNS", cause=loop.reason, fix=fix, explains=["mdns"])
+        return failed("the node cannot use mDNS", cause=loop.reason, fix=fix)
     return ok(loop.reason) if "nodes" in loop.figures else unknown("mDNS is still starting")
 
 
@@ -74,7 +75,8 @@ def _check_multicast(settings: Settings) -> Finding:
         for name, addresses in psutil.net_if_addrs().items()
     }
     available = {name: entry for name, entry in available.items() if entry[1]}
-    listen, requested = settings.peers.listen, settings.discovery.interfaces
+    listen = settings.peers.listen
+    requested = settings.discovery.interfaces
     if not requested and listen in ("127.0.0.1", "::1"):
         requested = (listen,)
     try:
@@ -162,7 +164,7 @@ def check_tailscale(context: Context) -> Finding:
         msgspec.DecodeError,
     ) as error:
         fix = "run `tailscale status`"
-        return warning("status unknown", cause=str(error), fix=fix, explains=["tailscale"])
+        return warning("status unknown", cause=str(error), fix=fix)
 
     expiry = status.own.key_expiry if status.own else None
     left_s = None if expiry is None else expiry.timestamp() - dt.datetime.now(dt.UTC).timestamp()

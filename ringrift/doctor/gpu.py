@@ -19,7 +19,8 @@ _HEX8_CELLS = 61
 
 def list_visible_gpus() -> list[str]:
     """Return the `CUDA_VISIBLE_DEVICES` entry of each GPU that this process may use."""
-    count, visible = len(hardware.detect_gpus()), os.environ.get("CUDA_VISIBLE_DEVICES")
+    count = len(hardware.detect_gpus())
+    visible = os.environ.get("CUDA_VISIBLE_DEVICES")
     if visible is None or not count:
         return [str(number) for number in range(count)]
     return [name.strip() for name in visible.split(",") if name.strip() not in ("", "-1")]
@@ -51,7 +52,6 @@ def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:
             cause="; ".join(f"GPU {gpu}: {error}" for gpu, error in report.unusable.items()),
             fix="apply the `torch` check's fix if it has one; otherwise replace the GPU, or omit "
             "it from CUDA_VISIBLE_DEVICES",
-            explains=["gpu_self_test_failed"],
         )
     if report.fallbacks:
         fallback = " and ".join(FALLBACKS[feature] for feature in report.fallbacks)
@@ -60,7 +60,6 @@ def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:
             value,
             cause="; ".join(f"{feature}: {error}" for feature, error in report.fallbacks.items()),
             fix=f"a node uses {fallback}; to accept that, set {variables}",
-            explains=["gpu_fallback"],
         )
     return ok(value)
 

@@ -1,14 +1,11 @@
-"""Check what a running node reports about itself, omitting what a more specific check explains."""
+"""Check that a running node responds and is healthy. `doctor.problems` adds its problems."""
 
 import json
-from collections.abc import Mapping
 
 from ringrift.base.format import plural
 from ringrift.client import ClientError
 from ringrift.doctor.check import (
-    CONNECTION,
     Finding,
-    State,
     failed,
     format_list,
     not_applicable,
@@ -20,25 +17,8 @@ from ringrift.doctor.check import (
 from ringrift.doctor.context import NOT_RUNNING, Context
 from ringrift.node.runtime import hardware
 from ringrift.wire.presets import CPU_PRESETS
-from ringrift.wire.views import LoopView, ProblemView, StatusView
-
-MAX_LAG_MS = 200.0
-SPECIFIC_CHECKS = (
-    "profile",
-    "settings",
-    "credentials",
-    "proxy",
-    "voters",
-    "mdns",
-    "tailscale",
-    "certificates",
-    "signers",
-    "clocks",
-    "workers",
-    "replicas",
-    "backups",
-)
-"""The checks whose findings can explain a failing background loop or a reported problem."""
+from ringrift.wire.problems.kinds import get_kind
+from ringrift.wire.views import StatusView
 
 
 def check_health(context: Context) -> Finding:
@@ -51,23 +31,19 @@ def check_health(context: Context) -> Finding:
     fix = context.format_command("health")
     if not status.voter_quorum_ok:
         return _report_no_quorum(status, value, fix)
-
-    explained = context.collect_explained(*SPECIFIC_CHECKS)
     failing = [loop for loop in status.loops if loop.healthy is False]
-    if unexplained := [loop for loop in failing if loop.name not in explained]:
-        return _report_failing_loops(status, unexplained, value, fix)
+    reported = {name for problem in status.problems or () for name in problem.loops}
+    # A loop's failure becomes a problem only after a delay, and some failures never do.
+    if others := [loop for loop in failing if loop.name not in reported and loop.advice is None]:
+        causes = [f"loop {loop.label}: {loop.reason}" for loop in others]
+        return failed(value, cause=format_list(causes, "; "), fix=fix)
     if status.healthy is False and not failing:
         return failed(value, cause=status.reason, fix=fix)
     if status.healthy is None:
         return warning(value, cause=f"after {status.uptime_s:.0f} s: {status.reason}", fix=fix)
     if failing:
-        names = format_list([loop.name for loop in failing])
+        names = format_list([loop.label for loop in failing])
         return skipped(f"other checks report the failing background loops ({names})")
-    lags = [n.loop_lag_ms for n in status.nodes if n.id == status.node_id and n.loop_lag_ms]
-    if lags and lags[0] > MAX_LAG_MS:
-        cause = f"the node's event loop was blocked for {lags[0]:.0f} ms"
-        explains = [f"loop_lags:{status.node_id}"]
-        return warning(value, cause=cause, fix="reduce the CPU load; see `top`", explains=explains)
     return ok(value)
 
 
@@ -79,7 +55,7 @@ def _report_request_error(context: Context, error: ClientError) -> Finding:
         return not_applicable(f"{NOT_RUNNING}; `{start}` starts one")
     if context.url is None:
         fix = f"check the end of {context.paths.logs}; the sentinel restarts a hung node"
-    elif CONNECTION in context.collect_explained("proxy", "credentials"):
+    elif context.cannot_connect():
         return skipped("the proxy or the credentials are unusable")
     else:
         fix = "check --url and the firewall, or run `ringrift doctor` on the node's machine"
@@ -87,63 +63,19 @@ def _report_request_error(context: Context, error: ClientError) -> Finding:
 
 
 def _report_no_quorum(status: StatusView, value: str, fix: str) -> Finding:
-    kinds = ("quorum_lost", "no_leader")
-    found = [each for each in status.problems or () if each.kind in kinds]
-    cause = f"there is no leader or no quorum ({found[0].because if found else status.reason})"
-    cure = found[0].cure if found else ""
-    return failed(value, cause=cause, fix=cure or fix, explains=kinds)
-
-
-def _report_failing_loops(
-    status: StatusView, loops: list[LoopView], value: str, fix: str
-) -> Finding:
-    kinds = {loop.advice.kind for loop in loops if loop.advice}
-    own = [each for each in status.problems or () if each.about == status.node_id]
-    fixes = [each.cure for each in own if each.kind in kinds and each.cure]
-    return failed(
-        value,
-        cause=format_list([f"loop {loop.name}: {loop.reason}" for loop in loops], "; "),
-        fix=" ".join(fixes) or fix,
-        explains=[f"{kind}:{status.node_id}" for kind in ("loop_fails", *kinds)],
-    )
+    outages = (each for each in status.problems or () if get_kind(each.kind).hides_others)
+    because, cure = next(((each.because, each.cure) for each in outages), (status.reason, ""))
+    return failed(value, cause=f"there is no leader or no quorum ({because})", fix=cure or fix)
 
 
 def check_problems(context: Context) -> Finding:
-    """Check for reported problems that no other check has diagnosed."""
+    """Return the finding for the case that every reported problem belongs to another check."""
     status = context.require_status()
     if status.problems is None:
         return not_applicable("this node's version does not report problems")
-    explained = context.collect_explained("health", *SPECIFIC_CHECKS)
-    found = [problem for problem in status.problems if not _is_explained(problem, explained)]
-    if not found:
-        if status.healthy is None or not status.voter_quorum_ok:
-            return unknown("the node is not ready")
-        return ok("none besides those reported here" if status.problems else "none")
-    worst, details = found[0], context.format_command("health")
-    fix = worst.cure or details
-    if context.url is None and _suggests_doctor(worst, status.node_id):
-        fix = f"fix the other findings here, if any, then follow `{details}`"
-    finding = failed if worst.severity == "problem" else warning
-    return finding(format_list([each.what for each in found], "; "), cause=worst.because, fix=fix)
-
-
-def _suggests_doctor(problem: ProblemView, node: str) -> bool:
-    """Return whether the problem's fix is to run `ringrift doctor` on `node`."""
-    return any(
-        step.command[:1] == ("doctor",) and step.node in (None, node) for step in problem.fix
-    )
-
-
-def _is_explained(problem: ProblemView, explained: Mapping[str, State]) -> bool:
-    """Return whether another check reports the problem, with at least the same severity."""
-
-    def is_reported(symptom: str) -> bool:
-        state = explained.get(symptom)
-        return state == "failed" or (state == "warning" and problem.severity == "warning")
-
-    if is_reported(problem.kind) or is_reported(f"{problem.kind}:{problem.about}"):
-        return True
-    return bool(problem.loops) and all(map(is_reported, problem.loops))
+    if status.healthy is None or not status.voter_quorum_ok:
+        return unknown("the node is not ready")
+    return ok("none besides those reported here" if status.problems else "none")
 
 
 def check_architecture(context: Context) -> Finding:

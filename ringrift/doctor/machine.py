@@ -131,7 +131,8 @@ def check_packages(
         if parts is None or "extra" in (parts[3] or ""):
             continue
         seen += 1
-        package, specifier = parts[1], parts[2].strip("() ")
+        package = parts[1]
+        specifier = parts[2].strip("() ")
         found = installed(package)
         if found is None:
             errors.append(f"{package} is missing")
@@ -145,7 +146,8 @@ def check_packages(
 
 PYPI = "https://pypi.org/simple"  # Its Linux builds of torch use CUDA 13; other indexes vary.
 CUDA_12_INDEX = "https://download.pytorch.org/whl/cu126"
-MIN_CUDA_13_DRIVER, MIN_CUDA_12_DRIVER = 580, 525
+MIN_CUDA_13_DRIVER = 580
+MIN_CUDA_12_DRIVER = 525
 DRIVER_FIX = "update the NVIDIA driver (on Ubuntu: sudo ubuntu-drivers install), then reboot"
 TORCH_TIMEOUT_S = 120.0
 TOLERANCE = 1e-3

@@ -9,7 +9,6 @@ from typing import cast
 from ringrift.base.format import plural
 from ringrift.client import NODE_SCHEME, CredentialsError, Remote
 from ringrift.doctor.check import (
-    CONNECTION,
     Finding,
     failed,
     format_list,
@@ -50,7 +49,6 @@ def check_proxy(context: Context) -> Finding:
             f"cannot connect to {proxy}",
             cause=str(error),
             fix="start the proxy, or correct peers.proxy",
-            explains=[CONNECTION],
         )
     return ok(f"{proxy} accepts connections (credentials not tested)")
 
@@ -62,9 +60,10 @@ def check_voters(context: Context) -> Finding:
     context.require_cluster()
     if isinstance(context.url, str):
         return skipped("connecting to voters requires credentials")
-    if CONNECTION in context.collect_explained("proxy", "credentials"):
+    if context.cannot_connect():
         return skipped("the proxy or the credentials are unusable")
-    voters, status = context.list_voter_addresses(), context.status
+    voters = context.list_voter_addresses()
+    status = context.status
     if not voters:
         return not_applicable("the address of no other voter is known")
     try:
@@ -92,7 +91,7 @@ def check_voters(context: Context) -> Finding:
     # Links that the voters opened can keep a node connected.
     is_cut_off = len(errors) == len(voters) if status is None else not status.voter_quorum_ok
     report = failed if is_cut_off else warning
-    return report(value, cause=cause, fix=fix, explains=[f"node_away:{voter}" for voter in errors])
+    return report(value, cause=cause, fix=fix)
 
 
 async def _dial_voters(

@@ -91,7 +91,8 @@ def _check_port_owner(port: int, data: Path) -> Finding:
         process = _find_listener(port)
         command = process.cmdline() if process else []
     except psutil.AccessDenied:
-        process, command = None, []
+        process = None
+        command = []
     if process is None:
         cause = "the port is held by another user's process"
         return failed(f"{port} is in use", cause=cause, fix=fix)
@@ -122,12 +123,13 @@ def check_sentinel(context: Context) -> Finding:
     if not view.node_answers:
         ended = f"; last exit: {view.last_exit}" if view.last_exit else ""
         return failed(value, cause=f"the node is not responding{ended}", fix=fix)
-    age_s, was_planned = view.last_restart_age_s, is_planned_restart(view.last_exit)
+    age_s = view.last_restart_age_s
+    was_planned = is_planned_restart(view.last_exit)
     if age_s is not None and age_s < RECENT_RESTART_S and not was_planned:
         cause = f"the node restarted {age_s:.0f} s ago"
         return warning(value, cause=f"{cause} ({view.last_exit})", fix=fix)
     if view.resilience_score is None or view.resilience_level == "CRITICAL":
-        if "no_leader" in context.collect_explained("health"):
+        if context.status is not None and not context.status.voter_quorum_ok:
             return skipped("the node has no leader")
         return warning(value, cause="the node is not ready", fix=context.format_command("health"))
     return ok(value)

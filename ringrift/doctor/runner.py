@@ -23,6 +23,7 @@ from ringrift.doctor.check import (
     skipped,
 )
 from ringrift.doctor.context import Context
+from ringrift.doctor.problems import add_problems
 from ringrift.node.runtime.directory import (
     LEGACY_DEFAULT_PROFILE,
     NodePaths,
@@ -72,9 +73,10 @@ def build_checks(installation: Installation, ids: Collection[str] = ()) -> tuple
 
 
 def _run_spec(spec: CheckSpec, context: Context) -> Finding:
-    if context.url is not None and not spec.remote:
-        return skipped("run `ringrift doctor` on the node's machine")
-    return spec.run(context)
+    finding = skipped("run `ringrift doctor` on the node's machine")
+    if context.url is None or spec.remote:
+        finding = _evaluate(partial(spec.run, context))
+    return add_problems(context, spec.id, finding)
 
 
 def _evaluate(run: Callable[[], Finding]) -> Finding:

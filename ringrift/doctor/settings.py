@@ -25,8 +25,7 @@ def check_profile(context: Context) -> Finding:
         settings = context.load_settings()
     except SettingsError as error:
         fix = "correct the setting; see docs/reference/settings.md"
-        explains = ["profile", "profile_invalid"]
-        return failed(context.profile, cause=str(error), fix=fix, explains=explains)
+        return failed(context.profile, cause=str(error), fix=fix)
     configs = ", ".join(settings.pipeline.configs)
     value = f"{context.profile}: {f'trains {configs}' if settings.worker.kinds else 'runs no jobs'}"
     if ignored := list_variable_warnings(os.environ):
@@ -41,9 +40,11 @@ def check_conflicts(context: Context) -> Finding:
     if shared is None:
         return unknown("the node did not return the cluster settings")
     if context.url:
-        local, origins = Settings(profile=""), {}
+        local = Settings(profile="")
+        origins = {}
     else:
-        local, origins = context.require_settings(), _find_origins(context.profile)
+        local = context.require_settings()
+        origins = _find_origins(context.profile)
         shared = [entry for entry in shared if entry.by is not None]
     effective = _apply_cluster_settings(local, shared)
 
@@ -54,7 +55,6 @@ def check_conflicts(context: Context) -> Finding:
             f"conflicting values of {format_list([display_name(c.setting) for c in conflicts])}",
             cause="; ".join(conflict.message for conflict in conflicts),
             fix="; ".join(fixes),
-            explains=["settings-check", "settings_conflict"],
         )
     overridden = [
         name for name in origins if _get_value(local, name) != _get_value(effective, name)

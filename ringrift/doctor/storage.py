@@ -10,7 +10,7 @@ from ringrift.doctor.check import (
     unknown,
     warning,
 )
-from ringrift.doctor.context import OLDER_NODE, Context, find_loop, list_live_nodes
+from ringrift.doctor.context import OLDER_NODE, Context, list_live_nodes
 from ringrift.wire.views import BackupAgeView, StatusView
 
 MAX_MISSED_BACKUPS = 3
@@ -26,7 +26,8 @@ def check_replicas(context: Context) -> Finding:
         return unknown(f"not counted yet, or {OLDER_NODE}")
     if not replicas.files:
         return not_applicable("no games or models are stored yet")
-    live, total = list_live_nodes(status), plural(replicas.files, "file")
+    live = list_live_nodes(status)
+    total = plural(replicas.files, "file")
     down = format_list([node.name for node in status.nodes if node not in live])
     if replicas.unavailable:
         restore = "restore them from a backup: docs/guides/backup.md"
@@ -34,7 +35,6 @@ def check_replicas(context: Context) -> Finding:
             f"{replicas.unavailable:,} of {total} unavailable",
             cause="no reachable node stores these games or models",
             fix=f"start {down}, or {restore}" if down else restore,
-            explains=["copies", "files_missing", "files_unavailable"],
         )
     target = plural(replicas.wanted, "replica")
     # The target itself drops when nodes are down.
@@ -59,13 +59,6 @@ def check_replicas(context: Context) -> Finding:
 def check_backups(context: Context) -> Finding:
     """Check that every node with a backup destination has completed a backup recently."""
     status = context.require_status()
-    loop = find_loop(status, "backup")
-    if loop is not None and loop.healthy is False:
-        kind = loop.advice.kind if loop.advice else "backup_failed"
-        fixes = [each.cure for each in status.problems or () if each.kind == kind and each.cure]
-        fix = fixes[0] if fixes else context.format_command("backup", "status")
-        value = f"backups fail on {status.name}"
-        return failed(value, cause=loop.reason, fix=fix, explains=["backup", kind])
     if status.backups is None:
         return unknown(OLDER_NODE)
     if not status.backups:

@@ -27,6 +27,7 @@ from ringrift.node.runtime.preflight import describe_os_error, require_usable
 from ringrift.node.runtime.reporting import print_error, print_warning
 from ringrift.node.runtime.variables import list_variable_warnings
 from ringrift.node.state.commands import CommandError
+from ringrift.wire.problems import kinds
 from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.text import printable_lines
 
@@ -102,7 +103,7 @@ async def _explain_failure(node: Node, errors: ExceptionGroup[Exception]) -> tup
     if fault is None:
         unreadable = _find_command_error(errors)
         return None if unreadable is None else (EXIT_REFUSED, _describe_unreadable_log(unreadable))
-    if fault.code != "log_lost":
+    if fault.kind is not kinds.LOG_LOST:
         return EXIT_REFUSED, str(fault)
     return await node.context.blocking(partial(rescue_state, node.context, fault))
 

@@ -3,6 +3,7 @@
 Reports are MessagePack. Decoding ignores fields added by newer nodes.
 """
 
+import re
 from typing import Annotated, Any, TypeVar, cast
 
 import msgspec
@@ -10,10 +11,13 @@ import msgspec
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.details import PeerLinkView
 from ringrift.wire.fleet import CostPerHour, FleetReport
+from ringrift.wire.problems.kinds import LOOP_FAILS
+from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.text import printable
-from ringrift.wire.views import CircuitView, GpuView, LoopView, View
+from ringrift.wire.views import CircuitView, FixStep, GpuView, LoopView, ProblemView, View
 
-REPORT_TOPIC, DETAILS_TOPIC = "report", "details"
+REPORT_TOPIC = "report"
+DETAILS_TOPIC = "details"
 ALL_JOBS = b"all"
 """The body of a report query that also requests the progress of self-play jobs."""
 
@@ -27,11 +31,17 @@ MAX_FAULTS = 4
 MAX_FLEET_SOURCES = 16
 MAX_DETAIL_ROWS = 256
 MAX_TEXT_CHARS = 200
+MAX_PROBLEMS = 16
+MAX_PROBLEM_CHARS = 600
+"""The limit on each text of a problem. It fits a 500-character error and its context."""
+MAX_FIX_STEPS = 4
+MAX_COMMAND_WORDS = 8
 MAX_NUMBER = 2**53
 
 T = TypeVar("T")
 _Short = msgspec.Meta(max_length=MAX_FAULTS)
 _Long = msgspec.Meta(max_length=MAX_DETAIL_ROWS)
+_PROBLEM_CODE = re.compile(r"[a-z][a-z0-9_]{0,47}")
 _Rate = Annotated[float, msgspec.Meta(ge=0)]
 
 
@@ -105,6 +115,7 @@ class NodeReport(View, frozen=True, omit_defaults=True):
         backup: Its latest backup, or None if backups are not configured.
         format_hold: Its state format hold, if it has one.
         fleet: The unexpired fleet reports that were sent to it.
+        problems: The problems that only it can detect. None on earlier releases.
     """
 
     boot: int
@@ -131,6 +142,9 @@ class NodeReport(View, frozen=True, omit_defaults=True):
     provider: str | None = None
     cost_per_hour: CostPerHour | None = None
     fleet: Annotated[tuple[AgedFleetReport, ...], msgspec.Meta(max_length=MAX_FLEET_SOURCES)] = ()
+    problems: Annotated[tuple[ProblemView, ...], msgspec.Meta(max_length=MAX_PROBLEMS)] | None = (
+        None
+    )
 
 
 class NodeDetails(View, frozen=True):
@@ -179,11 +193,39 @@ def is_in_range(number: float) -> bool:
     return -MAX_NUMBER <= number <= MAX_NUMBER
 
 
-def shorten(text: str) -> str:
-    """Return `text` as one printable line of at most `MAX_TEXT_CHARS` characters."""
-    if len(text) > MAX_TEXT_CHARS:
-        text = text[: MAX_TEXT_CHARS - 1] + "…"
-    return text if text.isprintable() else printable(text)
+def shorten(text: str, max_chars: int = MAX_TEXT_CHARS) -> str:
+    """Return `text` as one printable line of at most `max_chars` characters."""
+    if len(text) > max_chars:
+        text = text[: max_chars - 1] + "…"
+    # A path that is not UTF-8 contains surrogates, which MessagePack cannot encode.
+    return text if text.isprintable() else printable(text).encode(errors="replace").decode()
+
+
+def sanitize_text(text: str) -> str:
+    """Make the text of a problem safe to display and to send to a webhook."""
+    # Control characters could hide a secret, and the limit could cut one that starts before it.
+    return shorten(REDACTOR.redact(shorten(text, 2 * MAX_PROBLEM_CHARS)), MAX_PROBLEM_CHARS)
+
+
+def sanitize_problem(problem: ProblemView) -> ProblemView:
+    """Keep only the fields that a node may report about itself, bounded and without secrets."""
+    return ProblemView(
+        kind=problem.kind if _PROBLEM_CODE.fullmatch(problem.kind) else LOOP_FAILS.code,
+        severity=problem.severity,
+        what=shorten(sanitize_text(problem.what)),
+        because=sanitize_text(problem.because),
+        so=sanitize_text(problem.so),
+        since_s=_sanitize(problem.since_s),
+        loops=_sanitize(problem.loops[:1]),
+        fix=tuple(
+            FixStep(
+                sanitize_text(step.text),
+                _sanitize(step.command[:MAX_COMMAND_WORDS]),
+                voter=step.voter,
+            )
+            for step in problem.fix[:MAX_FIX_STEPS]
+        ),
+    )
 
 
 def _sanitize(value: Any) -> Any:
@@ -198,6 +240,8 @@ def _sanitize(value: Any) -> Any:
         return {shorten(key): _sanitize(each) for key, each in items}
     if isinstance(value, tuple):
         return tuple(map(_sanitize, cast("tuple[Any, ...]", value)))
+    if isinstance(value, ProblemView):
+        return sanitize_problem(value)
     if isinstance(value, msgspec.Struct):
         names = value.__struct_fields__
         return type(value)(**{name: _sanitize(getattr(value, name)) for name in names})

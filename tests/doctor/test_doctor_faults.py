@@ -20,6 +20,7 @@ from ringrift.node.net import certificates
 from ringrift.node.runtime import gpu_check, hardware
 from ringrift.node.runtime.gpu_features import GpuCheckReport
 from ringrift.wire import views
+from ringrift.wire.problems.kinds import KINDS
 from tests.support.doctor_site import (
     DAY_S,
     ENGINE_REPORT,
@@ -386,7 +387,8 @@ def variable_conflicts_with_profile(site: Site) -> None:
 @fault("settings", "failed", "config set promotion.minimum_games")
 def cluster_setting_conflicts_with_profile(site: Site) -> None:
     site.share_setting("promotion.minimum_games", 100_000)
-    site.fail_loop("settings-check", "no model can be promoted")
+    site.set_loop("settings-check", healthy=False)
+    site.add_problem("settings_conflict", about="anvil-1", loops=("settings-check",))
 
 
 @fault("settings", "warning", "RINGRIFT_PIPELINE_BATCH_SIZE sets 32, but the cluster uses 128")
@@ -421,7 +423,7 @@ def listen_address_is_not_local(site: Site) -> None:
     site.patch.setenv("RINGRIFT_PEERS_LISTEN", "192.0.2.1")
 
 
-@fault("health", "failed", "loop history: slow disk")
+@fault("health", "failed", "slow disk")
 def background_loop_fails(site: Site) -> None:
     site.fail_loop("history", "slow disk")
 
@@ -448,7 +450,7 @@ def node_is_hung(site: Site) -> None:
 @fault("health", "warning", "blocked for 900 ms")
 def event_loop_lags(site: Site) -> None:
     site.update_node("anvil", loop_lag_ms=900.0)
-    site.add_problem("loop_lags", about="anvil-1")
+    site.add_problem("loop_lags", about="anvil-1", because="it was blocked for 900 ms")
 
 
 @fault("health", "failed", "Cannot connect")
@@ -485,13 +487,14 @@ def peer_certificate_expired(site: Site) -> None:
     site.update_node("crucible", certificate_expires_s=-1.0)
 
 
-@fault("signers", "warning", "on bellows, run `ringrift operator authority")
+@fault("signers", "warning", "On bellows: `ringrift operator authority")
 def only_one_voter_can_sign(site: Site) -> None:
     site.update_node("bellows", signer=False)
-    site.add_problem("single_signer")
+    cure = "On bellows: `ringrift operator authority`"
+    site.add_problem("single_signer", cure=cure)
 
 
-@fault("signers", "failed", "start bellows")
+@fault("signers", "failed", "start a signer")
 def only_signer_is_down(site: Site) -> None:
     site.update_node("anvil", signer=False)
     site.update_node("bellows", alive=False)
@@ -500,12 +503,17 @@ def only_signer_is_down(site: Site) -> None:
 @fault("clocks", "warning", "crucible is 5 min behind")
 def peer_clock_is_behind(site: Site) -> None:
     site.update_node("crucible", clock_offset_s=-300.0)
+    site.add_problem("clock_skew", about="crucible-1", because="crucible is 5 min behind")
 
 
 @fault("clocks", "failed", "anvil is 2 h ahead")
 def own_clock_is_ahead(site: Site) -> None:
     site.update_node("bellows", "crucible", clock_offset_s=-7200.0)
-    site.fail_loop("credentials", "this machine's clock is 2 h ahead of other nodes")
+    advice = views.Advice("clock_skew", "", ())
+    site.set_loop("credentials", healthy=False, advice=advice)
+    site.add_problem(
+        "clock_skew", about="anvil-1", severity="problem", because="anvil is 2 h ahead"
+    )
 
 
 @fault("clocks", "warning", "this machine is 10 min ahead")
@@ -542,7 +550,7 @@ def no_node_trains(site: Site) -> None:
     site.add_problem("nobody_can")
 
 
-@fault("workers", "warning", "undrain crucible")
+@fault("workers", "warning", "undrain such a node")
 def only_worker_is_drained(site: Site) -> None:
     site.update_node("anvil", "bellows", kinds=())
     site.update_node("crucible", mode="drained")
@@ -723,10 +731,23 @@ def test_failing_loop_is_reported_if_no_selected_check_explains_it(site: Site) -
 def test_warning_does_not_hide_a_severe_problem(site: Site) -> None:
     site.update_node(*NAMES, kinds=())
     site.add_problem("nobody_can", severity="problem")
-    assert list_flagged(site.diagnose()) == {"workers": "warning", "problems": "failed"}
+    assert list_flagged(site.diagnose()) == {"workers": "failed"}
 
 
 def test_doctor_does_not_suggest_running_itself(site: Site) -> None:
     step = views.FixStep(text="Find the cause", command=("doctor",), node="anvil-1")
     site.add_problem("work_failed", fix=(step,), cure="ringrift doctor")
     assert "ringrift doctor" not in site.diagnose("problems")["problems"].fix
+
+
+@pytest.mark.parametrize(("about", "check"), [("anvil-1", "disk"), ("crucible-1", "problems")])
+def test_machine_check_shows_only_the_problems_of_its_own_node(
+    site: Site, about: str, check: str
+) -> None:
+    site.add_problem("disk_full", about=about, severity="problem")
+    site.become_operator()
+    assert list_flagged(site.diagnose()) == {check: "failed"}
+
+
+def test_catalog_names_only_existing_checks() -> None:
+    assert {kind.check for kind in KINDS.values()} <= {spec.id for spec in CHECKS}

@@ -360,7 +360,7 @@ RECOVERY_ACTIONS = {
     "CIRCUIT_OPENED": "circuit breaker opened",
 }
 """Descriptions of automatic recovery actions, by event name."""
-JOB_PROBLEMS = ("loop_fails", "work_failed")
+JOB_PROBLEMS = ("jobs_failing", "loop_fails", "work_failed")
 FLAPPING = "node_flaps"
 """Always allowed: a node that is targeted three times in an hour really is flapping."""
 FAULTS = (

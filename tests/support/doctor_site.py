@@ -334,11 +334,12 @@ class Site:
         """Report an unhealthy loop as a node does: in its loops, its health and its problems."""
         self.set_loop(name, healthy=False, reason=reason)
         self.update(healthy=False, reason=f"loop {name}: {reason}")
-        self.add_problem("loop_fails", about="anvil-1", loops=(name,))
+        self.add_problem("loop_fails", about="anvil-1", loops=(name,), because=reason)
 
     def add_problem(self, kind: str, **fields: object) -> None:
         defaults = {"severity": "warning", "what": kind, "because": "of a test", "cure": "wait"}
-        problem = views.ProblemView(kind=kind, **(defaults | fields))
+        subject = "node" if "about" in fields else "cluster"
+        problem = views.ProblemView(kind=kind, subject=subject, **(defaults | fields))
         self.update(problems=(*self.status.problems, problem))
 
     def share_setting(self, name: str, value: object) -> None:

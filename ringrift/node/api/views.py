@@ -312,7 +312,7 @@ def _assess_local_health(
     state: ClusterState, observed: Observation, ready: Readiness
 ) -> tuple[bool | None, str]:
     """Return whether this node is healthy (None if not known yet), and the reason."""
-    excused = find_ignored_loops(state, observed)
+    excused = find_ignored_loops(state, observed, observed.loops)
     loops = tuple(it for it in observed.loops if it.healthy is not False or it.name not in excused)
     healthy, reason = assess_node_health(loops)
     if healthy is not False and ready == "no_leader":

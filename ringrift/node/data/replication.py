@@ -29,7 +29,8 @@ from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.views import Advice, FixStep, MetricValue, ReplicasView
+from ringrift.wire.problems import kinds
+from ringrift.wire.views import MetricValue, ReplicasView
 
 MIN_SCAN_INTERVAL_S = 5.0
 MAX_SCAN_INTERVAL_S = 30.0
@@ -44,12 +45,7 @@ REMOUNT_TIMEOUT_S = 600.0
 """Delay before reporting that most local files are missing, in case a disk is remounted."""
 FETCH_OVERDUE_S = 20.0
 """A sole copy that no peer has fetched within this time is uploaded instead."""
-FILES_MISSING = Advice(
-    kind="files_missing",
-    what="most game and model files are missing",
-    so=f"after {REMOUNT_TIMEOUT_S / 60:.0f} min, files without another copy are treated as lost",
-    fix=(FixStep(text="Mount the disk, or copy the files back"),),
-)
+LOSS_EFFECT = f"after {REMOUNT_TIMEOUT_S / 60:.0f} min, files without another copy count as lost"
 
 
 @dataclass(slots=True)
@@ -108,13 +104,14 @@ class Replication:
                 reporter.report(reason="replication starts once all nodes are upgraded")
             else:
                 self.replicas = None if unconfirmed else _summarize_replicas(scan)
-                healthy = not scan.unavailable and self._missing_since is None
-                reporter.report(
-                    self._collect_metrics(scan),
-                    self._describe_status(scan),
-                    healthy=healthy,
-                    advice=None if self._missing_since is None else FILES_MISSING,
+                reason = self._describe_status(scan)
+                problem = (
+                    None
+                    if self._missing_since is None
+                    else kinds.FILES_MISSING.build(reason, so=LOSS_EFFECT)
                 )
+                metrics = self._collect_metrics(scan)
+                reporter.report(metrics, reason, healthy=not scan.unavailable, problem=problem)
                 await self._report_files(scan.has, await self._confirm_missing(scan))
                 self._error = ""
                 await self._push(scan)

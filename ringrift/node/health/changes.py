@@ -4,6 +4,8 @@ import math
 from collections import deque
 from collections.abc import Iterable, Iterator
 
+from msgspec.structs import replace
+
 from ringrift.node.health.codes import fetch_circuit_name, link_circuit_name, upload_circuit_name
 from ringrift.wire.events import (
     AnyEvent,
@@ -15,6 +17,7 @@ from ringrift.wire.events import (
     ProblemEnded,
     TierChanged,
 )
+from ringrift.wire.problems.model import ProblemId, identify
 from ringrift.wire.views import ProblemView, StatusView
 
 MIN_REPORTED_FAILURES = 3
@@ -35,7 +38,7 @@ class StatusChangeDetector:
         self._elections_s = deque[float](maxlen=MAX_ELECTIONS)
         self._leader: tuple[str, int] | None = None
         self._leader_seen_at: float | None = None
-        self._problems: dict[tuple[str, str], ProblemView] = {}
+        self._problems: dict[ProblemId, ProblemView] = {}
         self._circuit_tiers: dict[str, int | None] = {}
         self._tiers = dict[str, str]()
 
@@ -66,8 +69,9 @@ class StatusChangeDetector:
                         without_s=self.election_s,
                     )
                 )
-            self._leader, self._leader_seen_at = leader, status.at
-        current = {(each.kind, each.what): each for each in active}
+            self._leader = leader
+            self._leader_seen_at = status.at
+        current = {identify(each): each for each in active}
         for key in current.keys() - self._problems.keys():
             started = current[key]
             events.append(
@@ -80,7 +84,11 @@ class StatusChangeDetector:
                     kind=resolved.kind, what=resolved.what, seconds=resolved.since_s or 0.0
                 )
             )
-        self._problems = current
+        # Clients pair the two events by title, so the end repeats the title of the start.
+        self._problems = {
+            key: replace(problem, what=self._problems.get(key, problem).what)
+            for key, problem in current.items()
+        }
         for node in status.nodes:
             tier = node.memory_pressure_tier
             before = None if tier is None else self._tiers.get(node.id)
@@ -104,7 +112,8 @@ class StatusChangeDetector:
                 if name in suppressed or each.failures < MIN_REPORTED_FAILURES:
                     continue
                 yield CircuitOpened(circuit=name, failures=each.failures, reason=each.reason)
-            before, self._circuit_tiers[name] = self._circuit_tiers.get(name), each.tier
+            before = self._circuit_tiers.get(name)
+            self._circuit_tiers[name] = each.tier
             if before and each.tier and each.max_tier and each.tier != before:
                 yield CircuitTierChanged(
                     circuit=name,

@@ -1,4 +1,4 @@
-"""Derive providers, costs and problems from the fleet reports on all nodes. Performs no I/O."""
+"""Derive providers and costs from the fleet reports on all nodes. Performs no I/O."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from ringrift.node.health.observed import Observation
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.fleet import FleetReport, Instance
-from ringrift.wire.views import CostView, FixStep, ProblemView
+from ringrift.wire.views import CostView
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,8 @@ def summarize_fleet(state: ClusterState, observed: Observation) -> FleetSummary:
     unjoined: dict[tuple[str, str], float | None] = {}
     joined = set[tuple[str, str]]()
     for instance in _list_instances(observed):
-        key, node = (instance.provider, instance.id), instance.node
+        key = (instance.provider, instance.id)
+        node = instance.node
         node = node or by_instance_id.get(instance.id)
         if node in nodes:
             joined.add(key)
@@ -74,20 +75,3 @@ def _list_instances(observed: Observation) -> Iterator[Instance]:
 
 def _get_cost(instance: Instance, default: float | None) -> float | None:
     return default if instance.cost_per_hour is None else instance.cost_per_hour
-
-
-def find_fleet_problems(observed: Observation, names: Mapping[str, str]) -> Iterator[ProblemView]:
-    """Convert findings to problems. Their fixes are text, never commands to run."""
-    for report in list_fleet_reports(observed):
-        for finding in report.findings:
-            node = finding.node if finding.node in names else None
-            yield ProblemView(
-                kind=finding.kind,
-                severity=finding.severity,
-                what=finding.what,
-                because=finding.because,
-                so=finding.so,
-                fix=(FixStep(text=finding.fix),) if finding.fix else (),
-                subject="cluster" if node is None else "node",
-                about=node or "",
-            )

@@ -22,9 +22,12 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE
 from ringrift.wire.peer import MAX_GPUS, MAX_REASON_CHARS, MAX_UNHEALTHY_LOOPS, Gpu, SoftState
+from ringrift.wire.problems import kinds
+from ringrift.wire.views import ProblemView
 
 MAX_GPU_NAME_CHARS = 64
-TEMPERATURE_GPU, THRESHOLD_SLOWDOWN = 0, 1
+TEMPERATURE_GPU = 0
+THRESHOLD_SLOWDOWN = 1
 """NVML sensor and threshold identifiers."""
 MAX_OPEN_FILES_FRACTION = 0.8
 """Fraction of the open-file limit at which to warn, before connections start to fail."""
@@ -60,7 +63,9 @@ class GpuReading:
     @property
     def usage(self) -> Gpu | None:
         """The usage to report to other nodes, or None if any value is unknown."""
-        busy, used, size = self.busy_percent, self.memory_used_bytes, self.memory_bytes
+        busy = self.busy_percent
+        used = self.memory_used_bytes
+        size = self.memory_bytes
         return None if busy is None or used is None or size is None else Gpu(busy, used, size)
 
     def matches(self, name: str) -> bool:
@@ -111,7 +116,8 @@ def _read_instances(library: Any, number: int) -> Iterator[GpuReading]:
         mig_enabled = bool(library.nvmlDeviceGetMigMode(handle)[0])
         parts = range(library.nvmlDeviceGetMaxMigDeviceCount(handle) if mig_enabled else 0)
     except library.NVMLError:  # Most GPUs do not support MIG.
-        mig_enabled, parts = False, range(0)
+        mig_enabled = False
+        parts = range(0)
     if not mig_enabled:
         yield whole
     for part in parts:
@@ -180,27 +186,29 @@ def torch_can_use_gpus(program: str = CUDA_PROBE_SCRIPT) -> bool:
 
 def diagnose_host(
     readings: Sequence[GpuReading], open_files: int, open_file_limit: int, *, gpu: bool = False
-) -> str:
-    """Describe a problem with the GPUs or the open-file limit, or return an empty string.
+) -> ProblemView | None:
+    """Return a problem with the GPUs or the open-file limit, if there is one.
 
     `gpu` is whether the host is expected to have a GPU.
     """
     if gpu and not readings:
-        return "no NVIDIA GPU detected: install the driver and check that `nvidia-smi` lists a GPU"
+        return kinds.GPU_MISSING.build("no NVIDIA GPU detected, but its profile sets node.gpu")
     for device in readings:
-        temperature, threshold = device.temperature_c, device.throttle_c
+        temperature = device.temperature_c
+        threshold = device.throttle_c
         if temperature is not None and threshold is not None and temperature >= threshold:
-            return f"{device.name} is at {temperature} °C and throttles at {threshold} °C"
-        used, size = device.memory_used_bytes, device.memory_bytes
+            because = f"{device.name} is at {temperature} °C and throttles at {threshold} °C"
+            return kinds.GPU_HOT.build(because)
+        used = device.memory_used_bytes
+        size = device.memory_bytes
         free = None if used is None or size is None else size - used
         if free is not None and free < MIN_GPU_FREE_BYTES:
-            return (
-                f"{device.name} has {format_size(free)} of free memory, too little for another "
-                "job: stop other programs that use it, or lower worker.slots"
-            )
+            because = f"{device.name} has {format_size(free)} of free memory"
+            return kinds.GPU_MEMORY_SHORT.build(because)
     if open_files >= MAX_OPEN_FILES_FRACTION * open_file_limit:
-        return f"{open_files:,} files and connections are open; the limit is {open_file_limit:,}"
-    return ""
+        because = f"{open_files:,} files and connections are open; the limit is {open_file_limit:,}"
+        return kinds.OPEN_FILES_HIGH.build(because)
+    return None
 
 
 def build_soft_state(
@@ -238,7 +246,8 @@ def cpu_percent(before: Mapping[str, float], after: Mapping[str, float]) -> floa
         for name in after
         if name not in ("guest", "guest_nice")  # Linux includes these in user and nice.
     }
-    total, idle = sum(spent.values()), spent["idle"] + spent.get("iowait", 0.0)
+    total = sum(spent.values())
+    idle = spent["idle"] + spent.get("iowait", 0.0)
     return round(100 * (total - idle) / total, 1) if total else None
 
 
@@ -261,7 +270,9 @@ class HostMonitor:
         self._pressure = MemoryPressure(
             settings.memory_tiers, settings.memory_hysteresis, settings.memory_samples
         )
-        self._gpu, self._data, self._check_gpus = settings.gpu, data, check_gpus
+        self._gpu = settings.gpu
+        self._data = data
+        self._check_gpus = check_gpus
         self._clock = clock
         self._blocking = blocking
         self._cpu_times: Mapping[str, float] | None = None
@@ -278,7 +289,8 @@ class HostMonitor:
         while True:
             sampled_at = self._clock.now()
             cpu, memory, disk_free, readings, problem = await self._blocking(self._measure)
-            problem = self._check_gpus(readings) or problem
+            if unavailable := self._check_gpus(readings):
+                problem = kinds.GPU_UNAVAILABLE.build(unavailable)
             self._pressure = self._pressure.with_sample(memory)
             self.memory_emergency = (
                 MemoryEmergency(memory, sampled_at) if self._pressure.is_emergency(memory) else None
@@ -299,18 +311,22 @@ class HostMonitor:
                     "disk_free_bytes": disk_free,
                     "gpus": len(readings),
                 },
-                problem or "running",
-                healthy=not problem,
+                problem=problem,
             )
             await self._clock.sleep(self._interval_s)
 
-    def _measure(self) -> tuple[float | None, float, int, tuple[GpuReading, ...], str]:
+    def _measure(
+        self,
+    ) -> tuple[float | None, float, int, tuple[GpuReading, ...], ProblemView | None]:
         # psutil.cpu_percent keeps one baseline per thread, and this runs in a thread pool.
-        before, self._cpu_times = self._cpu_times, psutil.cpu_times()._asdict()
+        before = self._cpu_times
+        self._cpu_times = psutil.cpu_times()._asdict()
         cpu = None if before is None else cpu_percent(before, self._cpu_times)
-        memory, disk = detect_usable_memory().used_percent, shutil.disk_usage(self._data)
+        memory = detect_usable_memory().used_percent
+        disk = shutil.disk_usage(self._data)
         self.disk_bytes = disk.total
-        readings, visible = query_gpus(), os.environ.get(VISIBLE_DEVICES_VARIABLE)
+        readings = query_gpus()
+        visible = os.environ.get(VISIBLE_DEVICES_VARIABLE)
         used = [device for device in readings if visible is None or device.is_selected_by(visible)]
         open_files = psutil.Process().num_fds()
         problem = diagnose_host(

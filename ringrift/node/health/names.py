@@ -1,9 +1,10 @@
-"""Name members in health reports."""
+"""Name members and kinds of work in health reports."""
 
 from collections import Counter
 from collections.abc import Iterable
 
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.work_kinds import Kind
 
 
 def member_names(state: ClusterState) -> dict[str, str]:
@@ -17,3 +18,8 @@ def join_names(names: Iterable[str]) -> str:
     """Format one or more names as "a, b and c"."""
     *others, last = names
     return f"{', '.join(others)} and {last}" if others else last
+
+
+def format_work_kind(kind: Kind) -> str:
+    """Spell a kind of work as in prose."""
+    return "self-play" if kind == "selfplay" else kind

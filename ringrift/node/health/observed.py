@@ -13,7 +13,14 @@ from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item
 from ringrift.wire.peer import SoftState
-from ringrift.wire.views import CircuitView, GpuView, LoopView, ProgressView, ReplicasView
+from ringrift.wire.views import (
+    CircuitView,
+    GpuView,
+    LoopView,
+    ProblemView,
+    ProgressView,
+    ReplicasView,
+)
 from ringrift.wire.views.configs import GameStatsView
 
 
@@ -137,6 +144,11 @@ class Observation:
         """Return a node's report, unless it is stale or the node is down."""
         received = self.reports.get(node)
         return None if received is None or received.is_stale or self.is_down(node) else received
+
+    def list_own_problems(self) -> tuple[ProblemView, ...]:
+        """Return the problems that this node reports about itself."""
+        own = self.reports.get(self.me)
+        return () if own is None else own.list_problems()
 
     def get_progress(self, item: Item) -> ProgressView | None:
         """Return a running item's progress, as reported by the holder of its current claim."""

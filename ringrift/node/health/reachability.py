@@ -77,7 +77,8 @@ class Reachability:
         is_new = changed_ms != self._timing_changed_ms and (age_s or 0.0) < MAX_RESTART_S
         self._timing_changed_ms = changed_ms
 
-        previous, self._members = self._members, {row.id: row for row in state.members.nodes()}
+        previous = self._members
+        self._members = {row.id: row for row in state.members.nodes()}
         for node, row in self._members.items():
             before = previous.get(node, row)
             requested = row.boot == before.boot and (

@@ -3,16 +3,15 @@
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.problems import kinds
 from ringrift.wire.views import Readiness
 
 MAX_LAG_ENTRIES = 100
-DUPLICATE_NODE = "duplicate_node"
-"""The problem kind for a node that runs from a copy of another node's data directory."""
 
 
 def readiness(state: ClusterState, observed: Observation) -> Readiness:
     """Return "ready" or the reason this node is not ready, ignoring problems on other nodes."""
-    if any(loop.advice and loop.advice.kind == DUPLICATE_NODE for loop in observed.loops):
+    if any(problem.kind == kinds.DUPLICATE_NODE.code for problem in observed.list_own_problems()):
         return "duplicate"
     if observed.diverged:
         return "diverged"

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from ringrift.node.health.codes import is_link_circuit
 from ringrift.wire import reports as r
 from ringrift.wire.reports import JobReport, NodeReport
-from ringrift.wire.views import CircuitView, GpuView, LoopView, ProgressView
+from ringrift.wire.views import CircuitView, GpuView, LoopView, ProblemView, ProgressView
 
 ClaimKey = tuple[int, int]
 """An item ID and a claim's Raft log index."""
@@ -58,6 +58,13 @@ class ReceivedReport:
         """Return the unhealthy background loops."""
         return tuple(map(summarize_loop, self.report.failing_loops))
 
+    def list_problems(self) -> tuple[ProblemView, ...]:
+        """Return the node's own problems, with their ages brought up to date."""
+        return tuple(
+            replace(problem, since_s=(problem.since_s or 0.0) + self.age_s)
+            for problem in self.report.problems or ()
+        )
+
     def list_gpus(self) -> tuple[GpuView, ...]:
         """Return the GPUs and the jobs on each."""
         return tuple(replace(gpu, work=gpu.work[: r.MAX_GPU_JOBS]) for gpu in self.report.gpus)
@@ -94,6 +101,6 @@ def select_circuits(circuits: Iterable[CircuitView], limit: int) -> tuple[Circui
 def summarize_loop(loop: LoopView) -> LoopView:
     """Shorten a loop's view, and remove its metrics and its advice.
 
-    Advice contains commands for the operator to run, which must not come from another node.
+    Advice contains commands, which another node may suggest only through its checked `problems`.
     """
     return replace(loop, reason=r.shorten(loop.reason), figures={}, advice=None)

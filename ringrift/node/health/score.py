@@ -17,14 +17,14 @@ from ringrift.node.health.resilience import (
     compute_resilience,
 )
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.problems.kinds import get_kind
 from ringrift.wire.views import HealthView, ProblemView, ScoreComponentView
 
-DEGRADED_QUORUM_SCORE, MINIMAL_QUORUM_SCORE = 0.7, 0.4
+DEGRADED_QUORUM_SCORE = 0.7
+MINIMAL_QUORUM_SCORE = 0.4
 """Quorum scores while a voter is down, with and without tolerance for another failure."""
 MAX_SCORE_WITH_PROBLEM = 0.84
 """The cap on the score while there is a problem: just below the healthy level."""
-STALLED_WORK_KINDS = ("nobody_can", "work_failed", "work_late", "work_waits")
-"""Problem kinds that indicate stalled work. These cap the health score even as warnings."""
 
 
 def score_cluster_health(
@@ -47,7 +47,10 @@ def score_cluster_health(
     if not is_critical and (len(known) < len(parts) or not is_ready):
         return HealthView(score=None, level=None, parts=parts)
     score = sum(known)
-    if any(each.severity == "problem" or each.kind in STALLED_WORK_KINDS for each in problems):
+    # Stalled work caps the score even as a warning.
+    if any(
+        each.severity == "problem" or get_kind(each.kind).subject == "work" for each in problems
+    ):
         score = min(score, MAX_SCORE_WITH_PROBLEM)
     if is_critical:
         score = min(score, MAX_SCORE_WITHOUT_QUORUM)
@@ -56,8 +59,10 @@ def score_cluster_health(
 
 def score_node_resilience(state: ClusterState, observed: Observation) -> HealthView:
     """Return the resilience score that this node's sentinel reports, with reasons."""
-    tier, has_leader = observed.local.memory_tier, observed.leader_id is not None
-    quorum, ignored = has_quorum(state, observed), find_ignored_loops(state, observed)
+    tier = observed.local.memory_tier
+    has_leader = observed.leader_id is not None
+    quorum = has_quorum(state, observed)
+    ignored = find_ignored_loops(state, observed, observed.loops)
     healthy = tuple(loop.name in ignored or loop.healthy for loop in observed.loops)
     result = compute_resilience(tier, has_leader, quorum, healthy)
     unhealthy = sum(each is False for each in healthy)
@@ -146,7 +151,8 @@ def _score_circuits(state: ClusterState, observed: Observation) -> ScoreComponen
         row.id in observed.restarting or (row.expires and not observed.is_alive(row.id))
         for row in state.members.nodes()
     )
-    failing, total = sum(count for count, _ in counts), sum(count for _, count in counts)
+    failing = sum(count for count, _ in counts)
+    total = sum(count for _, count in counts)
     unexpected = sum(max(0, count - expected) for count, _ in counts)
     value = 1.0 - unexpected / total if total else 1.0
     reason = f"{failing} of {total} open across all nodes"
@@ -157,7 +163,7 @@ def _score_loops(state: ClusterState, observed: Observation) -> ScoreComponentVi
     """Score background loops by node, because peers do not report how many loops they run."""
     alive = [row.id for row in state.members.nodes() if observed.is_alive(row.id) is True]
     unhealthy = {node: observed.get_soft_state(node).sick_loops for node in alive}
-    ignored = find_ignored_loops(state, observed)
+    ignored = find_ignored_loops(state, observed, observed.loops)
     known = {
         node: [loop for loop in loops if loop not in ignored]
         for node, loops in unhealthy.items()

@@ -7,8 +7,9 @@ from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.conflicts import Conflict, find_conflicts
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.runtime.settings import Settings
+from ringrift.wire.problems import kinds
 from ringrift.wire.setting_names import display_name
-from ringrift.wire.views import Advice, FixStep
+from ringrift.wire.views import FixStep
 
 CHECK_INTERVAL_S = 2.0
 
@@ -26,10 +27,9 @@ def build_settings_check_loop(
                 if leads() or not _is_shared(candidate)
             ]
             if conflicts:
-                fix = tuple(map(_suggest_fix, conflicts))
-                advice = Advice(kind="settings_conflict", what="conflicting settings", fix=fix)
                 reason = "; ".join(conflict.message for conflict in conflicts)
-                reporter.report(reason=reason, healthy=False, advice=advice)
+                problem = kinds.SETTINGS_CONFLICT.build(reason, fix=map(_suggest_fix, conflicts))
+                reporter.report(problem=problem)
             else:
                 reporter.report(reason="no conflicts")
             await clock.sleep(CHECK_INTERVAL_S)

@@ -55,7 +55,8 @@ def measure_throughput(
     A configuration uses the rate at which its shards were recently registered if it has no job with
     a known rate, or if that rate is higher and a node that runs it does not send reports.
     """
-    by_node, by_config = defaultdict[str, float](float), defaultdict[str, float](float)
+    by_node = defaultdict[str, float](float)
+    by_config = defaultdict[str, float](float)
     incomplete = set[str]()
     for node, claims in running.selfplay_by_node.items():
         received = observed.get_report(node)
@@ -69,7 +70,8 @@ def measure_throughput(
 
     configs: dict[str, float | None] = {}
     for config in state.configs.rows:
-        live, recent = by_config.get(config), observed.history.games_per_s(config)
+        live = by_config.get(config)
+        recent = observed.history.games_per_s(config)
         use_recent = live is None or (config in incomplete and (recent or 0.0) > live)
         configs[config] = recent if use_recent else live
     # The recent rate of a configuration that is not running would count its former slots twice.

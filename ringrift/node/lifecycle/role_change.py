@@ -22,7 +22,8 @@ from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.views import Advice, FixStep, MetricValue
+from ringrift.wire.problems import kinds
+from ringrift.wire.views import FixStep, MetricValue, ProblemView
 
 POLL_INTERVAL_S = 1.0
 CATCH_UP_TIMEOUT_S = 10.0
@@ -77,17 +78,13 @@ class RoleChange:
     async def run(self, reporter: LoopReporter) -> None:
         """Watch for role and timing changes until cancelled."""
         me, before, since = self.identity, -1, self.clock.now()
-        advice = _build_damaged_log_advice(me.node_id)
         while True:
             state = self.replica.state
             desired, index = desired_identity(me, state), state.index
             since = since if index == before else self.clock.now()
-            reporter.report(
-                {"timing": me.timing},
-                self._format_status(),
-                healthy=not self.log_error,
-                advice=advice,
-            )
+            reason = self._format_status()
+            problem = _describe_damaged_log(me.node_id, reason) if self.log_error else None
+            reporter.report({"timing": me.timing}, reason, problem=problem)
             if desired != me:
                 # Electing a leader may require this node's vote. In that case, act on the local
                 # state once entries stop arriving.
@@ -143,12 +140,10 @@ class RoleChange:
         return f"{role}, {self.identity.timing} timing"
 
 
-def _build_damaged_log_advice(node: str) -> Advice:
+def _describe_damaged_log(node: str, reason: str) -> ProblemView:
     set_role = ("operator", "role", node)
-    return Advice(
-        kind="log_lost",
-        what="the Raft log is damaged or incomplete",
-        so="the node does not vote",
+    return kinds.LOG_LOST.build(
+        reason,
         fix=(
             FixStep(text="Make it a non-voter", command=(*set_role, "node"), voter=True),
             FixStep(text="After it restarts, promote it", command=(*set_role, "voter"), voter=True),

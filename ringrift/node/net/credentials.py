@@ -34,10 +34,11 @@ from ringrift.node.state.members import NODE_ROLES, Role
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Place, RenewReply, RenewRequest
+from ringrift.wire.problems import kinds
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.signing import SigningKey
 from ringrift.wire.tunnel import AsyncTransport
-from ringrift.wire.views import Advice, ErrorView, FixStep
+from ringrift.wire.views import ErrorView, FixStep
 
 ROOT, KEY, CHAIN = "root.pem", "node.key", "node.pem"
 SIGNER_KEY, SIGNER = "signer.key", "signer.pem"
@@ -248,11 +249,12 @@ PeerRequester = Callable[[str, Address, str, str, bytes], Awaitable[bytes]]
 """Sends `(node, address, method, path, body)` to a peer port. Raises `RenewalError`."""
 
 
-REJECTED = Advice(
-    kind="node_rejected",
-    severity="problem",
-    what="the cluster rejects this node",
-    fix=(FixStep(text="Stop it, then join from an empty data directory with a new token"),),
+RENEW_SIGNER = (
+    FixStep(
+        "Copy the cluster's root key to the voter as ringrift-root.pem and run",
+        ("operator", "authority", "--root", "ringrift-root.pem"),
+    ),
+    FixStep("Delete that copy and restart", ("restart",)),
 )
 
 
@@ -324,12 +326,19 @@ class CertificateRenewer:
                 f"this voter's signing certificate expires in {max(signer_days or 0, 0):.0f} "
                 "days: run `ringrift operator authority --root FILE` here, with the root key"
             )
+        reason = rejection or "; ".join(filter(None, messages))
+        problem = None
+        if rejection:
+            problem = kinds.NODE_REJECTED.build(rejection)
+        elif clock:  # A wrong clock also makes the remaining lifetimes wrong.
+            problem = kinds.CLOCK_SKEW.build(clock, name="this node")
+        elif signer_expiring or days < UNHEALTHY_DAYS:
+            fix = RENEW_SIGNER if signer_expiring else ()
+            problem = kinds.CERTIFICATE_EXPIRING.build(reason, fix=fix)
+        elif no_signers:
+            problem = kinds.NO_SIGNER.build(reason)
         pulse.report(
-            {"days_left": round(days, 2), "renewed": self.renewed},
-            rejection or "; ".join(filter(None, messages)),
-            healthy=days >= UNHEALTHY_DAYS
-            and not (rejection or signer_expiring or clock or no_signers),
-            advice=REJECTED if rejection else None,
+            {"days_left": round(days, 2), "renewed": self.renewed}, reason, problem=problem
         )
 
     async def _renew(self) -> str:

@@ -18,8 +18,10 @@ from msgspec.structs import replace
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.settings import NodeSettings
+from ringrift.wire.problems.kinds import LOOP_FAILS
 from ringrift.wire.redaction import REDACTOR
-from ringrift.wire.views import Advice, LoopState, LoopView, MetricValue
+from ringrift.wire.reports import sanitize_problem
+from ringrift.wire.views import Advice, LoopState, LoopView, MetricValue, ProblemView
 
 STABLE_AFTER_S = 300.0
 """The uptime after which the consecutive failure count of a loop or node resets."""
@@ -73,7 +75,7 @@ class LoopRecord:
     state: LoopState = "starting"
     reason: str = "starting"
     healthy: bool = True
-    advice: Advice | None = None
+    problem: ProblemView | None = None
     runs: int = 0
     failures: int = 0
     consecutive_failures: int = 0
@@ -101,26 +103,27 @@ class LoopReporter:
     def report(
         self,
         metrics: Mapping[str, MetricValue] | None = None,
-        reason: str = "running",
+        reason: str = "",
         *,
         healthy: bool = True,
-        advice: Advice | None = None,
+        problem: ProblemView | None = None,
     ) -> None:
         """Record a completed iteration.
 
         Args:
             metrics: Values to merge into the loop's metrics.
-            reason: A short status message.
+            reason: A short status message. Defaults to the cause of `problem`.
             healthy: False if the loop is running but its task is failing.
-            advice: How health reports should describe and fix the failure.
+            problem: The cause and fix of a failure, for every node to show. Implies unhealthy.
         """
         record = self._record
-        record.healthy, record.advice = healthy, None if healthy else advice
+        record.healthy = healthy and problem is None
+        record.problem = problem
         record.runs += 1
         record.last_run_at = self._clock.now()
         if metrics is not None:
             record.metrics.update(metrics)
-        self.ready(reason)
+        self.ready(reason or (problem.because if problem else "running"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,9 +197,19 @@ def build_loop_view(loop: Loop, record: LoopRecord, now: float) -> LoopView:
             name: REDACTOR.redact(value) if isinstance(value, str) else value
             for name, value in record.metrics.items()
         },
-        advice=record.advice,
+        advice=None if record.problem is None else _build_advice(record.problem),
         display_name=loop.display_name,
     )
+
+
+def _build_advice(problem: ProblemView) -> Advice:
+    return Advice(problem.kind, problem.what, problem.fix, problem.so, problem.severity)
+
+
+def describe_failure(loop: LoopView, problem: ProblemView | None) -> ProblemView:
+    """Return the problem of an unhealthy loop, as the node reports it to its peers."""
+    problem = problem or LOOP_FAILS.build(loop.reason, name=loop.label)
+    return sanitize_problem(replace(problem, loops=(loop.name,), since_s=loop.since_s))
 
 
 class LagWatchdog:
@@ -301,6 +314,11 @@ class Supervisor:
             if check_loop_health(loop, self._records[loop.name], now)[0] is False
         ]
 
+    def list_problems(self, failing: Sequence[LoopView]) -> tuple[ProblemView, ...]:
+        """Return the problems of the unhealthy loops among `views`, most severe first."""
+        problems = [describe_failure(loop, self._records[loop.name].problem) for loop in failing]
+        return tuple(sorted(problems, key=lambda problem: problem.severity != "problem"))
+
     def _build_view(self, loop: Loop, now: float) -> LoopView:
         view = build_loop_view(loop, self._records[loop.name], now)
         healthy, since = self._health_since.get(loop.name, (view.healthy, now))
@@ -358,7 +376,8 @@ class Supervisor:
         backoff_s = self._policy.delay_s(record.consecutive_failures, self._rng)
         crash_loop = record.consecutive_failures >= self._policy.crash_loop_failures
         record.state = "crash-looping" if crash_loop else "backing-off"
-        record.reason, record.advice = reason, None
+        record.reason = reason
+        record.problem = None
         record.retry_at = now + backoff_s
         log.error("loop failed", loop=loop.name, reason=reason, exc_info=error)
         self._on_failure(loop.name, reason)

@@ -10,6 +10,7 @@ from typing import Literal
 
 from ringrift.node.runtime.directory import NodePaths, PathError
 from ringrift.node.runtime.faults import EnvironmentFault
+from ringrift.wire.problems.kinds import DIRECTORY_UNUSABLE, FILE_UNUSABLE
 
 SENTINEL_LOG = "sentinel.jsonl"
 READ_WRITE = os.R_OK | os.W_OK
@@ -33,8 +34,7 @@ def find_unusable(paths: NodePaths, *, nested: bool) -> EnvironmentFault | None:
     for path, kind, access in _iter_expected_entries(paths, nested=nested):
         if (found := _diagnose(path, kind, access)) is not None:
             stores_work = kind == "directory" and path != paths.tls
-            code = "directory_unusable" if stores_work else "file_unusable"
-            return EnvironmentFault(code, "the data directory cannot be used", *found)
+            return EnvironmentFault(DIRECTORY_UNUSABLE if stores_work else FILE_UNUSABLE, *found)
     return None
 
 

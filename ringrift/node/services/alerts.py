@@ -23,8 +23,9 @@ from ringrift.node.runtime.clock import BlockingRunner, Clock, ThreadRunner
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
+from ringrift.wire.problems import kinds
 from ringrift.wire.proxy import parse_proxy
-from ringrift.wire.views import Advice, FixStep, StatusView
+from ringrift.wire.views import StatusView
 
 TOPIC = "alerts"
 LEDGER_FILE = "alerts.json"
@@ -34,24 +35,7 @@ POLL_TIMEOUT_S = 3.0
 NON_VOTER_POLL_INTERVAL_S = 60.0
 """A non-voter polls only to warn if no voter has a webhook."""
 
-DELIVERY_FAILED = Advice(
-    kind="webhook_failed",
-    what="webhook delivery is failing",
-    so="notifications are queued and retried",
-    fix=(FixStep(text="Check alerts.webhook_url and this node's outbound connections"),),
-)
-NO_SENDER = Advice(
-    kind="webhook_unused",
-    what="its webhook is not used",
-    so="no notifications are sent",
-    fix=(FixStep(text="Set alerts.webhook_url on every voter, then restart the voters"),),
-)
-
 log: structlog.stdlib.BoundLogger = structlog.get_logger("alerts")
-
-
-async def _decline_candidacy(body: bytes) -> bytes:
-    return msgspec.msgpack.encode(Candidacy())
 
 
 def build_alert_service(node: NodeContext, views: ViewCache) -> Service:
@@ -125,12 +109,15 @@ class AlertDriver:
         self._notifier.update(status, problems, self._clock.now(), self._clock.wall_ms())
 
     def _report(self, reporter: LoopReporter) -> None:
-        notifier, advice = self._notifier, None
+        notifier = self._notifier
+        problem = None
         if notifier.failures:
             reason = f"{self._delivery_error} (attempt {notifier.failures})"
-            advice = DELIVERY_FAILED if notifier.failures >= MAX_FAILURES else None
+            if notifier.failures >= MAX_FAILURES:
+                problem = kinds.WEBHOOK_FAILED.build(reason)
         elif self._no_voter_sends:
-            reason, advice = "only voters send notifications, and no voter has a webhook", NO_SENDER
+            reason = "only voters send notifications, and no voter has a webhook"
+            problem = kinds.WEBHOOK_UNUSED.build(reason)
         elif notifier.is_sending(self._clock.now()):
             reason = "this node sends notifications"
         else:
@@ -140,8 +127,8 @@ class AlertDriver:
         reporter.report(
             {"pending": len(notifier.ledger.list_pending()), "sent": self._sent},
             "; ".join([reason, *faults]),
-            healthy=advice is None and not faults,
-            advice=advice,
+            healthy=not faults,
+            problem=problem,
         )
 
     async def _respond(self, digest: bytes) -> bytes:

@@ -17,7 +17,6 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ringrift.node.context import NodeContext
-from ringrift.node.health.readiness import DUPLICATE_NODE
 from ringrift.node.net.access import Access, ApiRoute, json_response
 from ringrift.node.net.credentials import RenewalError, send_peer_request
 from ringrift.node.net.peers import Peers
@@ -29,34 +28,14 @@ from ringrift.node.service import Service
 from ringrift.node.state.members import Boot
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.views import Advice, FixStep
+from ringrift.wire.problems.kinds import DATA_COPIED, DUPLICATE_NODE
+from ringrift.wire.problems.model import ProblemKind
 
 CHECK_INTERVAL_S = 1.0
 REQUEST_TIMEOUT_S = 2.0
 MAX_PEERS_ASKED = 3
 RECENT_CONTACT_S = 10.0
 LOCATION_FILE = "location.json"
-
-_REPLACE = FixStep(
-    text="Stop this node. To add a machine, join from an empty data directory with a new token"
-)
-DUPLICATE = Advice(
-    kind=DUPLICATE_NODE,
-    severity="problem",
-    what="its data directory is a copy",
-    so="the cluster accepts only one process for each node ID",
-    fix=(_REPLACE, FixStep(text="To move the node instead, stop the original before you copy it")),
-)
-COPIED = Advice(
-    kind="data_copied",
-    what="its data directory is a copy",
-    so="both directories have the same node ID and cluster ID",
-    fix=(
-        FixStep(
-            text="If this copy is intended, restart it to clear the warning", command=("restart",)
-        ),
-    ),
-)
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("identity")
 
@@ -126,9 +105,9 @@ class DuplicateCheck(Service):
         witness = None
         while True:
             joined = has_joined(self._node.state(), self._node.me, self._node.boot)
-            reason, advice = await self._diagnose(source, witness, joined=joined)
-            reporter.report(reason=reason, healthy=advice is None, advice=advice)
-            if joined and advice is not DUPLICATE and saved != here:
+            reason, kind = await self._diagnose(source, witness, joined=joined)
+            reporter.report(reason=reason, problem=kind and kind.build(reason))
+            if joined and kind is not DUPLICATE_NODE and saved != here:
                 await self._node.blocking(partial(self._save, here))
                 saved = here
             if self._node.peers is not None and not self._node.gossip.last_contact_ages():
@@ -138,27 +117,23 @@ class DuplicateCheck(Service):
 
     async def _diagnose(
         self, source: Location | None, witness: str | None, *, joined: bool
-    ) -> tuple[str, Advice | None]:
+    ) -> tuple[str, ProblemKind | None]:
         row = self._node.state().members.rows.get(self._node.me)
         if not joined and row is not None and row.boot >= self._node.boot.boot:
-            return (
-                f"{self._node.me} has since started from another copy of this directory",
-                DUPLICATE,
-            )
+            reason = f"{self._node.me} has since started from another copy of this directory"
+            return reason, DUPLICATE_NODE
         if witness is not None and not self._node.gossip.last_contact_ages():
-            return (
-                f"another copy of {self._node.me} is running and connected to {witness}",
-                DUPLICATE,
-            )
+            reason = f"another copy of {self._node.me} is running and connected to {witness}"
+            return reason, DUPLICATE_NODE
         if source is not None:
             reason = f"this directory is a copy of {source.path} on {source.host}"
             exists, is_running = await self._node.blocking(
                 partial(self._inspect, Path(source.path))
             )
             if is_running and self._node.peers is not None:
-                return f"{reason}, whose node is still running", DUPLICATE
+                return f"{reason}, whose node is still running", DUPLICATE_NODE
             if exists or not joined:
-                return reason, COPIED
+                return reason, DATA_COPIED
         return "no duplicate of this node found", None
 
     def _read_locations(self) -> tuple[Location, Location | None]:

@@ -16,7 +16,7 @@ from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.runtime.profile import absolute_profile
 from ringrift.node.service import Service
 from ringrift.wire.actions import ActionReply, ActionRequest, RestartNode
-from ringrift.wire.views import Advice, FixStep
+from ringrift.wire.problems import kinds
 
 POLL_INTERVAL_S = 1.0
 
@@ -69,7 +69,7 @@ class EnvironmentMonitor(Service):
     def work_blocker(self) -> str | None:
         """Why the node must not run jobs, according to the latest checks."""
         faults = (self.storage.fault, self._installation.fault)
-        return next((fault.summary for fault in faults if fault and fault.blocks_work), None)
+        return next((fault.kind.title for fault in faults if fault and fault.blocks_work), None)
 
     async def check_work(self) -> str | None:
         """Recheck the storage and installation. Return why jobs cannot run, or None."""
@@ -117,13 +117,9 @@ class EnvironmentMonitor(Service):
     async def _try_restart(self, reason: str, reporter: LoopReporter) -> None:
         """Restart the node, or report why the restart is postponed."""
         if (fault := await self._find_restart_blocker()) is not None:
-            advice = Advice(
-                kind="restart_postponed",
-                what="restart is postponed",
-                so="the node restarts as soon as the fault is fixed",
-                fix=(FixStep(text=fault.fix, command=fault.command),),
+            reporter.report(
+                problem=kinds.RESTART_POSTPONED.build(fault.kind.title, fix=[fault.fix])
             )
-            reporter.report(reason=fault.summary, healthy=False, advice=advice)
         elif self._installation.fault is not None and not self._installation.upgrade_ready:
             reporter.report(reason="restart postponed: testing the new installation")
         else:

@@ -17,15 +17,10 @@ from ringrift.node.service import Service
 from ringrift.node.state.commands import ExpireSession
 from ringrift.node.state.formats import FormatError
 from ringrift.wire.events import StateRepaired
-from ringrift.wire.views import Advice, FixStep, MetricValue
+from ringrift.wire.problems import kinds
+from ringrift.wire.views import MetricValue
 
 REPORT_INTERVAL_S = 1.0
-SNAPSHOT_ADVICE = Advice(
-    kind="snapshot_unreadable",
-    what="its snapshots cannot be read back",
-    so="the Raft log grows until a snapshot succeeds",
-    fix=(FixStep(text="Check the node's disk and memory", command=("doctor",)),),
-)
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("replica")
 
@@ -87,7 +82,9 @@ class ReplicaRunner(Service):
                 metrics, "the disk is full, so the Raft log cannot be written", healthy=False
             )
         elif replica.snapshot_error is not None:
-            reporter.report(metrics, replica.snapshot_error, healthy=False, advice=SNAPSHOT_ADVICE)
+            reporter.report(
+                metrics, problem=kinds.SNAPSHOT_UNREADABLE.build(replica.snapshot_error)
+            )
         else:
             reporter.report(metrics, "voting")
 

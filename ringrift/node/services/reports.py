@@ -83,6 +83,7 @@ class ReportService(Service):
             provider=machine.provider or None,
             cost_per_hour=machine.cost_per_hour if machine.cost_per_hour >= 0 else None,
             fleet=self._fleet.list_reports(),
+            problems=node.supervisor.list_problems(failing)[: r.MAX_PROBLEMS],
         )
         for service in node.services:
             report = service.add_to_report(report)

@@ -121,10 +121,7 @@ class GpuAllocator:
         self._unresponsive = tuple(
             name for name in self._job_counts if not any(gpu.matches(name) for gpu in detected)
         )
-        errors = {
-            name: f"{format_cuda_unavailable(name)}; fix this and restart the node"
-            for name in self._failed
-        }
+        errors = {name: format_cuda_unavailable(name) for name in self._failed}
         errors |= {name: f"{name} is not responding" for name in self._unresponsive}
         messages = [errors[name] for name in self._job_counts if name in errors]
         if not messages:

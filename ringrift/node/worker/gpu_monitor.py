@@ -8,10 +8,10 @@ from ringrift.node.runtime.gpu_check import COMMAND, check_gpus
 from ringrift.node.runtime.gpu_features import FALLBACKS
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.worker.devices import GpuAllocator
-from ringrift.wire.views import Advice, FixStep
+from ringrift.wire.problems import kinds
+from ringrift.wire.views import FixStep, ProblemView
 
 REPORT_INTERVAL_S: Final = 2.0
-_DIAGNOSE: Final = FixStep(text="Repeat the self-test", command=("doctor", "gpu"))
 
 
 class GpuMonitor:
@@ -30,33 +30,24 @@ class GpuMonitor:
                 await check_gpus(devices.available, devices.disabled_features, self._command)
             )
         while True:
-            reason, advice = describe_gpu_faults(devices)
             metrics = {"gpus": len(devices.available), "gflops": devices.gflops}
-            reporter.report(metrics, reason or "running", healthy=advice is None, advice=advice)
+            reporter.report(metrics, problem=describe_gpu_faults(devices))
             await self._clock.sleep(REPORT_INTERVAL_S)
 
 
-def describe_gpu_faults(devices: GpuAllocator) -> tuple[str, Advice | None]:
-    """Return the cause and the advice for failed GPUs or features, or ("", None)."""
+def describe_gpu_faults(devices: GpuAllocator) -> ProblemView | None:
+    """Return the problem of failed GPUs or features, if there are any."""
     if devices.rejected:
-        reason = "; ".join(f"{gpu}: {error}" for gpu, error in devices.rejected.items())
-        return reason, Advice(
-            kind="gpu_self_test_failed",
-            what="a GPU failed its self-test",
+        return kinds.GPU_SELF_TEST_FAILED.build(
+            "; ".join(f"{gpu}: {error}" for gpu, error in devices.rejected.items()),
             so=f"{len(devices.available)} of {len(devices.names)} GPUs are in use",
-            fix=(
-                _DIAGNOSE,
-                FixStep(text="Fix the driver or replace the GPU, then restart the node"),
-            ),
-            severity="problem",
         )
     if not devices.fallbacks:
-        return "", None
-    reason = "; ".join(f"{feature}: {error}" for feature, error in devices.fallbacks.items())
+        return None
     variables = " ".join(f"RINGRIFT_GPU_{feature.upper()}=false" for feature in devices.fallbacks)
-    return reason, Advice(
-        kind="gpu_fallback",
-        what="a GPU feature failed",
+    accept = FixStep(f"To accept the fallback, start the node with {variables}")
+    return kinds.GPU_FALLBACK.build(
+        "; ".join(f"{feature}: {error}" for feature, error in devices.fallbacks.items()),
         so="jobs use " + " and ".join(FALLBACKS[feature] for feature in devices.fallbacks),
-        fix=(_DIAGNOSE, FixStep(text=f"To accept the fallback, start the node with {variables}")),
+        fix=(*kinds.GPU_FALLBACK.fix, accept),
     )

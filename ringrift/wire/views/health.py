@@ -35,7 +35,7 @@ class FixStep(View, frozen=True):
 
 
 class Advice(View, frozen=True):
-    """How to report a background loop's failure. The loop's `reason` is the cause.
+    """The fields of the `ProblemView` that a failing background loop reports.
 
     Attributes:
         kind: A stable problem code, such as `backup_failed`.
@@ -120,7 +120,7 @@ class ProblemView(View, frozen=True):
     """A detected problem, with its cause and a suggested fix.
 
     Attributes:
-        kind: A stable problem code.
+        kind: A stable [problem code](problems.md).
         severity: `problem`, or the less severe `warning`.
         what: A short title.
         because: The cause.
@@ -131,7 +131,8 @@ class ProblemView(View, frozen=True):
         since_s: The problem's duration in seconds.
         remedy: An action that resolves it, if there is one.
         fix: The steps that resolve it.
-        loops: The failing background loops of a `loop_fails` problem. Empty on earlier releases.
+        loops: The background loops that report it. Empty on earlier releases.
+        key: What identifies it among problems of its kind, if that is not `about`.
     """
 
     kind: str
@@ -146,6 +147,7 @@ class ProblemView(View, frozen=True):
     remedy: ActionRequest | None = None
     fix: tuple[FixStep, ...] = ()
     loops: tuple[str, ...] = ()
+    key: str = ""
 
 
 class ScoreComponentView(View, frozen=True):

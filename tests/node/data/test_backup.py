@@ -209,7 +209,7 @@ async def test_service_reports_a_lost_destination_and_resumes(site: Site, autoju
         number = service.request(BackupRequest()).requested
         await trio.sleep(1)
         assert (service.view().state, service.view().served) == ("destination_lost", number)
-        assert record.advice.kind == "backup_destination_lost"
+        assert record.problem.kind == "backup_destination_lost"
         disk.replace(site.nas)
         await trio.sleep(30)
         assert record.healthy and is_intact(site.stored(sha256))

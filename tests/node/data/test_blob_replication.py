@@ -259,7 +259,7 @@ async def test_replication_fetches_reports_and_repairs_files(
         everything = sorted(ledger.state.shards.rows)
         local.remove(everything)  # Simulate an unmounted disk.
         await until(lambda: "3 files are missing from" in record.reason)
-        assert record.advice is not None and record.advice.kind == "files_missing"
+        assert record.problem is not None and record.problem.kind == "files_missing"
         assert not record.healthy and holder_sets() == {("m", "n")}
         for sha256 in everything:
             put_blob(local, remote.path(sha256).read_bytes())

@@ -1,5 +1,6 @@
 """Voters send each start and end of a problem once, through failures and restarts."""
 
+import hashlib
 import json
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,13 +12,15 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.health.alerts import notifier
-from ringrift.node.health.alerts.ledger import MAX_ALERTS
+from ringrift.node.health.alerts.ledger import MAX_ALERTS, Alert
 from ringrift.node.health.alerts.notifier import AlertNotifier, Candidacy
+from ringrift.node.health.stalled import build_stall
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.queries import MAX_BODY_BYTES
 from ringrift.node.net.webhook import WebhookError
 from ringrift.node.services.alerts import LEDGER_FILE, AlertDriver
-from ringrift.wire.views import Advice, FixStep, LoopView, ProblemView
+from ringrift.wire.problems.kinds import CLOCK_SKEW, NO_GAMES, SINGLE_SIGNER
+from ringrift.wire.views import FixStep, ProblemView
 from tests.support.blocking import run_inline
 from tests.support.node.health.monitor import Monitor
 from tests.support.node.virtual_clock import VirtualClock
@@ -85,8 +88,9 @@ class Node:
     def ready(self) -> None:
         pass
 
-    def report(self, metrics, reason, *, healthy, advice) -> None:
-        self.healthy, self.advice = healthy, advice and advice.kind
+    def report(self, metrics, reason, *, healthy, problem) -> None:
+        self.healthy = healthy and problem is None
+        self.problem = problem and problem.kind
 
 
 class Fleet:
@@ -239,7 +243,7 @@ async def test_non_voter_never_sends_and_warns_if_no_voter_does(
     fleet.without_webhook = "abc"
     await fleet.start("w", FULL)
     await trio.sleep(60)
-    assert (fleet.received, fleet.nodes["w"].advice) == ([], "webhook_unused")
+    assert (fleet.received, fleet.nodes["w"].problem) == ([], "webhook_unused")
     fleet.without_webhook = "bc"
     await fleet.start("a", FULL)
     await trio.sleep(70)
@@ -277,21 +281,40 @@ async def test_escalation_is_sent_once(
     assert [message["alerts"][0]["severity"] for message in fleet.messages] == sent
 
 
-async def test_loop_failure_is_the_same_alert_on_every_voter(
-    fleet: Fleet, autojump_clock: MockClock
-) -> None:
+async def test_reworded_problem_is_not_sent_again(fleet: Fleet, autojump_clock: MockClock) -> None:
+    stall = ProblemView("no_games", "problem", "stalled", "", subject="config", about="hex8_2p")
     await fleet.start("ab")
-    remote = ProblemView("loop_fails", "warning", "a loop fails", "", subject="node", about="a")
-    advice = Advice(kind="backup_failed", what="", fix=())
-    loop = LoopView("backup", "running", False, "", None, None, 1, 1, 0, advice=advice)
-    await fleet.see(remote, for_s=0)
-    failing = fleet.nodes["a"]
-    failing.views.status = replace(failing.views.status, loops=(loop,))
-    failing.see(replace(remote, kind="backup_failed"))
-    await trio.sleep(30)
-    fleet.kill("a")
-    await trio.sleep(notifier.WARM_UP_S + 30)
-    assert fleet.received == [("firing", "backup_failed")]
+    await fleet.see(stall)
+    await fleet.see(replace(stall, what="self-play has stopped"), for_s=120)
+    assert fleet.received == [("firing", "no_games")]
+
+
+@pytest.mark.parametrize(
+    ("earlier_key", "problem"),
+    [
+        ("disk_full gpu", FULL),
+        ("loop_fails gpu", replace(FULL, kind="gpu_missing", loops=("host",))),
+        ("loop_fails gpu", replace(FULL, kind="loop_fails", loops=("push",), key="gpu:push")),
+        ("loop_fails gpu", CLOCK_SKEW.build("", "gpu")),
+        (
+            "no_games self-play is stalled for hex8_2p",
+            build_stall(NO_GAMES, ("selfplay", "hex8_2p"), ""),
+        ),
+        ("single_signer only a can sign certificates", SINGLE_SIGNER.build("", name="a")),
+    ],
+)
+async def test_alert_of_an_earlier_release_is_resolved_but_not_resent(
+    fleet: Fleet, autojump_clock: MockClock, earlier_key: str, problem: ProblemView
+) -> None:
+    key = hashlib.sha256(earlier_key.encode()).hexdigest()[:16]
+    text = dict.fromkeys(("title", "cause", "fix", "about"), "")
+    sent = Alert(key=key, kind="old", severity="problem", started_ms=0, delivered=True, **text)
+    (fleet.directory / f"a-{LEDGER_FILE}").write_bytes(msgspec.json.encode([sent]))
+    await fleet.start("a", problem)
+    await trio.sleep(notifier.WARM_UP_S + 60)
+    assert fleet.received == []
+    await fleet.see()
+    assert fleet.received == [("resolved", "old")]
 
 
 async def test_failed_delivery_backs_off_and_is_reported(
@@ -302,7 +325,7 @@ async def test_failed_delivery_backs_off_and_is_reported(
     node.webhook_fails = True
     await fleet.see(FULL)
     await fleet.see(for_s=200)
-    assert (node.healthy, node.advice) == (False, "webhook_failed")
+    assert (node.healthy, node.problem) == (False, "webhook_failed")
     assert 5 <= fleet.attempts <= 8
     node.webhook_fails = False
     await trio.sleep(notifier.MAX_RETRY_S)

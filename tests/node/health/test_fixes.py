@@ -14,9 +14,10 @@ from ringrift.node.state.members import Reach
 from ringrift.present.problems import format_problem
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import Place
-from ringrift.wire.views import Advice, FixStep, ProblemView
-from tests.support import dashboard
-from tests.support.node.health.monitor import HEALTHY, Monitor, data_of
+from ringrift.wire.problems.kinds import BACKUP_FAILED
+from ringrift.wire.views import FixStep, ProblemView
+from tests.support.node.health.monitor import Monitor, data_of
+from tests.support.node.health.observations import report_failure
 
 REMOTE = RemoteAccess("https://x.example:8775", "/home/me/my credentials")
 
@@ -26,30 +27,27 @@ def steps_in(source: str) -> Iterator[FixStep]:
     nodes = list(ast.walk(ast.parse(source)))
     variables = {ast.unparse(it.targets[0]): it.value for it in nodes if isinstance(it, ast.Assign)}
     calls = [node for node in nodes if isinstance(node, ast.Call)]
-    is_advice = any(ast.unparse(call.func) == "Advice" for call in calls)
     for call in calls:
         keywords = {keyword.arg: keyword.value for keyword in call.keywords}
-        if ast.unparse(call.func) == "_build_command_step":
-            words = call.args
-        elif ast.unparse(call.func) == "FixStep" and "command" in keywords:
-            if isinstance(keywords["command"], ast.Attribute):
-                continue  # A fault's command is only known at run time.
-            words = variables.get(ast.unparse(keywords["command"]), keywords["command"]).elts
-        else:
+        command = keywords.get("command") or next(iter(call.args[1:]), None)
+        if ast.unparse(call.func) != "FixStep" or command is None:
             continue
+        words = getattr(variables.get(ast.unparse(command), command), "elts", None)
+        if words is None:
+            continue  # The command is only known at run time.
         if words and isinstance(words[0], ast.Starred):
             words = [*variables[ast.unparse(words[0].value)].elts, *words[1:]]
         command = tuple(word.value if isinstance(word, ast.Constant) else "7" for word in words)
-        yield FixStep(
-            text="", command=command, node="a" if is_advice or "node" in keywords else None
-        )
+        # A step that a background loop suggests is directed at its node when it is shown.
+        is_directed = "node" in keywords or command[:2] == ("operator", "authority")
+        yield FixStep(text="", command=command, node="a" if is_directed else None)
 
 
 @pytest.mark.parametrize("remote", [None, REMOTE])
 def test_every_suggested_command_parses(remote: RemoteAccess | None) -> None:
     sources = (path.read_text("utf-8") for path in Path(ringrift.__file__).parent.rglob("*.py"))
     steps = {step for source in sources if "FixStep(" in source for step in steps_in(source)}
-    assert len(steps) > 15
+    assert len(steps) > 25
     problem = ProblemView(kind="any", severity="warning", what="", because="", fix=tuple(steps))
     status, app = replace(Monitor().run(), problems=(problem,)), build_parser()
     for step in resolve_fixes(status, remote).problems[0].fix:
@@ -77,11 +75,8 @@ def test_lost_voter_is_demoted_before_it_is_revoked_through_a_voter() -> None:
 
 @pytest.mark.parametrize("leader", ["n", None])
 def test_problem_uses_the_cause_and_fix_reported_by_the_failing_loop(leader: str | None) -> None:
-    fix = (FixStep(text="", command=("backup", "now")),)
-    loop = dashboard.loop("backup", healthy=False, reason="not mounted")
-    loop = replace(loop, advice=Advice(kind="backup_failed", what="no backup", fix=fix))
-    soft = {"n": replace(HEALTHY, sick_loops=("backup",))}
-    status = Monitor().run(20, loops=(loop,), soft=soft, leader_id=leader)
+    failure = BACKUP_FAILED.build("not mounted", fix=[FixStep("", ("backup", "now"))])
+    status = Monitor().run(20, reports={"n": report_failure("backup", failure)}, leader_id=leader)
     (problem,) = (each for each in status.problems if each.kind != "no_leader")
     assert (problem.kind, problem.because) == ("backup_failed", "not mounted")
     assert shlex.split(problem.cure) == ["ringrift", "backup", "now", "--data", data_of("n")]

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from ringrift.node.api.fleet import FleetInbox
+from ringrift.node.health.detectors.format_hold import MAX_HOLD_S
 from ringrift.node.health.reports import ReceivedReport
-from ringrift.node.health.upgrade import MAX_HOLD_S
 from ringrift.node.net.access import RequestError
 from ringrift.wire import reports as r
 from ringrift.wire.fleet import MAX_INSTANCES, Finding, FleetReport, Instance

@@ -129,18 +129,16 @@ def test_cuda_probe_matches_pytorch_gpu_availability() -> None:
 
 def test_overheating_missing_gpu_and_open_files_are_reported() -> None:
     unmeasured = GpuReading("NVIDIA H100")
-    assert diagnose_host([unmeasured, HEALTHY_GPU], 500, 1024) == ""
+    assert diagnose_host([unmeasured, HEALTHY_GPU], 500, 1024) is None
     hot = GpuReading("NVIDIA H100", temperature_c=91, throttle_c=90)
-    assert (
-        diagnose_host([HEALTHY_GPU, hot], 5, 1024)
-        == "NVIDIA H100 is at 91 °C and throttles at 90 °C"
-    )
-    assert diagnose_host([], 500, 1024) == ""
-    assert diagnose_host([], 500, 1024, gpu=True).startswith("no NVIDIA GPU detected")
-    assert (
-        diagnose_host([HEALTHY_GPU], 900, 1024)
-        == "900 files and connections are open; the limit is 1,024"
-    )
+    problem = diagnose_host([HEALTHY_GPU, hot], 5, 1024)
+    assert problem.kind == "gpu_hot"
+    assert problem.because == "NVIDIA H100 is at 91 °C and throttles at 90 °C"
+    assert diagnose_host([], 500, 1024) is None
+    assert diagnose_host([], 500, 1024, gpu=True).kind == "gpu_missing"
+    problem = diagnose_host([HEALTHY_GPU], 900, 1024)
+    assert problem.kind == "open_files_high"
+    assert problem.because == "900 files and connections are open; the limit is 1,024"
 
 
 def test_gpu_is_full_when_another_job_would_not_fit() -> None:
@@ -149,9 +147,9 @@ def test_gpu_is_full_when_another_job_would_not_fit() -> None:
     def with_free(free: int, total: int = 80 * GB) -> GpuReading:
         return replace(SECOND, memory_used_bytes=total - free, memory_bytes=total)
 
-    assert diagnose_host([HEALTHY_GPU, with_free(4 * GB)], 5, 1024) == ""
-    assert diagnose_host([with_free(GB, 2 * GB)], 5, 1024) == ""
-    assert " MB of free memory" in diagnose_host([HEALTHY_GPU, with_free(GB // 2)], 5, 1024)
+    assert diagnose_host([HEALTHY_GPU, with_free(4 * GB)], 5, 1024) is None
+    assert diagnose_host([with_free(GB, 2 * GB)], 5, 1024) is None
+    assert diagnose_host([HEALTHY_GPU, with_free(GB // 2)], 5, 1024).kind == "gpu_memory_short"
 
 
 @pytest.mark.parametrize("fails", ["init", "handle"])

@@ -237,7 +237,7 @@ def test_health_reports_match_the_oracle() -> None:
                 if scenario.find_worker(kind) is None:
                     seen_stuck += 1
                     expected = {
-                        "unreachable": bool(down),
+                        "unreachable": any(kind in machine.kinds for machine in down),
                         "drain": any(
                             m.alive and m.draining and kind in m.kinds for m in scenario.machines
                         ),

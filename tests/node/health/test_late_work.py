@@ -4,6 +4,7 @@ import dataclasses
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
+from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.selfplay.allocation import Shares
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
@@ -40,10 +41,8 @@ def problems_after(
     now_ms = int(ledger.clock_offset_ms + 1000 * later_s)
     due = Shares({}, {}, {}, required_samples={CONFIG: 10})
     seen = dataclasses.replace(seen or observed(), now_ms=now_ms, shares=due)
-    return {
-        each.what: each
-        for each in merge_by_cause(ledger.state, find_problems(ledger.state, seen, {}))
-    }
+    scan = Scan(ledger.state, seen)
+    return {each.what: each for each in merge_by_cause(scan, find_problems(scan))}
 
 
 def test_training_deadline_follows_the_usual_interval() -> None:
@@ -72,7 +71,7 @@ def test_overdue_training_is_not_reported_if_otherwise_explained() -> None:
         TRAINING_STALLED,
     }
     failing = observed(soft={"n": SoftState(sick_loops=("training-trigger",))})
-    assert problems_after(ledger, 9_000, failing).keys() == {"a background loop is failing on n"}
+    assert [it.kind for it in problems_after(ledger, 9_000, failing).values()] == ["loop_fails"]
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert problems_after(ledger, 9_000) == {}
 
@@ -89,7 +88,7 @@ def test_wait_after_an_import_is_not_a_stall() -> None:
     ledger.do(c.SetChampion(config=CONFIG, model=model, reason="stronger", by="n"))
     shares = Shares({}, {}, {}, required_samples={CONFIG: 10}, settings=PipelineSettings())
     seen = dataclasses.replace(observed(), now_ms=ledger.clock_offset_ms + 9_000_000, shares=shares)
-    assert list(find_problems(ledger.state, seen, {})) == []
+    assert list(find_problems(Scan(ledger.state, seen))) == []
 
 
 def test_new_configuration_gets_a_warmup_period() -> None:

@@ -7,12 +7,13 @@ from msgspec.structs import replace
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
+from ringrift.node.health.scan import Scan
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.models import Verdict
 from ringrift.wire.peer import SoftState
-from ringrift.wire.views import LoopView, ProblemView
+from ringrift.wire.views import ProblemView
 from tests.support.node.health.observations import cluster, observed
 from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha, training
 
@@ -21,7 +22,8 @@ TAKEOVER = "other nodes take over its work where they can"
 
 
 def list_problems(ledger: Ledger, seen: Observation, quiet_s: float = 0.0) -> list[ProblemView]:
-    return merge_by_cause(ledger.state, find_problems(ledger.state, seen, {CONFIG: quiet_s}))
+    scan = Scan(ledger.state, seen, {CONFIG: quiet_s})
+    return merge_by_cause(scan, find_problems(scan))
 
 
 def problems_by_kind(
@@ -88,7 +90,7 @@ def test_permanent_failure_is_reported_until_its_retry_is_claimed() -> None:
     assert problems_by_kind(ledger, observed()) == {}
     ledger.do(c.FailWork(item=again, claim=claim, reason="no memory"))
     found = problems_by_kind(ledger, observed())["work_failed"]  # Another retry would fail too.
-    assert (found.fix[0].command, found.fix[0].node, found.remedy) == (("doctor",), "n", None)
+    assert (found.fix[0].command, found.remedy) == (("logs", "--job", str(again)), None)
 
 
 def test_failure_takes_precedence_over_its_blocked_retry() -> None:
@@ -100,7 +102,7 @@ def test_failure_takes_precedence_over_its_blocked_retry() -> None:
         ledger.do(c.SetNodeMode(node=node, mode="draining", by="n"))
     (found,) = list_problems(ledger, observed())
     assert found.because == f"selfplay #{item} failed permanently: no memory"
-    assert found.so == "no node can run it: 4 are draining"
+    assert found.so == "no node can run it: a (and 3 more) is drained"
 
 
 def test_unschedulable_work_counts_nodes_by_reason() -> None:
@@ -116,7 +118,7 @@ def test_unschedulable_work_counts_nodes_by_reason() -> None:
     found = problems_by_kind(ledger, observed(("b",)))["nobody_can"]
     assert found.what == f"training is stalled for {CONFIG}"
     assert found.because == (
-        "no node can run it: 2 do not run this kind of work, 1 is draining, 1 is unreachable"
+        "no node can run it: a is drained, b is unreachable, n (and 1 more) does not run training"
     )
     assert (found.about, found.fix[0].command) == (str(item), ("undrain", "a"))
 
@@ -135,7 +137,7 @@ def test_work_blocked_by_an_unreachable_node_is_merged_into_its_problem() -> Non
     assert (found.what, found.severity) == ("x is unreachable", "problem")
     stuck = (
         f"training is stalled for {CONFIG}: no node can run it: "
-        "3 do not run this kind of work, 1 is unreachable"
+        "x is unreachable, a (and 2 more) does not run training"
     )
     assert found.so == f"{TAKEOVER}; {stuck}"
     (found,) = (each for each in list_problems(ledger, observed(("a", "x"))) if each.about == "a")
@@ -281,33 +283,15 @@ def test_node_without_contact_is_unreachable_after_a_minute() -> None:
         assert ("node_away" in problems_by_kind(ledger, seen)) == missed
 
 
-def test_loop_failure_details_are_available_only_locally() -> None:
-    soft = SoftState(sick_loops=("backup",))
-    loop = LoopView(
-        name="backup", state="running", healthy=False, reason="the bucket refuses the key",
-        interval_s=None, last_run_age_s=None, runs=0, failures=0, restarts=0,
-    )  # fmt: skip
-    ledger = cluster("a", "b")
-    (here,) = list_problems(ledger, observed(soft={"n": soft}, loops=(loop,)))
-    (there,) = list_problems(ledger, observed(soft={"x": soft}, loops=(loop,)))
-    assert here.because == "backup: the bucket refuses the key"
-    assert there.because == "backup failed"
-    assert here.loops == there.loops == ("backup",)
-
-
-def test_remote_monitoring_failure_describes_the_failed_check() -> None:
-    soft = {"x": SoftState(sick_loops=("host", "backup"))}
-    (problem,) = list_problems(cluster("a", "b"), observed(soft=soft))
-    assert "GPU" in problem.because and "backup" in problem.because
-
-
 def test_replication_failure_is_ignored_while_a_node_is_down() -> None:
     soft = {"x": SoftState(sick_loops=("copies", "backup"))}
-    alone = problems_by_kind(cluster("a", "b"), observed(soft=soft))
-    assert alone["loop_fails"].because == "copies and backup failed"
-    found = problems_by_kind(cluster("a", "b"), observed(("a",), soft))
-    assert found.keys() == {"node_away", "loop_fails"}
-    assert found["loop_fails"].because == "backup failed"
+    alone = list_problems(cluster("a", "b"), observed(soft=soft))
+    assert [each.loops for each in alone] == [("copies",), ("backup",)]
+    found = list_problems(cluster("a", "b"), observed(("a",), soft))
+    assert {(each.kind, each.loops) for each in found} == {
+        ("node_away", ()),
+        ("loop_fails", ("backup",)),
+    }
 
 
 def test_block_reasons_from_nodes_appear_in_the_cause() -> None:
@@ -315,7 +299,10 @@ def test_block_reasons_from_nodes_appear_in_the_cause() -> None:
     ledger.add()
     soft = {node: SoftState(hindered=reasons) for node in ("n", "a", "b", "x")}
     found = problems_by_kind(ledger, observed(soft=soft))["nobody_can"]
-    assert found.because == "no node can run it: 4 are blocked (quarantine: state diverged)"
+    assert (
+        found.because
+        == "no node can run it: a (and 3 more) is blocked (quarantine: state diverged)"
+    )
     assert "nobody_can" not in problems_by_kind(ledger, observed(soft=soft | {"x": SoftState()}))
 
 
@@ -327,7 +314,7 @@ def test_selfplay_blocked_by_low_memory_is_merged_into_node_problems() -> None:
     assert {(each.kind, each.severity) for each in found} == {("memory_short", "problem")}
     assert found[0].so == (
         f"it starts no new self-play; self-play is stalled for {CONFIG}: no node can run it: "
-        "4 are blocked (memory: WARNING)"
+        "a (and 3 more) is blocked (memory: WARNING)"
     )
 
 

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from ringrift.node.health.problems import find_problems
+from ringrift.node.health.scan import Scan
 from ringrift.node.health.score import score_cluster_health
 from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
@@ -26,7 +27,7 @@ def observe(cluster: PanelCluster, **soft: SoftState):
 
 
 def find(cluster: PanelCluster, **soft: SoftState):
-    return {it.kind: it for it in find_problems(cluster.state, observe(cluster, **soft), {})}
+    return {it.kind: it for it in find_problems(Scan(cluster.state, observe(cluster, **soft)))}
 
 
 def test_crashing_evaluator_is_named_with_its_error_and_a_fix() -> None:

@@ -44,7 +44,7 @@ async def test_upgrade_waits_for_a_stable_working_installation(
 
     async def settled() -> tuple[str | None, bool]:
         await trio.sleep(60)
-        return record.advice and record.advice.kind, monitor.upgrade_ready
+        return record.problem and record.problem.kind, monitor.upgrade_ready
 
     clock, record = VirtualClock(), LoopRecord()
     monitor = InstallationMonitor(lambda: installed, run_test, str, run_inline, clock)

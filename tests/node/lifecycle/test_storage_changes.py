@@ -34,7 +34,7 @@ class Storage:
 
     async def fault(self) -> str | None:
         fault = await self.monitor.check()
-        return None if fault is None else fault.code
+        return None if fault is None else fault.kind.code
 
 
 @pytest.fixture
@@ -158,7 +158,7 @@ def test_wrong_file_type_error_suggests_a_working_fix(tmp_path: Path, setup: str
     shell(setup, paths.data)
     fault = find_unusable(paths, nested=True)
     assert fault is not None
-    shell(fault.fix.split("`")[1], tmp_path)
+    shell(fault.fix.text.split("`")[1], tmp_path)
     require_usable(paths)
 
 

@@ -466,8 +466,7 @@ async def test_unreadable_snapshot_keeps_the_log_and_is_reported(
             configs[CONFIG] = replace(row, mode="undecodable")
         await write_entries()
         assert (list_files(".snap"), list_files(".log")[0]) == (snapshots, first_segment)
-        assert reporter.report.call_args.kwargs["healthy"] is False
-        assert reporter.report.call_args.kwargs["advice"].kind == "snapshot_unreadable"
+        assert reporter.report.call_args.kwargs["problem"].kind == "snapshot_unreadable"
 
         disk.corrupts = False
         configs[CONFIG] = row

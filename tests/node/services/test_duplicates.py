@@ -11,18 +11,18 @@ from trio.testing import MockClock
 
 from ringrift.node.runtime.directory import NodePaths, start_next_boot, write_identity
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
-from ringrift.node.services.duplicates import COPIED, DUPLICATE, DuplicateCheck
-from ringrift.wire.views import Advice
-from tests.support import dashboard
+from ringrift.node.services.duplicates import DuplicateCheck
+from ringrift.wire.problems.kinds import DUPLICATE_NODE
 from tests.support.node.context import fake_context
 from tests.support.node.health.monitor import Monitor
+from tests.support.node.health.observations import report_failure
 from tests.support.node.state.cluster import Ledger
 from tests.support.node.virtual_clock import VirtualClock
 
 
 async def diagnose(
     data: Path, *, witness: str | None = None, heard: bool = False, superseded: bool = False
-) -> Advice | None:
+) -> str | None:
     state, clock, record = Ledger.bootstrap().state, VirtualClock(), LoopRecord()
     boot = state.members.rows["n"].life
     if superseded:
@@ -44,7 +44,7 @@ async def diagnose(
         trio.move_on_after(3),
     ):
         await DuplicateCheck(node).run(LoopReporter(record, clock, lambda: None))
-    return record.advice
+    return record.problem and record.problem.kind
 
 
 async def test_copied_directory_is_reported_but_renamed_directory_is_not(
@@ -57,7 +57,7 @@ async def test_copied_directory_is_reported_but_renamed_directory_is_not(
     )
     assert await diagnose(paths.data) is None
     copy = shutil.copytree(paths.data, tmp_path / "copy")
-    assert await diagnose(copy) is COPIED
+    assert await diagnose(copy) == "data_copied"
     assert await diagnose(copy) is None  # The suggested restart clears the warning.
     assert await diagnose(paths.data.rename(tmp_path / "renamed")) is None
 
@@ -65,12 +65,13 @@ async def test_copied_directory_is_reported_but_renamed_directory_is_not(
 async def test_cloned_disk_is_detected_through_the_cluster(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
-    assert await diagnose(tmp_path, witness="a") is DUPLICATE
+    assert await diagnose(tmp_path, witness="a") == "duplicate_node"
     assert await diagnose(tmp_path, witness="a", heard=True) is None
-    assert await diagnose(tmp_path, superseded=True) is DUPLICATE
+    assert await diagnose(tmp_path, superseded=True) == "duplicate_node"
 
 
 def test_duplicate_node_does_not_report_rejecting_voters_as_down() -> None:
-    monitor, loop = Monitor(), replace(dashboard.loop("identity", healthy=False), advice=DUPLICATE)
-    status = monitor.run(10, silent="abx", leader_id=None, loops=(loop,))
+    monitor = Monitor()
+    reports = {"n": report_failure("identity", DUPLICATE_NODE.build("another copy is running"))}
+    status = monitor.run(10, silent="abx", leader_id=None, reports=reports)
     assert (monitor.kinds, status.readiness) == ({"duplicate_node"}, "duplicate")

@@ -43,7 +43,7 @@ async def run_self_test(stage="none", how="", **settings):
 async def test_healthy_gpus_keep_all_features_and_report_their_speed():
     devices, finding = await run_self_test()
     assert (devices.disabled_features, devices.gflops, finding.state) == ((), 50_000, "ok")
-    assert describe_gpu_faults(devices) == ("", None)
+    assert describe_gpu_faults(devices) is None
     with devices.allocate(JOB, 8) as gpus:
         assert gpus == "a,b"
 
@@ -52,10 +52,10 @@ async def test_healthy_gpus_keep_all_features_and_report_their_speed():
 @pytest.mark.parametrize("feature", ["graphs", "bfloat16", "multi_gpu"])
 async def test_failed_feature_is_disabled_and_reported(feature, how):
     devices, finding = await run_self_test(feature, how)
-    reason, advice = describe_gpu_faults(devices)
+    problem = describe_gpu_faults(devices)
     assert (devices.disabled_features, devices.available) == ((feature,), ("a", "b"))
-    assert (advice.kind, finding.state, devices.gflops) == ("gpu_fallback", "warning", 50_000)
-    assert ("illegal memory access" if how == "crash" else "wrong result") in reason
+    assert (problem.kind, finding.state, devices.gflops) == ("gpu_fallback", "warning", 50_000)
+    assert ("illegal memory access" if how == "crash" else "wrong result") in problem.because
     with devices.allocate(JOB, 8) as gpus:
         assert gpus == ("a" if feature == "multi_gpu" else "a,b")
 
@@ -70,13 +70,13 @@ async def test_hung_stage_fails_and_the_rest_still_run(monkeypatch):
 async def test_gpu_with_wrong_results_is_not_used(stage):
     devices, finding = await run_self_test(stage, "mismatch")
     assert (devices.available, devices.disabled_features, finding.state) == (("a",), (), "failed")
-    assert describe_gpu_faults(devices)[1].kind == "gpu_self_test_failed"
+    assert describe_gpu_faults(devices).kind == "gpu_self_test_failed"
 
 
 async def test_feature_that_a_setting_disables_is_not_a_problem():
     devices, _ = await run_self_test("graphs", "crash", graphs=False)
     assert devices.disabled_features == ("graphs",)
-    assert describe_gpu_faults(devices) == ("", None)
+    assert describe_gpu_faults(devices) is None
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.commands import Command, ReportFiles
 from ringrift.node.state.files import NeededFile
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.views import Advice, FixStep
+from ringrift.wire.problems import kinds
 
 LOOP_NAME = "backup-recovery"
 """This loop reports itself as unhealthy while a recovery is pending.
@@ -29,13 +29,6 @@ POLL_INTERVAL_S = 5.0
 RETRY_ABSENT_S = 300.0
 REPORT_TIMEOUT_S = 10.0
 SCAN_BATCH = 250
-RECOVERY_BLOCKED = Advice(
-    kind="backup_recovery_blocked",
-    what="cannot recover lost files from the backup",
-    so="jobs that need these files cannot run",
-    severity="problem",
-    fix=(FixStep(text="Check the backup destination", command=("backup", "now")),),
-)
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("backup")
 
@@ -107,10 +100,8 @@ class BackupFallback:
         self.pending = bool(error)
         absent = sum(file.sha256 in self._retry_at for file in lost)
         summary = f"{absent} lost file(s) are not in the backup" if absent else "No files are lost"
-        advice = RECOVERY_BLOCKED if error else None
-        reporter.report(
-            {"recovered": self.recovered}, error or summary, healthy=not error, advice=advice
-        )
+        problem = kinds.BACKUP_RECOVERY_BLOCKED.build(error) if error else None
+        reporter.report({"recovered": self.recovered}, error or summary, problem=problem)
 
     async def _find_lost_files(self) -> list[NeededFile]:
         state, excluded = self.state(), {self.node, *self.unreachable()}

@@ -20,7 +20,8 @@ from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.wire.backup import BackupRequest, BackupState, BackupView
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.views import Advice, FixStep, MetricValue
+from ringrift.wire.problems import kinds
+from ringrift.wire.views import MetricValue
 
 FIRST_RETRY_S = 10.0
 RESET_POLL_S = 1.0
@@ -28,26 +29,6 @@ STARTUP_POLL_S = 0.2
 DISABLED = BackupView(
     state="disabled",
     message="Backups are not configured on this node. Set backup.to in its profile and restart it.",
-)
-DESTINATION_LOST = Advice(
-    kind="backup_destination_lost",
-    what="backup destination lost its contents",
-    so="backups are suspended, and the cluster cannot be restored from this destination",
-    severity="problem",
-    fix=(
-        FixStep(text="Mount the original disk; backups then resume automatically."),
-        FixStep(
-            text="If the disk is lost, start a new backup",
-            command=("backup", "now", "--accept-destination"),
-        ),
-    ),
-)
-BACKUP_FAILED = Advice(
-    kind="backup_failed",
-    what="backup is failing",
-    so="recent games and models may not be restorable",
-    severity="warning",
-    fix=(FixStep(text="Fix the cause, then retry", command=("backup", "now")),),
 )
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("backup")
@@ -127,10 +108,10 @@ class BackupService:
                 nursery.cancel_scope.cancel()
             view = self._view
             reason = "; ".join([view.message, *view.warnings])
-            advice = BACKUP_FAILED if view.state == previous != "ok" else None
+            problem = kinds.BACKUP_FAILED.build(reason) if view.state == previous != "ok" else None
             if view.state == "destination_lost":
-                advice = DESTINATION_LOST
-            reporter.report(self._figures, reason, healthy=view.state == "ok", advice=advice)
+                problem = kinds.BACKUP_DESTINATION_LOST.build(reason)
+            reporter.report(self._figures, reason, healthy=view.state == "ok", problem=problem)
             if view.state == "ok":
                 self._circuits.record_success(BACKUP_CIRCUIT, self._clock.now())
                 await self._wakeup.wait(self._interval_s)

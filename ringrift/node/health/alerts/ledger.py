@@ -16,7 +16,9 @@ from ringrift.wire.views import Severity
 
 MAX_ALERTS = 400
 """With the text limits below, a full ledger fits in one query between nodes."""
-MAX_NAME_BYTES, MAX_TITLE_BYTES, MAX_DETAIL_BYTES = 64, 160, 320
+MAX_NAME_BYTES = 64
+MAX_TITLE_BYTES = 160
+MAX_DETAIL_BYTES = 320
 CONSENSUS_KEY = "consensus"
 """The key shared by `quorum_lost` and `no_leader`, which are phases of the same outage."""
 

@@ -31,17 +31,19 @@ from ringrift.node.health.alerts.ledger import (
     clip_text,
 )
 from ringrift.node.health.observed import NO_CONTACT_TIMEOUT_S
-from ringrift.node.health.problems import REPORT_AFTER_S
 from ringrift.wire.fixes import resolve_fixes
+from ringrift.wire.problems import kinds
+from ringrift.wire.problems.model import identify
 from ringrift.wire.views import ProblemView, Severity, StatusView
 
 FIRE_AFTER_S = 10.0
 """How long a problem must be reported before it is sent."""
-RESOLVE_AFTER_S, MAX_RESOLVE_AFTER_S = 30.0, 900.0
+RESOLVE_AFTER_S = 30.0
+MAX_RESOLVE_AFTER_S = 900.0
 """How long a problem must be absent before its end is sent. The delay doubles with each flap."""
 FLAP_WINDOW_MS = 3_600_000
 MAX_FLAPS = 5
-WARM_UP_S = NO_CONTACT_TIMEOUT_S + max(REPORT_AFTER_S.values())
+WARM_UP_S = NO_CONTACT_TIMEOUT_S + max(kind.report_after_s for kind in kinds.KINDS.values())
 """The time that a restarted node needs to detect existing problems again."""
 BATCH_WAIT_S = 3.0
 """The time for related problems to join a notification."""
@@ -95,7 +97,9 @@ class AlertNotifier:
         self.ledger = AlertLedger()
         self.sender: str | None = None
         self.failures = self.overflow = 0
-        self._me, self._min_severity, self._since_ms = me, min_severity, now_ms
+        self._me = me
+        self._min_severity = min_severity
+        self._since_ms = now_ms
         self._is_candidate = self._is_ready = False
         self._peers: dict[str, _Peer] = {}
         self._updated_at = self._retry_at = -math.inf
@@ -131,7 +135,7 @@ class AlertNotifier:
             now_ms: The wall-clock time.
         """
         self._choose_sender(status, now)
-        current = _index_problems(status, problems)
+        current = _index_problems(problems, self.ledger)
         self._present_since = {key: self._present_since.get(key, now) for key in current}
         self._last_seen_at = {
             key: at
@@ -175,14 +179,17 @@ class AlertNotifier:
             self._since_ms = max([self._since_ms, *behind_peers])
 
     def _reset_delivery(self) -> None:
-        self.failures, self._retry_at, self._pending_since = 0, -math.inf, math.inf
+        self.failures = 0
+        self._retry_at = -math.inf
+        self._pending_since = math.inf
 
     def _choose_sender(self, status: StatusView, now: float) -> None:
         is_ready = status.readiness == "ready"
         # After a suspension or a partition, learn what other voters sent before sending anything.
         if now - self._updated_at > MAX_UPDATE_GAP_S or (is_ready and not self._is_ready):
             self._first_since = self._ready_since = math.inf
-        self._updated_at, self._is_ready = now, is_ready
+        self._updated_at = now
+        self._is_ready = is_ready
         self._is_candidate = self._me in status.voters and status.readiness != "stopping"
         self._ready_since = min(self._ready_since, now) if is_ready else math.inf
         self._warm_at = min(self._warm_at, self._ready_since + WARM_UP_S)
@@ -202,7 +209,8 @@ class AlertNotifier:
         """Yield the alerts for problems that are new or have become more severe."""
         free_slots = self.ledger.count_free_slots()
         for key, problem in current.items():
-            present_s, known = now - self._present_since[key], self.ledger.get(key)
+            present_s = now - self._present_since[key]
+            known = self.ledger.get(key)
             if present_s < FIRE_AFTER_S or problem.severity not in ("problem", self._min_severity):
                 continue
             if known is not None and not known.is_closed:
@@ -236,23 +244,28 @@ class AlertNotifier:
                 yield replace(alert, ended_ms=max(ended_ms, alert.started_ms))
 
 
-def _index_problems(status: StatusView, problems: Sequence[ProblemView]) -> dict[str, ProblemView]:
+def _index_problems(problems: Sequence[ProblemView], ledger: AlertLedger) -> dict[str, ProblemView]:
     """Return the most severe problem for each alert key, most severe first."""
-    local_kinds = {loop.advice.kind for loop in status.loops if loop.advice is not None}
     indexed: dict[str, ProblemView] = {}
     for problem in sorted(problems, key=lambda problem: problem.severity != "problem"):
-        is_local_loop = problem.about == status.node_id and problem.kind in local_kinds
-        if problem.kind in ("quorum_lost", "no_leader"):
-            key = CONSENSUS_KEY
-        elif is_local_loop or problem.kind == "loop_fails":
-            # A node reports a specific kind for its own loops, which others see as `loop_fails`.
-            key = _hash_key("loop_fails", problem.about)
-        else:
-            key = _hash_key(
-                problem.kind, problem.about if problem.subject == "node" else problem.what
-            )
-        indexed.setdefault(key, problem)
+        keys = _list_keys(problem)
+        open_keys = (key for key in keys if (alert := ledger.get(key)) and not alert.is_closed)
+        indexed.setdefault(next(open_keys, keys[0]), problem)
     return indexed
+
+
+def _list_keys(problem: ProblemView) -> list[str]:
+    """Return a problem's alert key, then the key that earlier releases give it.
+
+    An alert that is open under the earlier key keeps that key, so an upgrade does not resend it.
+    """
+    if problem.kind in (kinds.QUORUM_LOST.code, kinds.NO_LEADER.code):
+        return [CONSENSUS_KEY]
+    if problem.loops or problem.kind == kinds.CLOCK_SKEW.code:
+        earlier = kinds.LOOP_FAILS.code, problem.about
+    else:
+        earlier = problem.kind, problem.about if problem.subject == "node" else problem.what
+    return [_hash_key(*identify(problem)), _hash_key(*earlier)]
 
 
 def _hash_key(kind: str, subject: str) -> str:

@@ -1,1 +1,1 @@
-"""The detectors of problems. Each module has a `detect(scan)` function and performs no I/O."""
+"""The detectors of problems. Each module here has a `detect(scan)` function and performs no I/O."""

@@ -7,6 +7,7 @@ from typing import Final
 from msgspec import UNSET
 
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.evaluation.candidates import group_candidates
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.runtime.settings import Settings
@@ -14,6 +15,7 @@ from ringrift.node.state.members import Conduct, Member
 from ringrift.node.state.panels import Abandonments
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.panels import MIN_PANEL_SIZE
+from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
 
 _ALLOW_UNCERTIFIED: Final = FixStep(
@@ -27,19 +29,19 @@ ABANDONMENT_MEMORY_S: Final = 6 * 3600.0
 """The age at which abandonments are no longer reported, because no panel has been tried since."""
 
 
-def find_panel_problems(
-    state: ClusterState, observed: Observation, names: Mapping[str, str]
-) -> Iterator[ProblemView]:
+def detect(scan: Scan) -> Iterator[ProblemView]:
     """Yield problems for quarantined nodes, and for panels that cannot form or finish."""
+    state = scan.state
+    observed = scan.observed
     for row in state.members.nodes():
         if row.conduct is not UNSET and row.conduct.is_quarantined:
-            yield _describe_quarantine(observed, row, row.conduct, names[row.id])
+            yield _describe_quarantine(observed, row, row.conduct, scan.names[row.id])
     settings = observed.settings
     if settings is None or settings.promotion.consensus == "off":
         return
     is_required = settings.promotion.consensus == "required"
     configs = list(filter(state.configs.is_active, settings.pipeline.configs))
-    if is_required and (shortage := _find_shortage(state, observed, settings, configs, names)):
+    if is_required and (shortage := _find_shortage(scan, settings, configs)):
         yield shortage
         return
     repeated = [
@@ -51,17 +53,14 @@ def find_panel_problems(
     ]
     if repeated:
         latest = max(repeated, key=lambda row: row.at_ms)
-        yield _describe_abandonments(state, latest, names, is_required=is_required)
+        yield _describe_abandonments(state, latest, scan.names, is_required=is_required)
 
 
-def _find_shortage(
-    state: ClusterState,
-    observed: Observation,
-    settings: Settings,
-    configs: list[str],
-    names: Mapping[str, str],
-) -> ProblemView | None:
+def _find_shortage(scan: Scan, settings: Settings, configs: list[str]) -> ProblemView | None:
     """Report the candidate with the fewest evaluators, if they are too few for its panel."""
+    state = scan.state
+    observed = scan.observed
+    names = scan.names
     nodes = [row.id for row in state.members.nodes()]
     evaluators = Evaluators(
         state,
@@ -91,12 +90,8 @@ def _find_shortage(
         f"matches, and the cluster has {count}"
     )
     listed = sorted(unusable, key=names.__getitem__)[:MIN_PANEL_SIZE]
-    return ProblemView(
-        kind="too_few_evaluators",
-        severity="problem",
-        what="candidates cannot be evaluated",
-        because="; ".join([because, *(f"{names[node]} {unusable[node]}" for node in listed)]),
-        so="no model is promoted",
+    return kinds.TOO_FEW_EVALUATORS.build(
+        "; ".join([because, *(f"{names[node]} {unusable[node]}" for node in listed)]),
         fix=(
             *(FixStep(text="Find the cause", command=("doctor",), node=it) for it in listed[:1]),
             FixStep(text="Add nodes whose worker.kinds setting includes evaluation"),
@@ -127,12 +122,10 @@ def _describe_abandonments(
     present = [node for node in row.nodes if node in members and members[node].is_node]
     culprits = ", ".join(names.get(node, node) for node in row.nodes)
     because = f"the last {row.count} panels were abandoned, most recently because {row.reason}"
-    return ProblemView(
-        kind="panels_failing",
-        severity="problem" if is_required else "warning",
-        what="evaluation panels cannot finish",
-        because=f"{because} ({culprits})" if row.nodes else because,
-        so="no model is promoted" if is_required else "promotions continue, but are uncertified",
+    return kinds.PANELS_FAILING.build(
+        f"{because} ({culprits})" if row.nodes else because,
+        severity="problem" if is_required else None,
+        so=kinds.TOO_FEW_EVALUATORS.effect if is_required else "",
         fix=(
             *(FixStep(text="Find the cause", command=("doctor",), node=it) for it in present[:1]),
             FixStep(text="Add long-lived nodes whose worker.kinds setting includes evaluation"),
@@ -152,12 +145,10 @@ def _describe_quarantine(
         because = f"it signed the conflicting events {first} and {second} for model {model}"
     demote = FixStep(text="Or demote it", command=("operator", "role", name, "node"), voter=True)
     revoke = "Then revoke it" if row.role == "voter" else "Or remove it permanently"
-    return ProblemView(
-        kind="node_quarantined",
-        severity="problem",
-        what=f"{name} is quarantined",
-        because=because,
-        so="it gets no work, and its unconfirmed evaluation results were discarded",
+    return kinds.NODE_QUARANTINED.build(
+        because,
+        row.id,
+        name,
         fix=(
             FixStep(text="Check its hardware and installation", command=("doctor",), node=row.id),
             FixStep(
@@ -166,7 +157,5 @@ def _describe_quarantine(
             *([demote] if row.role == "voter" else []),
             FixStep(text=revoke, command=("operator", "revoke", name), voter=True),
         ),
-        subject="node",
-        about=row.id,
         since_s=observed.age_s(conduct.at_ms),
     )

@@ -1,136 +1,119 @@
-"""Report failing background loops, except those that fail only because another node is down."""
+"""Show the problems that each node reports about itself, with the same text on every node."""
 
-from collections.abc import Iterator, Mapping
-from collections.abc import Set as AbstractSet
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from ringrift.node.health.codes import RESTART_LOOP
-from ringrift.node.health.names import join_names
+from ringrift.node.health.detectors.failed_jobs import has_reported_failures
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.repairs import suggest_repair
+from ringrift.node.health.scan import Scan
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.views import FixStep, ProblemView
+from ringrift.wire.problems import kinds
+from ringrift.wire.reports import sanitize_problem
+from ringrift.wire.views import FixStep, LoopView, ProblemView
 
 TRANSFER_LOOPS = frozenset({"copies", "fetch", "push"})
 CONSENSUS_LOOPS = frozenset({"replica", "credentials", "door", "standing"})
 """Loops whose failure can be the reason that a node has no leader."""
-REMOTE_CAUSES = {
-    "host": "a GPU is missing or unhealthy, or too many files are open",
-    "gpu-check": "a GPU or a GPU feature failed",
-    "profile": "its profile was edited or is invalid",
-    "installation": "its installed code changed",
-    "settings-check": "its settings conflict",
-    RESTART_LOOP: "its restart is blocked by a fault",
+OWN_COMMANDS = {("health",)} | {
+    step.command for kind in kinds.KINDS.values() if kind.local for step in kind.fix
 }
-"""The cause to report for each unhealthy monitoring loop. Gossip carries only the loop's name."""
+"""The commands that a non-voter may suggest. They affect only that node."""
 
 
-def find_ignored_loops(state: ClusterState, observed: Observation) -> frozenset[str]:
-    """Return the loops whose failure does not currently indicate a fault on their node."""
+def detect(scan: Scan) -> Iterator[ProblemView]:
+    """Yield every live node's own problems, except those that other problems explain."""
+    for node in dict.fromkeys([scan.observed.me, *(row.id for row in scan.live_nodes)]):
+        for problem in _list_problems(scan, node):
+            if problem.kind == kinds.LOOP_FAILS.code:
+                received = scan.observed.reports.get(node)
+                failing = () if received is None else received.report.failing_loops
+                ignored = find_ignored_loops(scan.state, scan.observed, failing)
+                if all(
+                    loop in ignored or _is_explained(scan, node, loop) for loop in problem.loops
+                ):
+                    continue
+            # The other kinds are derived from the whole cluster, and one node cannot assert them.
+            if kinds.get_kind(problem.kind).local:
+                yield _attribute(scan, problem, node)
+
+
+def detect_without_leader(scan: Scan) -> Iterator[ProblemView]:
+    """Yield this node's problems that remain meaningful without a leader."""
+    for problem in scan.observed.list_own_problems():
+        if problem.kind != kinds.LOOP_FAILS.code or CONSENSUS_LOOPS.issuperset(problem.loops):
+            yield _attribute(scan, problem, scan.observed.me)
+
+
+def find_ignored_loops(
+    state: ClusterState, observed: Observation, loops: Iterable[LoopView]
+) -> frozenset[str]:
+    """Return the loops whose failure does not indicate a fault on the node that runs `loops`."""
+    has_outage = any(observed.is_down(row.id) for row in state.members.nodes())
     # The gossip loop flags unreachable peers, which are already reported as separate problems.
-    ignored = {"gossip"}
-    if any(observed.is_down(row.id) for row in state.members.nodes()):
-        ignored |= TRANSFER_LOOPS
-    crashed = {
-        view.name for view in observed.loops if view.state in ("backing-off", "crash-looping")
-    }
-    return frozenset(ignored - crashed)
+    ignored = frozenset({"gossip", *(TRANSFER_LOOPS if has_outage else ())})
+    return ignored - {loop.name for loop in loops if loop.state in ("backing-off", "crash-looping")}
 
 
-def diagnose_local_loops(observed: Observation, name: str) -> Iterator[ProblemView]:
-    """Report failing local loops that supply a cause and a fix. `name` is this node's name."""
-    for loop in observed.loops:
-        if loop.healthy is False and (advice := loop.advice) is not None:
-            yield ProblemView(
-                kind=advice.kind,
-                severity=advice.severity,
-                what=f"{name}: {advice.what}",
-                because=loop.reason,
-                so=advice.so,
-                fix=tuple(
-                    step if step.voter else replace(step, node=step.node or observed.me)
-                    for step in advice.fix
-                ),
-                subject="node",
-                about=observed.me,
-                since_s=loop.since_s,
-            )
+def _is_explained(scan: Scan, node: str, loop: str) -> bool:
+    if loop == "credentials":
+        return node != scan.observed.me and scan.state.members.signers() == []
+    return loop == "worker" and has_reported_failures(scan, node)
 
 
-def diagnose_without_leader(observed: Observation, name: str) -> Iterator[ProblemView]:
-    """Report the local failures that remain meaningful without a leader."""
-    yield from diagnose_local_loops(observed, name)
-    failing = [
-        loop.name
-        for loop in observed.loops
-        if loop.healthy is False and loop.advice is None and loop.name in CONSENSUS_LOOPS
-    ]
-    if failing:
-        yield _build_loop_problem(observed, observed.me, name, failing)
+def _list_problems(scan: Scan, node: str) -> Iterator[ProblemView]:
+    """Yield a node's problems from its report or, as far as that fails, from gossip."""
+    received = scan.observed.reports.get(node)
+    row = scan.state.members.rows.get(node)
+    if received and node != scan.observed.me and row and received.report.boot < row.boot:
+        received = None
+    if received and not received.is_stale and received.report.problems is not None:
+        yield from received.list_problems()
+        return
+    known = {problem.loops: problem for problem in received.list_problems()} if received else {}
+    for loop in scan.observed.get_soft_state(node).sick_loops or ():
+        yield known.get((loop,)) or _describe_unreported(scan.observed, node, loop)
 
 
-def diagnose_loops(
-    state: ClusterState,
-    observed: Observation,
-    names: Mapping[str, str],
-    explained: AbstractSet[tuple[str, str]],
-) -> Iterator[ProblemView]:
-    """Report failing loops on all nodes, except the (node, loop) pairs in `explained`."""
-    yield from diagnose_local_loops(observed, names.get(observed.me, observed.me))
-    explained = {*explained, *((observed.me, view.name) for view in observed.loops if view.advice)}
-    ignored = find_ignored_loops(state, observed)
-    for row in state.members.nodes():
-        failing = [
-            loop
-            for loop in observed.get_soft_state(row.id).sick_loops or ()
-            if loop not in ignored and (row.id, loop) not in explained
-        ]
-        if failing and observed.is_alive(row.id) is not False:
-            yield _build_loop_problem(observed, row.id, names[row.id], failing)
+def _describe_unreported(observed: Observation, node: str, loop: str) -> ProblemView:
+    """Describe a failing loop of which gossip carries only the name."""
+    received = observed.get_report(node)
+    because = "unknown: the node runs an earlier release, or has not sent its report yet"
+    for view in received.report.failing_loops if received else ():
+        if view.name == loop:
+            because = f"unknown: the node runs an earlier release, and reports only: {view.reason}"
+    label = next((view.label for view in observed.loops if view.name == loop), loop)
+    fix = [FixStep("Show the cause and its fix", ("health",))]
+    problem = sanitize_problem(kinds.LOOP_FAILS.build(because, name=label, fix=fix))
+    return replace(problem, loops=(loop,))
 
 
-def find_stranded_files(
-    state: ClusterState, observed: Observation, names: Mapping[str, str]
-) -> Iterator[ProblemView]:
-    """Report files that are unavailable because the ephemeral nodes that store them are down.
-
-    An ephemeral node that is down is not otherwise reported as a problem.
-    """
-    down = [row.id for row in state.members.nodes() if observed.is_alive(row.id) is False]
-    for loop in observed.loops if down else ():
-        if loop.name == "copies" and loop.healthy is False and loop.advice is None:
-            holders = join_names(names[node] for node in down)
-            yield ProblemView(
-                kind="files_unavailable",
-                severity="warning",
-                what="some files are unavailable",
-                because=loop.reason,
-                so="training continues without them",
-                fix=(FixStep(text=f"Start {holders} again, if the disk still exists"),),
-            )
-
-
-def _build_loop_problem(
-    observed: Observation, node: str, name: str, failing: list[str]
-) -> ProblemView:
-    reasons = [f"{loop.name}: {loop.reason}" for loop in observed.loops if loop.name in failing]
-    if node == observed.me and reasons:
-        because = "; ".join(reasons)
-        fix = FixStep(text="Fix the cause, then retry", command=("circuits", "reset", name))
+def _attribute(scan: Scan, problem: ProblemView, node: str) -> ProblemView:
+    """Make a reported problem name its node, whatever the report claims."""
+    name = scan.names.get(node, node)
+    is_generic = problem.kind == kinds.LOOP_FAILS.code
+    if is_generic and not problem.fix:
+        repair = suggest_repair(problem.because, name, ("logs", name))
+        fix = (repair, FixStep("Then retry", ("circuits", "reset", name)))
     else:
-        causes = [REMOTE_CAUSES[loop] for loop in failing if loop in REMOTE_CAUSES]
-        if others := [loop for loop in failing if loop not in REMOTE_CAUSES]:
-            causes.append(f"{join_names(others)} failed")
-        because = "; ".join(causes)
-        fix = FixStep(text="Show the cause and its fix", command=("health",), node=node)
-    return ProblemView(
-        kind="loop_fails",
-        severity="warning",
-        what=f"a background loop is failing on {name}",
-        because=because,
-        so="it is retried automatically",
-        fix=(fix,),
+        fix = tuple(_address_step(scan, step, node, name) for step in problem.fix)
+    return replace(
+        problem,
+        what=f"{name}: {problem.what}",
         subject="node",
         about=node,
-        loops=tuple(failing),
+        key=":".join([node, *problem.loops]) if is_generic else "",
+        fix=fix,
     )
+
+
+def _address_step(scan: Scan, step: FixStep, node: str, name: str) -> FixStep:
+    """Direct a step at the node that suggests it, and drop a command that it may not suggest."""
+    if step.command == ("restart",):  # This needs no login on the node's machine.
+        return FixStep(step.text, ("restart", name))
+    # A voter can already commit any command, so its suggestions give it no further power.
+    row = scan.state.members.rows.get(node)
+    if node == scan.observed.me or (row is not None and row.role == "voter"):
+        return replace(step, node=None if step.voter else node)
+    return FixStep(step.text, step.command if step.command in OWN_COMMANDS else (), node)

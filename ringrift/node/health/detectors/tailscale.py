@@ -1,12 +1,13 @@
 """Match members to the machines that the local Tailscale client knows. Performs no I/O."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.scan import Scan
 from ringrift.node.membership.tailnet import TailnetMachine
 from ringrift.node.state.members import Member
-from ringrift.node.state.state import ClusterState
+from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
 
 MIN_DIRECT_SHARE = 0.3
@@ -53,14 +54,13 @@ def explain_outage(observed: Observation, row: Member, name: str) -> Outage | No
     return Outage("it does not respond, although its machine is online in Tailscale")
 
 
-def find_tailscale_problems(
-    state: ClusterState, observed: Observation, names: Mapping[str, str]
-) -> Iterator[ProblemView]:
+def detect(scan: Scan) -> Iterator[ProblemView]:
     """Report node keys that expire soon, and traffic that mostly goes through relays."""
+    observed = scan.observed
     if not observed.tailnet:
         return
     paths: list[bool] = []
-    for row in state.members.nodes():
+    for row in scan.state.members.nodes():
         machine = _find_machine(observed, row)
         if machine is None or observed.is_down(row.id):
             continue
@@ -68,26 +68,10 @@ def find_tailscale_problems(
             paths.append(machine.is_direct)
         lifetime_s = _get_key_lifetime_s(observed, machine)
         if lifetime_s is not None and lifetime_s < KEY_WARNING_S and not row.expires:
-            yield ProblemView(
-                kind="tailscale_key_expiring",
-                severity="warning",
-                what=f"the Tailscale key of {names[row.id]} needs renewal",
-                because=f"it expires in {lifetime_s / 3600:.0f} h"
-                if lifetime_s
-                else "it has expired",
-                so="the node cannot use the tailnet without a valid key",
-                fix=(_suggest_key_renewal(names[row.id]),),
-                subject="node",
-                about=row.id,
-            )
+            name = scan.names[row.id]
+            because = f"it expires in {lifetime_s / 3600:.0f} h" if lifetime_s else "it has expired"
+            fix = [_suggest_key_renewal(name)]
+            yield kinds.TAILSCALE_KEY_EXPIRING.build(because, row.id, name, fix=fix)
     if sum(paths) < MIN_DIRECT_SHARE * len(paths):
-        yield ProblemView(
-            kind="tailscale_relayed",
-            severity="warning",
-            what=f"Tailscale traffic from {names.get(observed.me, observed.me)} is mostly relayed",
-            because=f"{sum(paths)} of {len(paths)} active paths to other members are direct",
-            so="file transfers are slower and latency is higher",
-            fix=(FixStep(text="Run `tailscale netcheck`, and allow inbound UDP port 41641"),),
-            subject="node",
-            about=observed.me,
-        )
+        because = f"{sum(paths)} of {len(paths)} active paths to other members are direct"
+        yield kinds.TAILSCALE_RELAYED.build(because, observed.me, scan.names.get(observed.me, ""))

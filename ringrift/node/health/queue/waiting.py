@@ -126,12 +126,15 @@ _REJECTIONS: dict[Rejection | None, tuple[Obstacle, str]] = {
 """The rejections that depend on the node. `_explain_item` covers those that do not."""
 
 
-class _Verdict(NamedTuple):
+class Verdict(NamedTuple):
+    """A node's obstacle. `detail` follows the node's name, unless the node itself reported it."""
+
     obstacle: Obstacle
     detail: str = ""
+    is_reported: bool = False
 
 
-_AWAITING_TRIAL = _Verdict(Obstacle.RETRY_DELAY, "a trial job must succeed first")
+_AWAITING_TRIAL = Verdict(Obstacle.RETRY_DELAY, "a trial job must succeed first")
 
 
 @dataclass(slots=True)
@@ -149,18 +152,18 @@ class _Worker:
     slots: int
     free_slots: int
     can_preempt: bool
-    faults: dict[Kind, _Verdict]
-    config_faults: dict[str, _Verdict]
+    faults: dict[Kind, Verdict]
+    config_faults: dict[str, Verdict]
     trials: frozenset[str]
 
-    def assess(self, kind: Kind) -> _Verdict:
+    def assess(self, kind: Kind) -> Verdict:
         """Return the node's obstacle for any item of a kind."""
         fault = self.faults[kind]
         if self.free_slots > 0 or fault.obstacle < Obstacle.UNKNOWN:
             return fault
         if self.can_preempt and kind != PREEMPTIBLE_KIND:
-            return _Verdict(Obstacle.PREEMPTING, "a self-play job will give up its slot")
-        return _Verdict(Obstacle.NO_SLOT, _describe_full_slots(self.slots))
+            return Verdict(Obstacle.PREEMPTING, "a self-play job will give up its slot")
+        return Verdict(Obstacle.NO_SLOT, _describe_full_slots(self.slots))
 
     def take(self, item: Item, kind: Kind) -> None:
         """Account for an item that the node is about to claim."""
@@ -180,7 +183,9 @@ class QueueExplainer:
     """Explains the queue at one point in time. Do not keep it while the state changes."""
 
     def __init__(self, state: ClusterState, observed: Observation, running: RunningWork) -> None:
-        self._state, self._observed, self._running = state, observed, running
+        self._state = state
+        self._observed = observed
+        self._running = running
         self._tables = Tables(*(getattr(state, name) for name in Tables._fields))
         self._names = member_names(state)
         self._ranked: dict[Kind, list[tuple[Obstacle, _Worker]]] = {}
@@ -207,12 +212,22 @@ class QueueExplainer:
         """Return each node's ability to run an item, or its retry if it failed, best first."""
         if item.state != "pending":
             item = replace(item, target=None, excluded=())
-        verdicts = [(self._assess(worker, item), node) for node, worker in self._workers.items()]
-        verdicts.sort(key=lambda entry: -entry[0].obstacle)
+        verdicts = self.assess_nodes(item)
         if (reason := self._explain_item(item)) is not None:
-            not_ready = _Verdict(Obstacle.ITEM_NOT_READY, reason.text)
-            verdicts = [(min(verdict, not_ready), node) for verdict, node in verdicts]
-        return tuple(_build_placement(node, verdict) for verdict, node in verdicts)
+            not_ready = Verdict(Obstacle.ITEM_NOT_READY, reason.text)
+            verdicts = [(node, min(verdict, not_ready)) for node, verdict in verdicts]
+        return tuple(_build_placement(node, verdict) for node, verdict in verdicts)
+
+    def assess_nodes(self, item: Item) -> list[tuple[str, Verdict]]:
+        """Return each node's ID and its obstacle for a pending item, closest to a claim first."""
+        verdicts = [(node, self._assess(worker, item)) for node, worker in self._workers.items()]
+        return sorted(verdicts, key=lambda entry: -entry[1].obstacle)
+
+    def is_unschedulable(self, item: Item) -> bool:
+        """Return whether waiting for a slot, a restart or a retry would not get an item claimed."""
+        rows = self._state.members.nodes()  # Usually one of the first nodes settles it.
+        verdicts = (self._assess(self._build_worker(row), item) for row in rows)
+        return all(verdict.obstacle < Obstacle.RESTARTING for verdict in verdicts)
 
     def _explain_item(self, item: Item) -> WaitReasonView | None:
         """Return the reason that applies on every node, if there is one."""
@@ -263,13 +278,15 @@ class QueueExplainer:
     def _find_best(self, item: Item, kind: Kind) -> tuple[WaitReasonView, _Worker | None]:
         if item.target is not None:
             return self._assess_target(item, item.target)
-        best, best_worker = _Verdict(Obstacle.NO_NODE), None
+        best = Verdict(Obstacle.NO_NODE)
+        best_worker = None
         for limit, worker in self._rank_workers(kind):
             if limit <= best.obstacle:
                 break
             verdict = self._assess(worker, item)
             if verdict.obstacle > best.obstacle:
-                best, best_worker = verdict, worker
+                best = verdict
+                best_worker = worker
         return self._build_reason(item, best, best_worker), best_worker
 
     def _rank_workers(self, kind: Kind) -> list[tuple[Obstacle, _Worker]]:
@@ -281,7 +298,7 @@ class QueueExplainer:
 
     def _assess_target(self, item: Item, target: str) -> tuple[WaitReasonView, _Worker | None]:
         worker = self._workers.get(target)
-        verdict = _Verdict(Obstacle.NO_NODE, "is no longer in the cluster")
+        verdict = Verdict(Obstacle.NO_NODE, "is no longer in the cluster")
         if worker is not None:
             verdict = self._assess(worker, item)
         if verdict.obstacle >= Obstacle.UNKNOWN:
@@ -290,10 +307,10 @@ class QueueExplainer:
         blocked = _DESCRIPTIONS[verdict.obstacle].blocked
         return WaitReasonView("reserved", "waiting for its reserved node", detail, blocked), worker
 
-    def _assess(self, worker: _Worker, item: Item) -> _Verdict:
+    def _assess(self, worker: _Worker, item: Item) -> Verdict:
         """Return a node's obstacle for an item."""
         if item.target not in (None, worker.member.id):
-            return _Verdict(Obstacle.NOT_TARGET, "is not the reserved node")
+            return Verdict(Obstacle.NOT_TARGET, "is not the reserved node")
         verdict = worker.assess(item.kind)
         if fault := worker.config_faults.get(scoped_circuit_name(item.kind, item.config)):
             verdict = min(verdict, fault)
@@ -309,15 +326,18 @@ class QueueExplainer:
             memory=format_size(item.needs.memory_bytes, precise=True),
             gpu_memory=format_size(item.needs.gpu_memory_bytes or 0, precise=True),
         )
-        return _Verdict(obstacle, detail)
+        return Verdict(obstacle, detail)
 
-    def _build_reason(self, item: Item, best: _Verdict, worker: _Worker | None) -> WaitReasonView:
+    def _build_reason(self, item: Item, best: Verdict, worker: _Worker | None) -> WaitReasonView:
         description = _DESCRIPTIONS[best.obstacle]
-        code, text = best.obstacle.name.lower(), description.text.format(kind=item.kind)
+        code = best.obstacle.name.lower()
+        text = description.text.format(kind=item.kind)
         if worker is None:
             detail = f"start a node whose worker.kinds includes {item.kind}"
         elif best.obstacle == Obstacle.NO_SLOT and item.needs.gpu:
-            code, text, detail = "gpu_busy", "GPU nodes are busy", "it requires a GPU"
+            code = "gpu_busy"
+            text = "GPU nodes are busy"
+            detail = "it requires a GPU"
         elif best.obstacle == Obstacle.NO_SLOT:
             detail = _describe_full_slots(self._usable_slots[item.kind])
         elif best.obstacle == Obstacle.STARTING:
@@ -336,7 +356,8 @@ class QueueExplainer:
 
     def _build_worker(self, row: Member) -> _Worker:
         slots = 0 if row.life is None else row.life.abilities.slots
-        claimant, selfplay = Claimant(row, WORK_KINDS), self._running.count_selfplay(row.id)
+        claimant = Claimant(row, WORK_KINDS)
+        selfplay = self._running.count_selfplay(row.id)
         used = selfplay * count_required_slots("selfplay", slots)
         for item in self._running.others_by_node.get(row.id, ()):
             claimant.record_claim(item)
@@ -368,33 +389,33 @@ class QueueExplainer:
 
     def _find_fault(
         self, row: Member, kind: Kind, gate: ClaimGate | None, *, has_report: bool
-    ) -> _Verdict:
+    ) -> Verdict:
         """Return why a node would not claim a kind of work even with a free slot."""
         if row.life is None:
-            return _Verdict(Obstacle.NO_NODE, "has never started")
+            return Verdict(Obstacle.NO_NODE, "has never started")
         if kind not in row.life.abilities.kinds:
-            return _Verdict(Obstacle.NO_NODE, f"does not run {kind}")
+            return Verdict(Obstacle.NO_NODE, f"does not run {kind}")
         if self._observed.is_alive(row.id) is False:
-            return _Verdict(Obstacle.UNREACHABLE, "is unreachable")
+            return Verdict(Obstacle.UNREACHABLE, "is unreachable")
         if row.is_quarantined:
-            return _Verdict(Obstacle.NODE_FAULT, "is quarantined")
+            return Verdict(Obstacle.NODE_FAULT, "is quarantined")
         if not row.is_schedulable:
-            return _Verdict(Obstacle.DRAINED, f"is {self._state.node_mode(row.id)}")
+            return Verdict(Obstacle.DRAINED, f"is {self._state.node_mode(row.id)}")
         if row.id in self._observed.restarting:
-            return _Verdict(Obstacle.RESTARTING, "is restarting")
+            return Verdict(Obstacle.RESTARTING, "is restarting")
         if gate is not None and gate.admission:
             blocker = BlockReason.decode(gate.admission)
             if blocker.code in _PRESSURES:
-                return _Verdict(_PRESSURES[blocker.code], gate.admission)
+                return Verdict(_PRESSURES[blocker.code], gate.admission, is_reported=True)
             if blocker.code == BlockCode.SELF_TEST:
-                return _Verdict(Obstacle.RESTARTING, "is testing its GPUs")
+                return Verdict(Obstacle.RESTARTING, "is testing its GPUs")
             if blocker.code != BlockCode.DRAINING:  # The state shows that the drain has ended.
-                return _Verdict(Obstacle.NODE_FAULT, gate.admission)
+                return Verdict(Obstacle.NODE_FAULT, gate.admission, is_reported=True)
         if gate is not None and gate.circuit:
             return _describe_open_circuit(gate)
         if not has_report:
-            return _Verdict(Obstacle.UNKNOWN, "has a free slot but has not reported its status")
-        return _Verdict(Obstacle.STARTING)
+            return Verdict(Obstacle.UNKNOWN, "has a free slot but has not reported its status")
+        return Verdict(Obstacle.STARTING)
 
 
 _NO_LEADER = WaitReasonView(
@@ -412,9 +433,9 @@ def count_reasons(reasons: Iterable[WaitReasonView]) -> tuple[WaitCountView, ...
     )
 
 
-def _describe_open_circuit(gate: ClaimGate) -> _Verdict:
+def _describe_open_circuit(gate: ClaimGate) -> Verdict:
     obstacle = Obstacle.CIRCUIT_BREAKER if gate.failing else Obstacle.RETRY_DELAY
-    return _Verdict(obstacle, gate.circuit)
+    return Verdict(obstacle, gate.circuit, is_reported=True)
 
 
 def _closest_first(entry: tuple[Obstacle, _Worker]) -> int:
@@ -425,7 +446,7 @@ def _describe_full_slots(slots: int) -> str:
     return "the only slot is in use" if slots == 1 else f"all {slots} slots are in use"
 
 
-def _build_placement(node: str, verdict: _Verdict) -> PlacementView:
+def _build_placement(node: str, verdict: Verdict) -> PlacementView:
     description = _DESCRIPTIONS[verdict.obstacle]
     position = CHECKS.index(description.check) if description.check else len(CHECKS)
     checks: dict[str, CheckResult] = {

@@ -13,6 +13,7 @@ from ringrift.node.net import credentials
 from ringrift.node.net.certificates import CertificateError
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.node.runtime.faults import EnvironmentFault
+from ringrift.wire.problems import kinds
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("environment")
 
@@ -43,8 +44,7 @@ class IdentityFiles:
                 self._valid = current
         except (OSError, PathError, CertificateError) as error:
             return EnvironmentFault(
-                "file_unusable",
-                "an identity or credential file is invalid",
+                kinds.FILE_UNUSABLE,
                 str(error),
                 "Keep the node running and delete the invalid file; the node then restores it.",
             )

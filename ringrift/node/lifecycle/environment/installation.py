@@ -19,6 +19,7 @@ from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import LoopReporter
+from ringrift.wire.problems import kinds
 from ringrift.wire.redaction import REDACTOR
 
 POLL_INTERVAL_S = 10.0
@@ -129,20 +130,11 @@ class InstallationMonitor:
         if self._installed == self._running:
             return None
         if self._installed == self._tested and self._error is not None:
-            return EnvironmentFault(
-                "code_broken",
-                "the installed code cannot run",
-                f"the installation changed and failed its self-test: {self._error}",
-                "Finish or repeat the installation; the node then recovers automatically.",
-            )
+            cause = f"the installation changed and failed its self-test: {self._error}"
+            return EnvironmentFault(kinds.CODE_BROKEN, cause)
         plan = self._restart_plan() if self.upgrade_ready else "testing the new installation"
-        return EnvironmentFault(
-            "code_changed",
-            "the installed code has changed",
-            f"ringrift or a library was replaced after the node started; {plan}",
-            "Restart the node to use the new code",
-            ("restart",),
-        )
+        cause = f"ringrift or a library was replaced after the node started; {plan}"
+        return EnvironmentFault(kinds.CODE_CHANGED, cause)
 
     async def check(self) -> EnvironmentFault | None:
         """Hash the installation again. The first call identifies the running code."""
@@ -158,7 +150,7 @@ class InstallationMonitor:
                 if (fault := await self.check()) is None:
                     reporter.report(reason="unchanged")
                 else:
-                    fault.report(reporter)
+                    reporter.report(problem=fault.problem)
                 await self._clock.sleep(POLL_INTERVAL_S if fault is None else SETTLE_S)
 
     async def _test_changes(self) -> None:

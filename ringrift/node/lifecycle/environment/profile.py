@@ -8,6 +8,7 @@ from ringrift.node.runtime.faults import EnvironmentFault
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import SECTIONS, Settings, SettingsError
+from ringrift.wire.problems import kinds
 from ringrift.wire.setting_names import display_name
 
 POLL_INTERVAL_S = 5.0
@@ -29,7 +30,7 @@ class ProfileMonitor:
             if (fault := await self.check()) is None:
                 reporter.report(reason="unchanged")
             else:
-                fault.report(reporter)
+                reporter.report(problem=fault.problem)
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def check(self) -> EnvironmentFault | None:
@@ -37,8 +38,7 @@ class ProfileMonitor:
         try:
             loaded = await self._thread(partial(load_settings, self._profile, self._env))
         except SettingsError as error:
-            fix = "Correct or restore the file."
-            return EnvironmentFault("profile_invalid", "the profile is invalid", str(error), fix)
+            return EnvironmentFault(kinds.PROFILE_INVALID, str(error))
         changed = [
             display_name(f"{section}.{field}")
             for section, kind in SECTIONS.items()
@@ -48,10 +48,5 @@ class ProfileMonitor:
         ]
         if not changed:
             return None
-        return EnvironmentFault(
-            "profile_changed",
-            "the profile has changed",
-            f"{self._profile} has new values for {', '.join(changed)}",
-            "Restart the node to load the profile",
-            ("restart",),
-        )
+        cause = f"{self._profile} has new values for {', '.join(changed)}"
+        return EnvironmentFault(kinds.PROFILE_CHANGED, cause)

@@ -13,6 +13,7 @@ from ringrift.node.runtime.lock import DirectoryLock, LockError, LockHeldError
 from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.preflight import find_unusable
+from ringrift.wire.problems import kinds
 
 POLL_INTERVAL_S = 0.5
 """Shorter than node startup, so a deleted lock file is restored before another node checks it."""
@@ -48,7 +49,7 @@ class StorageMonitor:
             elif fault.is_fatal:
                 raise StorageLostError(str(fault))
             else:
-                fault.report(reporter)
+                reporter.report(problem=fault.problem)
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def check(self, *, nested: bool = True) -> EnvironmentFault | None:
@@ -63,7 +64,7 @@ class StorageMonitor:
             lost = self._detect_lost_directory() or self._detect_lost_log() or self._repair_lock()
         except (OSError, LockError) as error:
             self.fault = find_unusable(self._paths, nested=True) or EnvironmentFault(
-                "file_unusable", "the data directory cannot be used", str(error), "Check the disk."
+                kinds.FILE_UNUSABLE, str(error), "Check the disk."
             )
             return
         if lost is None:
@@ -76,8 +77,7 @@ class StorageMonitor:
         if self._lock.directory_is_in_place():
             return None
         return EnvironmentFault(
-            "directory_lost",
-            "the data directory is missing",
+            kinds.DIRECTORY_LOST,
             f"{self._paths.data} was deleted, moved, replaced or unmounted while the node ran",
             "Put it back, or pass its new location as --data, and start the node again. "
             "If it was deleted, restore a backup or join the cluster again.",
@@ -89,7 +89,7 @@ class StorageMonitor:
                 self._log_disk.verify()
         except LogLostError as error:
             fix = "Put the files back or restore a backup, then start the node again."
-            return EnvironmentFault("log_lost", "the Raft log is incomplete", str(error), fix)
+            return EnvironmentFault(kinds.LOG_LOST, str(error), fix)
         return None
 
     def _repair_lock(self) -> EnvironmentFault | None:
@@ -98,8 +98,7 @@ class StorageMonitor:
                 log.warning("restored the lock file", path=str(self._paths.lock))
         except LockHeldError:
             return EnvironmentFault(
-                "lock_lost",
-                "another process took over the data directory",
+                kinds.LOCK_LOST,
                 f"{self._paths.lock} was replaced, and another process has locked the new file",
                 "Stop that process before you start this node again.",
             )

@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.node.health.problems import find_problems
+from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
@@ -132,7 +133,7 @@ class Fleet:
             tuple(unreachable), alive=tuple(self.slots.keys() - unreachable), leader="n"
         )
         found = [
-            it.because for it in find_problems(state, observation, {}) if it.kind == "nobody_can"
+            it.because for it in find_problems(Scan(state, observation)) if it.kind == "nobody_can"
         ]
         assert any("GPU" in because for because in found), found
         self.problems.append((self.events.now, found[0]))

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from ringrift.engine.baselines import BASELINES
 from ringrift.node.api.setting_changes import build_setting_commands
-from ringrift.node.health.detectors.learning import find_learning_problems
+from ringrift.node.health.detectors.learning import detect
+from ringrift.node.health.scan import Scan
 from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.settings import Opponent
 from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES
@@ -35,7 +36,7 @@ RESULTS = ROOT / "docs/results"
 
 def find_problems(cluster: FeedbackCluster, now_ms: int = 0) -> dict[str, ProblemView]:
     seen = dataclasses.replace(observed(now_ms=now_ms), shares=cluster.shares())
-    return {each.kind: each for each in find_learning_problems(cluster.state, seen, CONFIG)}
+    return {each.kind: each for each in detect(Scan(cluster.state, seen)) if each.about == CONFIG}
 
 
 def test_losses_of_recorded_real_runs_are_not_anomalous() -> None:

@@ -8,6 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.health.problems import find_problems
+from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.selfplay.allocation import NO_SHARES
 from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache, summarize_recent_games
 from ringrift.node.runtime.settings import PipelineSettings
@@ -97,13 +98,13 @@ def test_collapse_is_reported_with_a_fix_until_the_configuration_is_paused(ledge
         game_stats=GameStatsCache().summarize(ledger.state),
         shares=dataclasses.replace(NO_SHARES, settings=settings),
     )
-    (problem,) = find_problems(ledger.state, observed, {})
+    (problem,) = find_problems(Scan(ledger.state, observed))
     assert (problem.kind, problem.severity) == ("selfplay_collapsed", "warning")
     assert "seat 2 won 97%" in problem.because
     assert problem.fix[-1].command[-1] == f"pipeline.simulation_factors=square8_2p=3,{CONFIG}=3"
     assert "3% 97% (200)" in format_game_stats(make_status(ledger, observed).configs)[1]
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
-    assert not list(find_problems(ledger.state, observed, {}))
+    assert not list(find_problems(Scan(ledger.state, observed)))
 
 
 def test_status_names_the_source_that_a_configuration_waits_for(ledger: Ledger) -> None:

@@ -1,13 +1,17 @@
 """Cluster states and observations for health tests."""
 
 from collections.abc import Mapping
+from typing import Any
 
 from ringrift.node.health.observed import Observation
+from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
+from ringrift.node.runtime.loops import describe_failure
 from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
-from ringrift.wire.views import LoopView
+from ringrift.wire.reports import NodeReport, decode_report, encode_report
+from ringrift.wire.views import LoopView, ProblemView
 from tests.support.node.state.cluster import Ledger, make_boot
 
 
@@ -19,6 +23,17 @@ class EmptyHistory:
         return None
 
 
+def report_failure(
+    loop: str, problem: ProblemView | str, boot: int = 1, **fields: Any
+) -> ReceivedReport:
+    """Return the report of a node whose `loop` has a problem, or fails for the given reason."""
+    reason = problem if isinstance(problem, str) else problem.because
+    view = LoopView(loop, "running", False, reason, None, None, 1, 0, 0)
+    problems = (describe_failure(view, None if isinstance(problem, str) else problem),)
+    report = NodeReport(boot=boot, at_ms=0, failing_loops=(view,), problems=problems)
+    return ReceivedReport(decode_report(encode_report(report), NodeReport), **fields)
+
+
 def observed(
     down: tuple[str, ...] = (),
     soft: Mapping[str, SoftState] | None = None,
@@ -28,6 +43,7 @@ def observed(
     loops: tuple[LoopView, ...] = (),
     alive: tuple[str, ...] = (),
     me: str = "n",
+    reports: Mapping[str, ReceivedReport] | None = None,
 ) -> Observation:
     states = dict(soft or {})
     return Observation(
@@ -40,6 +56,7 @@ def observed(
         applied_index=9,
         applied_age_s=None,
         loops=loops,
+        reports=reports or {},
         local=states.pop(me, SoftState()),
         progress={},
         history=EmptyHistory(),

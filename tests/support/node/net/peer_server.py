@@ -64,9 +64,10 @@ class FakeReporter:
         reason: str = "",
         *,
         healthy: bool = True,
-        advice: object = None,
+        problem: object = None,
     ) -> None:
-        self.metrics, self.reason, self.healthy = metrics, reason, healthy
+        self.metrics, self.reason = metrics, reason
+        self.healthy = healthy and problem is None
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from unittest import mock
 
 from ringrift.node.health import problems
+from ringrift.node.health.detectors import failed_jobs
+from ringrift.node.health.detectors import panels as panel_problems
 from ringrift.node.net import access
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation.candidates import Candidates
@@ -77,6 +79,7 @@ ONE_NODE_IS_TRUSTED = ((Evaluators, "can_confirm", lambda *_: False),)
 PROPOSER_UNCHECKED = (SafetyChecker, "_check_proposer", lambda *_: None)
 """Disables the rule that would fire first, to show that the damage itself is detected too."""
 DAMAGED: tuple[Rule, ...] = ("no unexpected exceptions", "snapshots reload", "views decode")
+FAILURE_DETECTORS = (failed_jobs.detect, panel_problems.detect)
 STALLED: tuple[Rule, ...] = ("stronger models are promoted",)
 
 PIPELINE_MUTANTS = {
@@ -107,8 +110,11 @@ PIPELINE_MUTANTS = {
         "required",
         ("health explains stalls",),
         (
-            (problems, "find_failing_nodes", lambda *_: ()),
-            (problems, "find_panel_problems", lambda *_: ()),
+            (
+                problems,
+                "DETECTORS",
+                [it for it in problems.DETECTORS if it not in FAILURE_DETECTORS],
+            ),
         ),
         nodes=6,
     ),

@@ -1,0 +1,1 @@
+"""The kinds of problem that health reports, alerts and `ringrift doctor` share."""
