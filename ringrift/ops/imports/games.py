@@ -184,12 +184,12 @@ class GameImporter:
     def _write(self, batch: Batch) -> None:
         """Compress and register a batch in the background, after the previous batch."""
         self._await_write()
-            batch, result = self._writing
-            self._writing = None
+        self._writing = batch, self._writer.submit(self._destination.store, batch, self._source)
 
     def _await_write(self) -> None:
         if self._writing is not None:
-            (batch, result), self._writing = self._writing, None
+            batch, result = self._writing
+            self._writing = None
             self._destination.index.add_shard(result.result(), batch.games)
             for fingerprint in batch.games:
                 del self._unwritten[fingerprint]
