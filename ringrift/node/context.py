@@ -3,7 +3,6 @@
 import datetime as dt
 import random
 import secrets
-from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 
 from ringrift.node.controllers import create_lease_table
@@ -23,8 +22,9 @@ from ringrift.node.pipeline.cluster.expiry import LeaseTable
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter import Voter
+from ringrift.node.runtime.activity import Activity
 from ringrift.node.runtime.clock import AwakeClock, ThreadRunner
-from ringrift.node.runtime.loops import RestartPolicy, Supervisor, Wakeup
+from ringrift.node.runtime.loops import RestartPolicy, Supervisor
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.service import Service
 from ringrift.node.state.state import ClusterState
@@ -40,6 +40,7 @@ class NodeContext(Bootstrap):
 
     Attributes:
         awake_clock: The clock for timeouts that must not expire while the machine is suspended.
+        activity: Wakes loops after a state change, and slows them while the node is idle.
         propose: Commits a command.
         leader: Sends read barriers and lease renewals to the leader.
         leases: The claim and session timers, which are used only while this node is the leader.
@@ -47,10 +48,10 @@ class NodeContext(Bootstrap):
         gossip: The status and soft state of each peer. It stays empty on a standalone node.
         events: The events that occur on this node, which `recorder` adds to the history.
         services: The registered services. Read them only while the node runs.
-        state_watchers: The signals from `watch_state`, with their conditions.
     """
 
     awake_clock: AwakeClock
+    activity: Activity
     propose: Propose
     leader: LeaderClient
     leases: LeaseTable
@@ -64,9 +65,6 @@ class NodeContext(Bootstrap):
     supervisor: Supervisor
     exit: ExitRequest = field(default_factory=ExitRequest)
     services: list[Service] = field(default_factory=list[Service])
-    state_watchers: dict[Wakeup, Callable[[], bool]] = field(
-        default_factory=dict[Wakeup, Callable[[], bool]]
-    )
 
     @property
     def me(self) -> str:
@@ -76,12 +74,6 @@ class NodeContext(Bootstrap):
     def state(self) -> ClusterState:
         """Return the replicated state. Do not keep it, because a snapshot replaces the object."""
         return self.replica.state
-
-    def watch_state(self, only_if: Callable[[], bool] = lambda: True) -> Wakeup:
-        """Return a signal that is set after every state change, while `only_if()` holds."""
-        wakeup = Wakeup()
-        self.state_watchers[wakeup] = only_if
-        return wakeup
 
     def is_leader(self) -> bool:
         return self.replica.leader_id == self.me
@@ -155,6 +147,10 @@ def create_context(base: Bootstrap) -> NodeContext:
     context = NodeContext(
         **{it.name: getattr(base, it.name) for it in fields(base)},
         awake_clock=awake_clock,
+        activity=Activity(
+            awake_clock,
+            lambda: replica.leader_id is None or replica.state.work.count("claimed") > 0,
+        ),
         propose=Proposer(leader, clock, me, base.identity.boot).propose,
         leader=leader,
         leases=leases,

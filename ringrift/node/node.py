@@ -127,6 +127,7 @@ class Node:
             for task in (node.supervisor.run, *tasks):
                 nursery.start_soon(task)
             await node.exit.requested.wait()
+            node.activity.record_change()
             log.info("node stopping", reason=node.exit.reason)
             if node.exit.code != EXIT_STOPPED:
                 await self._stop_jobs()

@@ -15,8 +15,9 @@ from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.reachability import Reachability
 from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache
 from ringrift.node.raft.replica import Replica
+from ringrift.node.runtime.activity import Activity
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.loops import LoopReporter
+from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.wire.events import AnyEvent
 from ringrift.wire.views import ModelsView, StatusView
 
@@ -50,6 +51,8 @@ class ViewCache:
 
     Attributes:
         watch_peers: Speeds up the polling of other nodes, and returns whether it had to catch up.
+        activity: Slows the rebuilds while the node is idle and ready. Clients that call
+            `refresh` or `watch` still get a current status.
         turn: The lock that keeps controllers from running in the same event loop iteration.
         observed: The observation from which `status` was built.
     """
@@ -62,14 +65,21 @@ class ViewCache:
     ratings: RatingTracker
     publish: Callable[[AnyEvent], object]
     watch_peers: Callable[[], Awaitable[bool]] | None = None
+    activity: Activity | None = None
     turn: trio.Lock = field(default_factory=trio.Lock)
     status: StatusView | None = None
     observed: Observation | None = None
     problems: ProblemTracker = field(default_factory=ProblemTracker)
     changes: StatusChangeDetector = field(default_factory=StatusChangeDetector)
     _built_at: float | None = None
+    _is_resting: bool = False
+    _wakeup: Wakeup = field(default_factory=Wakeup)
     _rebuild_requested: trio.Event = field(default_factory=trio.Event)
     _next_build: trio.Event = field(default_factory=trio.Event)
+
+    def __post_init__(self) -> None:
+        if self.activity is not None:
+            self._wakeup = self.activity.create_timer()
 
     @property
     def models(self) -> ModelsView | None:
@@ -88,15 +98,20 @@ class ViewCache:
 
     async def refresh(self) -> None:
         """Rebuild `status` for a client, if it is older than `interval_s` to save CPU time."""
-        if self._built_at is None or self._compute_idle_interval_s() <= self.interval_s:
-            return
-        if self.clock.now() - self._built_at > self.interval_s:
+        is_slowed = self._is_resting or self._compute_idle_interval_s() > self.interval_s
+        if (
+            is_slowed
+            and self._built_at is not None
+            and self.clock.now() - self._built_at > self.interval_s
+        ):
             await self._request_rebuild()
 
     async def watch(self) -> None:
         """Note that a client is reading the views. After an idle period, bring them up to date."""
         if self.watch_peers is not None and await self.watch_peers() and self.status is not None:
             await self._request_rebuild()
+        elif self._is_resting:
+            await self.refresh()
 
     async def watch_ratings(self) -> None:
         """Note that a client is reading ratings. After an idle period, bring them up to date."""
@@ -109,11 +124,12 @@ class ViewCache:
 
     async def _request_rebuild(self) -> None:
         self._rebuild_requested.set()
+        self._wakeup.notify()
         with self.clock.move_on_after(REBUILD_TIMEOUT_S):
             await self._next_build.wait()
 
-    async def run(self, pulse: LoopReporter) -> None:
-        pulse.ready()
+    async def run(self, reporter: LoopReporter) -> None:
+        reporter.ready()
         reachability = Reachability()
         game_stats = GameStatsCache()
         interval_s = self.interval_s
@@ -140,9 +156,21 @@ class ViewCache:
             built.set()
             for event in events:
                 self.publish(event)
-            pulse.report({"build_ms": round(1000 * (self.clock.now() - started), 2)})
-            interval_s = self._compute_idle_interval_s()
-            await self._wait_for_rebuild(observed.leader_id, interval_s)
+            reporter.report({"build_ms": round(1000 * (self.clock.now() - started), 2)})
+            self._is_resting = self._may_rest(status)
+            if self._is_resting:
+                interval_s = max(self.interval_s, MAX_IDLE_INTERVAL_S)
+                with self.clock.move_on_after(interval_s):
+                    await self._wakeup.wait(interval_s)
+                # A change of leader ends the wait, so the leader was in place until now.
+                self.changes.confirm_leader(self.clock.wall_ms() / 1000)
+            else:
+                interval_s = self._compute_idle_interval_s()
+                await self._wait_for_rebuild(observed.leader_id, interval_s)
+
+    def _may_rest(self, status: StatusView) -> bool:
+        is_settled = status.readiness == "ready" and not any(it.silent for it in status.nodes)
+        return is_settled and self.activity is not None and self.activity.is_idle()
 
     def _compute_idle_interval_s(self) -> float:
         nodes = 0 if self.status is None else len(self.status.nodes)

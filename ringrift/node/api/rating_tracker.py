@@ -67,6 +67,7 @@ class RatingTracker:
     interval_s: float
     is_leader: Callable[[], bool] = lambda: False
     save: Callable[[SavedModelList], None] | None = None
+    wakeup: Wakeup = field(default_factory=Wakeup)
     models: ModelsView | None = None
     revision: int = 0
     fits: int = 0
@@ -81,14 +82,13 @@ class RatingTracker:
     _saved_champions: object = None
     _saved_at: float = -math.inf
     _read_until: float = -math.inf
-    _wakeup: Wakeup = field(default_factory=Wakeup)
     _caught_up: trio.Event | None = None
 
     async def watch(self) -> None:
         """Note that a client reads the ratings. After an idle period, wait for current ones."""
         if self._caught_up is None and (self.models is None or not self._is_in_use()):
             self._caught_up = trio.Event()
-            self._wakeup.notify()
+            self.wakeup.notify()
         self._read_until = self.clock.now() + READ_DURATION_S
         if self._caught_up is not None:
             with self.clock.move_on_after(CATCH_UP_TIMEOUT_S):
@@ -110,7 +110,7 @@ class RatingTracker:
                 {"models": len(self.replica.state.models.rows), "fits": self.fits},
                 "running" if is_in_use else "idle until a client reads the ratings",
             )
-            await self._wakeup.wait(self.interval_s)
+            await self.wakeup.wait(self.interval_s)
 
     def _is_in_use(self) -> bool:
         return self.is_leader() or self.clock.now() < self._read_until

@@ -36,7 +36,10 @@ from ringrift.wire.views import MetricValue
 MAX_CONCURRENT_FETCHES = 4
 MAX_BLOB_BYTES = 1 << 30
 """The size limit for a blob whose size is not recorded in the state."""
-CONNECT_TIMEOUT_S, READ_TIMEOUT_S, CLOSE_TIMEOUT_S, REPORT_INTERVAL_S = 5.0, 20.0, 1.0, 1.0
+CONNECT_TIMEOUT_S = 5.0
+READ_TIMEOUT_S = 20.0
+CLOSE_TIMEOUT_S = 1.0
+REPORT_INTERVAL_S = 5.0
 RETRY_WINDOW_S: dict[Fault, float] = {
     "busy": 120.0,
     "unreachable": 10.0,

@@ -57,6 +57,8 @@ from ringrift.wire.views import NodeView, SentinelView, StatusView
 
 MAX_RESPONSE_BYTES = 16 << 20
 PROBE_INTERVAL_S = 2.0
+READY_PROBE_INTERVAL_S = 5.0
+"""The interval once the node is ready. A node counts as hung only after six such probes."""
 PROBE_TIMEOUT_S = 5.0
 PROFILE_RETRY_S = 30.0
 """Interval between start attempts while the profile is invalid. Newer code may accept it."""
@@ -220,7 +222,7 @@ class Sentinel:
         output = OutputLog(self._options.paths.data / OUTPUT_LOG)
         while True:
             await trio.to_thread.run_sync(output.rotate)
-            await self._clock.sleep(PROBE_INTERVAL_S)
+            await self._clock.sleep(READY_PROBE_INTERVAL_S)
 
     async def _ping_watchdog(self) -> None:
         while True:
@@ -289,7 +291,8 @@ class Sentinel:
             if self._process is not None and self._tracker.is_hung(self._clock.now()):
                 log.error("the node is hung; killing it", pid=self._process.pid)
                 self._process.kill()
-            await self._clock.sleep(PROBE_INTERVAL_S)
+            is_settled = self._get_readiness() == "ready"
+            await self._clock.sleep(READY_PROBE_INTERVAL_S if is_settled else PROBE_INTERVAL_S)
 
     async def _probe(self) -> None:
         port = self._options.settings.http.port + self._options.port_offset

@@ -132,7 +132,7 @@ _PRIORITIES: dict[type[p.PeerMessage], int] = {
 class Link:
     """A connection to the authenticated node `peer`. Call `handshake`, then `run`.
 
-    `dialled` is true if this node opened the connection.
+    `dialled` is true if this node opened the connection. The link's owner sets `closed`.
     """
 
     def __init__(
@@ -140,6 +140,7 @@ class Link:
     ) -> None:
         self.peer, self.dialled = peer, dialled
         self.hello: p.Hello | None = None
+        self.closed = trio.Event()
         self._stream, self._cluster_id, self._clock = stream, cluster_id, clock
         self._reader = FrameReader(cluster_id)
         self._early_messages: list[p.PeerMessage] = []

@@ -84,6 +84,7 @@ class LogStream:
         self._poll_interval_s = self._heartbeat_interval_s / 4
         self._heartbeat, self._heartbeat_at = 0, clock.now()
         self._tick = trio.lowlevel.ParkingLot()
+        self._subscribed = trio.lowlevel.ParkingLot()
         self._snapshot: SharedSnapshot | None = None
         self._cached_frame: tuple[tuple[int, int, StreamHeader], bytes] | None = None
         self._subscribers: dict[str, Subscriber] = {}
@@ -105,6 +106,7 @@ class LogStream:
             if self._nursery is not None:
                 self._nursery.start_soon(subscriber.run)
         subscriber.restart(request.after_index)
+        self._subscribed.unpark_all()
 
     def acknowledge(self, link: Link, ack: p.LogAck) -> None:
         """Record an observer's flow-control acknowledgement."""
@@ -133,6 +135,8 @@ class LogStream:
         """Wake the subscribers when entries are applied or the header changes."""
         previous, index = self.header(), self.replica.applied_index
         while True:
+            if not self._subscribers and self._snapshot is None:
+                await self._subscribed.park()
             with self._clock.move_on_after(self._poll_interval_s):
                 await self.replica.feed(index).wait_for_entries()
             now = self._clock.now()

@@ -154,6 +154,8 @@ class Mesh:
                 if peer in self.links or self._policy.check_peer(peer) is not None:
                     if peer in self.links:  # The link may be inbound.
                         self._policy.circuits.record_success(circuit, self._clock.now())
+                        with self._clock.move_on_after(REFRESH_INTERVAL_S):
+                            await self.links[peer].closed.wait()
                     await self._clock.sleep(REDIAL_DELAY_S)
                     continue
                 address = addresses[failed_dials % len(addresses)]
@@ -212,6 +214,7 @@ class Mesh:
             if self.links.get(link.peer) is link:
                 del self.links[link.peer]
                 self._on_disconnected(link.peer)
+            link.closed.set()
             with trio.CancelScope(shield=True):
                 await link.close_stream()
 

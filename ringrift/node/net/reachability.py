@@ -21,6 +21,8 @@ RETRY_INTERVAL_S = 1.0
 MIN_INTERVAL_S = 15.0
 INTERVAL_PER_MEMBER_S = 0.5
 """Limits each voter to two dial-backs per second, whatever the cluster size."""
+IDLE_SLOWDOWN = 4
+"""How many intervals an idle node waits between tests, each of which costs several handshakes."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("peers")
 
@@ -73,14 +75,16 @@ class ReachabilityMonitor:
         extra_hosts: Callable[[], Sequence[str]],
         clock: Clock,
         blocking: BlockingRunner,
+        is_idle: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_idle = is_idle
         self._peers, self._settings, self._state = peers, settings, state
         self._extra_hosts, self._clock, self._blocking = extra_hosts, clock, blocking
         self._detector = ReachabilityDetector()
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Periodically refresh this node's addresses and test its reachability until cancelled."""
-        pulse.ready(self._describe())
+        reporter.ready(self._describe())
         while True:
             await self._clock.sleep(RETRY_INTERVAL_S)
             await self._refresh_addresses()
@@ -90,10 +94,13 @@ class ReachabilityMonitor:
                 "dial_back": self._detector.status,
                 "dial_back_failures": self._detector.failures,
             }
-            pulse.report(figures, self._describe())
+            reporter.report(figures, self._describe())
             if conclusive:
                 members = sum(1 for _ in self._state().members.nodes())
-                await self._clock.sleep(max(MIN_INTERVAL_S, members * INTERVAL_PER_MEMBER_S))
+                for _ in range(IDLE_SLOWDOWN):
+                    await self._clock.sleep(max(MIN_INTERVAL_S, members * INTERVAL_PER_MEMBER_S))
+                    if not self._is_idle():
+                        break
 
     async def _refresh_addresses(self) -> None:
         port, extra = self._peers.address.port, self._extra_hosts()

@@ -20,7 +20,12 @@ class Timing:
     election: float
 
     def __post_init__(self) -> None:
-        assert 0 < 5 * self.heartbeat <= self.election, self
+        assert 0 < self.heartbeat <= self.idle_heartbeat, self
+
+    @property
+    def idle_heartbeat(self) -> float:
+        """Interval between an idle cluster's heartbeats: five fit into an election timeout."""
+        return self.election / 5
 
     @property
     def leader_timeout(self) -> float:

@@ -116,6 +116,8 @@ class DiskWriter:
 
 
 DISK_FULL_RETRY_INTERVAL_S = 1.0
+SOLE_VOTER_TICK_S = 1.0
+"""The time between the ticks of an idle leader that has no follower to call an election."""
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("voter")
 
@@ -172,6 +174,8 @@ class Voter(Replica):
         self.node_id = core.raft.node
         self.dropped_messages = 0
         self.disk_is_full = False
+        self.on_leader_change: Callable[[], object] = lambda: None
+        self.is_idle: Callable[[], bool] = lambda: False
         self._core, self._storage = core, storage
         self._clock, self._io, self._transport = clock, io, transport
         self._timing, self._limits, self._warn = timing, limits, warn
@@ -348,8 +352,11 @@ class Voter(Replica):
                 if not single_voter:
                     task_status.started()
                 while True:
+                    leader = self.leader_id
                     self._process_inputs(self._clock.now())
                     await self._run_steps()
+                    if self.leader_id != leader:
+                        self.on_leader_change()
                     if single_voter and self._core.raft.is_caught_up_leader:
                         single_voter = False
                         task_status.started()
@@ -441,11 +448,20 @@ class Voter(Replica):
             and not self._disk_results
             and (not queued or transferring or raft.proposal_capacity < 1)
         ):
-            with self._clock.move_on_after(self._core.next_tick - self._clock.now()):
+            due_at = self._core.next_tick + self._compute_heartbeat_delay_s()
+            with self._clock.move_on_after(due_at - self._clock.now()):
                 await self._wakeup.wait()
         else:
             await trio.lowlevel.checkpoint()
         self._wakeup = trio.Event()
+
+    def _compute_heartbeat_delay_s(self) -> float:
+        """Return how much later than usual an idle leader sends its next heartbeat."""
+        if self._core.raft.leader_state is None or not self.is_idle():
+            return 0.0
+        if self.voters == (self.node_id,):
+            return SOLE_VOTER_TICK_S
+        return self._timing.idle_heartbeat - self._timing.heartbeat
 
     async def _run_disk_tasks(self) -> None:
         writer = DiskWriter(self._storage)

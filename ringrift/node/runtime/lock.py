@@ -59,12 +59,16 @@ class DirectoryLock:
         """Return whether the locked directory is still at its original path."""
         return is_open_at(self._directory, self._path.parent)
 
+    def is_intact(self) -> bool:
+        """Return whether the lock file, and therefore its directory, is at its original path."""
+        return is_open_at(self._file, self._path)
+
     def repair(self) -> bool:
         """Reacquire the lock file if it was deleted or replaced. Return True if reacquired.
 
         Raises the same errors as the constructor.
         """
-        if is_open_at(self._file, self._path):
+        if self.is_intact():
             return False
         previous, self._file = self._file, self._lock_file()
         os.close(previous)

@@ -27,13 +27,20 @@ STABLE_AFTER_S = 300.0
 """The uptime after which the consecutive failure count of a loop or node resets."""
 LAG_SAMPLES = 600
 ALARM_INTERVAL_S = 10.0
+IDLE_LAG_INTERVAL_S = 2.0
+"""The time between lag measurements on an idle node, where a brief stall delays no work."""
 
 
 class Wakeup:
-    """An auto-resetting event. Notifications sent while no task is waiting are coalesced."""
+    """An auto-resetting event. Notifications sent while no task is waiting are coalesced.
 
-    def __init__(self) -> None:
+    Args:
+        min_timeout_s: Returns the current lower bound on the timeout of `wait`.
+    """
+
+    def __init__(self, min_timeout_s: Callable[[], float] = lambda: 0.0) -> None:
         self._event = trio.Event()
+        self._min_timeout_s = min_timeout_s
 
     def notify(self) -> None:
         """Wake the waiting task, or make the next `wait` return immediately."""
@@ -41,7 +48,7 @@ class Wakeup:
 
     async def wait(self, timeout_s: float) -> None:
         """Wait up to `timeout_s` for a notification, unless one is already pending."""
-        with trio.move_on_after(timeout_s):
+        with trio.move_on_after(max(timeout_s, self._min_timeout_s())):
             await self._event.wait()
         self._event = trio.Event()
 
@@ -220,8 +227,14 @@ class LagWatchdog:
     """
 
     def __init__(
-        self, clock: Clock, interval_s: float, alarm_ms: float, on_block: Callable[[float], None]
+        self,
+        clock: Clock,
+        interval_s: float,
+        alarm_ms: float,
+        on_block: Callable[[float], None],
+        is_idle: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_idle = is_idle
         self._clock = clock
         self._interval_s = interval_s
         self._alarm_ms = alarm_ms
@@ -241,8 +254,9 @@ class LagWatchdog:
         """Measure event loop lag until cancelled."""
         while True:
             before = self._clock.now()
-            await self._clock.sleep(self._interval_s)
-            self._record_lag(1000 * max(0.0, self._clock.now() - before - self._interval_s))
+            interval_s = max(self._interval_s, IDLE_LAG_INTERVAL_S if self._is_idle() else 0.0)
+            await self._clock.sleep(interval_s)
+            self._record_lag(1000 * max(0.0, self._clock.now() - before - interval_s))
             reporter.report(
                 {
                     "lag_ms_p99": self.lag_ms,

@@ -5,6 +5,7 @@ from ringrift.node.raft.autopilot import LeadershipTransfer, VoterChange, plan_v
 from ringrift.node.raft.core import ChangeRefusedError
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError
 from ringrift.node.raft.voter import Voter
+from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.loops import Loop, LoopReporter
 
 POLL_INTERVAL_S = 1.0
@@ -14,7 +15,7 @@ MIN_INTERVAL_S = 0.1
 
 def build_autopilot_loop(node: NodeContext, voter: Voter) -> Loop:
     """Return the loop that applies the changes planned by `plan_voter_change`."""
-    wakeup = node.watch_state()
+    wakeup = node.activity.watch()
 
     async def run(reporter: LoopReporter) -> None:
         last = "nothing to change"
@@ -32,7 +33,7 @@ def build_autopilot_loop(node: NodeContext, voter: Voter) -> Loop:
             await node.clock.sleep(MIN_INTERVAL_S)
             await wakeup.wait(POLL_INTERVAL_S)
 
-    return Loop("autopilot", "voter management", run, POLL_INTERVAL_S)
+    return Loop("autopilot", "voter management", run, IDLE_INTERVAL_S)
 
 
 async def _apply_change(voter: Voter, change: VoterChange | LeadershipTransfer) -> str:

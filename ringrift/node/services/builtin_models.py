@@ -19,6 +19,7 @@ class BuiltinImporter(Service):
 
     def __init__(self, node: NodeContext, actions: ActionHandler) -> None:
         self._node = node
+        self._timer = node.activity.create_timer()
         self._actions = actions
         self._imported = 0
         super().__init__([Loop("builtin-models", "built-in model import", self.run)])
@@ -29,7 +30,7 @@ class BuiltinImporter(Service):
         while True:
             failure = await self.import_missing()
             reporter.report({"imported": self._imported}, failure, healthy=not failure)
-            await self._node.clock.sleep(POLL_INTERVAL_S)
+            await self._timer.wait(POLL_INTERVAL_S)
 
     async def import_missing(self) -> str:
         """Import every model that is due. Return the last error, or "" if there was none."""

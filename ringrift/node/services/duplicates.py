@@ -85,6 +85,7 @@ class DuplicateCheck(Service):
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
+        self._timer = node.activity.create_timer()
 
         async def contact(request: Request) -> Response:
             ages = node.gossip.last_contact_ages()
@@ -113,7 +114,7 @@ class DuplicateCheck(Service):
             if self._node.peers is not None and not self._node.gossip.last_contact_ages():
                 within_s = min(RECENT_CONTACT_S, self._node.clock.now() - started_at)
                 witness = await find_witness(self._node.peers, self._node.clock, within_s)
-            await self._node.clock.sleep(CHECK_INTERVAL_S)
+            await self._timer.wait(CHECK_INTERVAL_S)
 
     async def _diagnose(
         self, source: Location | None, witness: str | None, *, joined: bool

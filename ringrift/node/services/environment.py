@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable
+from functools import partial
 
 from ringrift.node.api.routes import ActionCallback
 from ringrift.node.context import NodeContext
@@ -10,9 +11,10 @@ from ringrift.node.lifecycle.environment import installation, profile, storage
 from ringrift.node.lifecycle.environment.turns import reason_to_wait
 from ringrift.node.lifecycle.restarts import EXIT_RESTART
 from ringrift.node.net.access import RequestError
+from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.clock import ThreadRunner
 from ringrift.node.runtime.faults import EnvironmentFault
-from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
+from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.runtime.profile import absolute_profile
 from ringrift.node.service import Service
 from ringrift.wire.actions import ActionReply, ActionRequest, RestartNode
@@ -45,12 +47,12 @@ class EnvironmentMonitor(Service):
             node.clock,
         )
         self._restart_reason: str | None = None
-        self._wakeup = Wakeup()
+        self._wakeup = node.activity.create_timer()
         checks = [
             Loop(
                 "data-directory",
                 "data directory check",
-                self.storage.run,
+                partial(self.storage.run, is_idle=node.activity.is_idle),
                 storage.POLL_INTERVAL_S,
                 essential=True,
             ),
@@ -62,7 +64,7 @@ class EnvironmentMonitor(Service):
             ),
             Loop("profile", "profile check", self._profile.run, profile.POLL_INTERVAL_S),
         ]
-        restarts = Loop(RESTART_LOOP, "node restarts", self._run_restarts, POLL_INTERVAL_S)
+        restarts = Loop(RESTART_LOOP, "node restarts", self._run_restarts, IDLE_INTERVAL_S)
         super().__init__([restarts] if self._embedded else [*checks, restarts])
 
     @property

@@ -38,7 +38,7 @@ class Endorser(Service):
         self._issuer = CertificateIssuer(
             node.me, lambda: peers.credentials, node.utc_now, peers.clocks
         )
-        self._wakeup = node.watch_state()
+        self._wakeup = node.activity.watch()
         self._endorsed = 0
         super().__init__([Loop("endorsements", "promotion endorsement", self.run)])
 

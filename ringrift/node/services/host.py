@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from ringrift.node.context import NodeContext
 from ringrift.node.runtime.clock import MonotonicClock
-from ringrift.node.runtime.loops import LagWatchdog, Loop
+from ringrift.node.runtime.loops import IDLE_LAG_INTERVAL_S, LagWatchdog, Loop
 from ringrift.node.service import Service
 from ringrift.wire.events import EventLoopBlocked
 from ringrift.wire.peer import MAX_UNHEALTHY_LOOPS, SoftState
@@ -21,12 +21,18 @@ class HostService(Service):
             settings.lag_interval_s,
             settings.lag_alarm_ms,
             lambda lag_ms: node.events.publish(EventLoopBlocked(lag_ms=lag_ms)),
+            node.activity.is_idle,
         )
         super().__init__(
             [
                 Loop("history", "cluster event history", node.recorder.run_feed),
                 Loop("local-events", "local event history", node.recorder.run_local),
-                Loop("watchdog", "event loop monitor", self._watchdog.run, settings.lag_interval_s),
+                Loop(
+                    "watchdog",
+                    "event loop monitor",
+                    self._watchdog.run,
+                    max(settings.lag_interval_s, IDLE_LAG_INTERVAL_S),
+                ),
                 Loop("host", "machine monitor", node.host.run, settings.observe_interval_s),
             ]
         )

@@ -12,6 +12,7 @@ from ringrift.node.controllers import ControlContext, Controller, build_controll
 from ringrift.node.health.settings_check import build_settings_check_loop
 from ringrift.node.pipeline.selfplay.containment import count_blocked_slots
 from ringrift.node.pipeline.shared import effective_settings
+from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
@@ -122,13 +123,14 @@ class ControllerService(Service):
             decide=lambda: controller.decide(self._build_control_context()),
             propose=node.propose,
             is_leader=node.is_leader,
-            wakeup=node.watch_state(node.is_leader) if controller.reactive else Wakeup(),
+            wakeup=node.activity.watch(lambda: controller.reactive and node.is_leader()),
             clock=node.clock,
             circuits=node.circuits,
             interval_s=controller.interval_s,
             turn=self._views.cache.turn,
         )
-        return Loop(controller.name, controller.display_name, driver.run, controller.interval_s)
+        interval_s = max(controller.interval_s, IDLE_INTERVAL_S)
+        return Loop(controller.name, controller.display_name, driver.run, interval_s)
 
     def _build_control_context(self) -> ControlContext:
         node = self._node

@@ -11,6 +11,7 @@ from ringrift.node.lifecycle.format_hold import FormatHold
 from ringrift.node.lifecycle.member import Membership, add_measurements, node_name
 from ringrift.node.lifecycle.role_change import RoleChange, prepare_next_boot
 from ringrift.node.net.certificates import root_fingerprint
+from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.directory import Identity
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
@@ -34,11 +35,11 @@ class RoleService(Service):
             replica=node.replica,
             barrier=node.leader.barrier,
             restart=restart,
-            wakeup=node.watch_state(),
+            wakeup=node.activity.watch(),
             clock=node.clock,
             log_error=node.log_error,
         )
-        super().__init__([Loop("standing", "role changes", change.run, 1.0)])
+        super().__init__([Loop("standing", "role changes", change.run, IDLE_INTERVAL_S)])
 
 
 class MembershipService(Service):
@@ -67,7 +68,7 @@ class MembershipService(Service):
             propose=node.propose,
             reach=Reach if peers is None else peers.reach,
             can_sign=lambda: peers is not None and peers.credentials.signer is not None,
-            wakeup=node.watch_state(),
+            wakeup=node.activity.watch(),
             on_restart=environment.request_restart,
             on_reset=self._reset_circuits,
             clock=node.clock,
@@ -78,7 +79,7 @@ class MembershipService(Service):
         super().__init__(
             [
                 Loop("format-hold", "upgrade hold", self._format_hold.run),
-                Loop("membership", "cluster membership", self.membership.run, 1.0),
+                Loop("membership", "cluster membership", self.membership.run, IDLE_INTERVAL_S),
             ]
         )
 

@@ -62,7 +62,7 @@ class PanelService(Service):
     def __init__(self, node: NodeContext, peers: Peers) -> None:
         self._node = node
         self._key = peers.credentials.derive_signing_key()
-        self._wakeup = node.watch_state()
+        self._wakeup = node.activity.watch()
         self._stages: dict[bytes, _LocalStage] = {}
         self._newest_stage = 0
         self._counts = Counter[str]()

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from ringrift import __version__
 from ringrift.node.api.routes import build_app
 from ringrift.node.context import NodeContext
+from ringrift.node.data import fetch
 from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.health.observed import Observation
@@ -57,6 +58,7 @@ class PeerService(Service):
             extra_hosts=lambda: self._discovery.userspace_ips,
             clock=node.clock,
             blocking=node.blocking,
+            is_idle=node.activity.is_idle,
         )
         renewal = CertificateRenewer(
             holder=peers,
@@ -73,7 +75,7 @@ class PeerService(Service):
             Loop("door", "peer port", self._serve_port),
             Loop("gossip", "gossip", node.gossip.run, 1.0),
             Loop("agreement", "state comparison", compare_states, COMPARE_INTERVAL_S),
-            Loop("fetch", "file downloads", self.transfers.fetcher.run, 1.0),
+            Loop("fetch", "file downloads", self.transfers.fetcher.run, fetch.REPORT_INTERVAL_S),
             Loop("credentials", "certificate renewal", renewal.run, MAX_BACKOFF_S),
             *self._discovery.loops(),
             Loop("reachability", "reachability check", reachability.run),

@@ -26,13 +26,14 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("replica")
 
 
 class ReplicaRunner(Service):
-    """Runs the Raft replica, and sets the signals from `NodeContext.watch_state`."""
+    """Runs the Raft replica, and records each change of its state or leader as activity."""
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
         self._replica = node.replica
         self._clock = node.clock
         self._applied_at: float | None = None
+        self._leader_id: str | None = None
         super().__init__(
             [
                 Loop(
@@ -52,12 +53,20 @@ class ReplicaRunner(Service):
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._replica.run)
                 if isinstance(self._replica, Voter):
+                    self._replica.on_leader_change = self._check_leader
+                    self._replica.is_idle = self._node.activity.is_idle
                     nursery.start_soon(self._close_surplus_sessions, self._replica)
                 while True:
+                    self._check_leader()  # An observer forgets a silent leader without an event.
                     self._report(reporter)
                     await self._clock.sleep(REPORT_INTERVAL_S)
         except* FormatError as errors:
             self._node.exit.request(EXIT_REFUSED, str(errors.exceptions[0]))
+
+    def _check_leader(self) -> None:
+        if self._replica.leader_id != self._leader_id:
+            self._leader_id = self._replica.leader_id
+            self._node.activity.record_change()
 
     async def _close_surplus_sessions(self, voter: Voter) -> None:
         """Make room for the leader's session, without which no other loop can propose."""
@@ -104,7 +113,5 @@ class ReplicaRunner(Service):
 
     def _notify(self, reporter: LoopReporter, index: int) -> None:
         self._applied_at = self._clock.now()
-        for wakeup, only_if in self._node.state_watchers.items():
-            if only_if():
-                wakeup.notify()
+        self._node.activity.record_change()
         reporter.report({"index": index})

@@ -34,7 +34,7 @@ class ReplicationService(Service):
             clock=node.clock,
             blocking=node.bulk,
             bytes_per_s=node.settings.peers.copy_bytes_per_s,
-            wakeup=node.watch_state(),
+            wakeup=node.activity.watch(),
             statuses=lambda: node.gossip.member_statuses(),
         )
         interval_s = node.settings.node.eviction_interval_s

@@ -6,7 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from ringrift import __version__
-from ringrift.node.api.cache import ViewCache
+from ringrift.node.api.cache import MAX_IDLE_INTERVAL_S, ViewCache
 from ringrift.node.api.details import build_detail_routes
 from ringrift.node.api.probes import build_probe_routes
 from ringrift.node.api.rating_tracker import RatingTracker
@@ -42,6 +42,7 @@ class ViewService(Service):
             interval_s=interval_s,
             is_leader=node.is_leader,
             save=None if node.identity.votes else partial(save_model_list, node.paths),
+            wakeup=node.activity.create_timer(),
         )
         self.cache = ViewCache(
             replica=node.replica,
@@ -52,10 +53,11 @@ class ViewService(Service):
             ratings=ratings,
             publish=node.events.publish,
             watch_peers=reports.collector.watch,
+            activity=node.activity,
         )
         loops = [
             Loop("ratings", "model ratings", ratings.run),
-            Loop("views", "status updates", self.cache.run, interval_s),
+            Loop("views", "status updates", self.cache.run, max(interval_s, MAX_IDLE_INTERVAL_S)),
         ]
         routes = [
             *build_monitoring_routes(self.cache, node.recorder.recorded, node.recorder.recent),

@@ -12,6 +12,7 @@ from ringrift.node.context import NodeContext
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.observed import Observation
 from ringrift.node.lifecycle.member import detect_slots
+from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.backups import Backups
@@ -76,13 +77,20 @@ class WorkService(Service):
             clock=node.clock,
             blocking=node.blocking,
             circuits=node.circuits,
-            wakeup=node.watch_state(),
+            wakeup=node.activity.watch(),
             fetch=backups.fetch,
             memory_emergency=lambda: node.host.memory_emergency,
             publish=node.events.publish,
             on_outcome=None if panels is None else panels.record_outcome,
         )
-        loops = [Loop("worker", "job runner", self.worker.run, settings.claim_interval_s)]
+        loops = [
+            Loop(
+                "worker",
+                "job runner",
+                self.worker.run,
+                max(settings.claim_interval_s, IDLE_INTERVAL_S),
+            )
+        ]
         if is_forked:
             loops.append(Loop("template", "fork server", fork_server.run))
         # The loops are named by index, because some GPU UUIDs are too long for gossip.
@@ -150,5 +158,6 @@ class OfflineService(Service):
             clock=node.clock,
             blocking=node.blocking,
             circuits=node.circuits,
+            timer=node.activity.create_timer(),
         )
-        super().__init__([Loop("autonomy", "offline self-play", offline.run, 1.0)])
+        super().__init__([Loop("autonomy", "offline self-play", offline.run, IDLE_INTERVAL_S)])

@@ -24,7 +24,7 @@ from ringrift.node.pipeline.training.training_jobs import count_selfplay_samples
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock
-from ringrift.node.runtime.loops import LoopReporter
+from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
@@ -113,7 +113,9 @@ class OfflineSelfplay:
         clock: Clock,
         blocking: BlockingRunner,
         circuits: CircuitBreakers,
+        timer: Wakeup | None = None,
     ) -> None:
+        self._timer = timer or Wakeup()
         self._workspace, self._replica, self._admit, self._slots = workspace, replica, admit, slots
         self._recovery, self._worker, self._pipeline = recovery, worker, pipeline
         self._clock, self._blocking, self._circuits = clock, blocking, circuits
@@ -169,7 +171,10 @@ class OfflineSelfplay:
                     "recovered": self._recovered,
                 }
                 reporter.report(metrics, reason)
-                await self._clock.sleep(POLL_INTERVAL_S)
+                had_leader = self._replica.leader_id is not None
+                await self._timer.wait(POLL_INTERVAL_S)
+                if had_leader:  # On an idle node, the wait lasts until the leader is lost.
+                    leader_seen_at = max(leader_seen_at, awake.now() - POLL_INTERVAL_S)
 
     async def _find_runnable_work(self) -> OfflineWork | str:
         """Return the work whose models are stored locally, or the reason that there is none."""

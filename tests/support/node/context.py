@@ -2,8 +2,9 @@
 
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
-from ringrift.node.runtime.loops import Wakeup
+from ringrift.node.runtime.activity import Activity
 from ringrift.node.runtime.settings import Settings
 from tests.support.blocking import run_inline
 from tests.support.node.virtual_clock import VirtualClock
@@ -18,6 +19,6 @@ def fake_context(**attributes: object) -> Any:
         "clock": VirtualClock(),
         "blocking": run_inline,
         "is_leader": lambda: True,
-        "watch_state": Wakeup,
+        "activity": Activity(Mock(now=lambda: 0.0), is_busy=lambda: True),
     }
     return SimpleNamespace(**defaults | attributes)

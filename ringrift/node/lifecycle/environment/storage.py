@@ -1,10 +1,12 @@
 """Monitor the data directory of a running node."""
 
+from collections.abc import Callable
 from functools import partial
 
 import structlog
 
 from ringrift.node.lifecycle.environment.identity_files import IdentityFiles
+from ringrift.node.runtime.activity import IDLE_INTERVAL_S
 from ringrift.node.runtime.clock import Clock, ThreadRunner
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.faults import EnvironmentFault
@@ -40,7 +42,9 @@ class StorageMonitor:
         self._clock, self._thread = clock, ThreadRunner(1)
         self.fault: EnvironmentFault | None = None
 
-    async def run(self, reporter: LoopReporter) -> None:
+    async def run(
+        self, reporter: LoopReporter, is_idle: Callable[[], bool] = lambda: False
+    ) -> None:
         """Check the directory until cancelled. Raises `StorageLostError` on a fatal fault."""
         while True:
             fault = await self.check(nested=self.fault is not None)
@@ -51,6 +55,13 @@ class StorageMonitor:
             else:
                 reporter.report(problem=fault.problem)
             await self._clock.sleep(POLL_INTERVAL_S)
+            # An idle node checks only the lock at this pace, which costs a tenth of a full check.
+            due_at = self._clock.now() + IDLE_INTERVAL_S
+            while fault is None and is_idle() and self._clock.now() < due_at:
+                if not await self._thread(self._lock.is_intact):
+                    break
+                reporter.report(reason="locked and writable")
+                await self._clock.sleep(POLL_INTERVAL_S)
 
     async def check(self, *, nested: bool = True) -> EnvironmentFault | None:
         """Check the data directory and return any fault. Fatal faults are never cleared."""

@@ -93,7 +93,8 @@ class NodeSettings(Section, frozen=True):
         Meta(description="minimum severity of logged messages"),
     ] = "info"
     control_interval_s: Annotated[
-        Seconds, Meta(description="maximum interval between controller runs")
+        Seconds,
+        Meta(description="maximum interval between controller runs, unless the node is idle"),
     ] = 1.0
     view_interval_s: Annotated[
         Seconds, Meta(description="refresh interval of the cached /status response")
