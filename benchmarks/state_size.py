@@ -16,18 +16,12 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from ringrift.node.state.charter import (
-    MAX_LINES,
-    MAX_SESSIONS,
-    WINDOW,
-    AuditLine,
-    CachedResult,
-    Session,
-)
+from ringrift.node.state.audit import MAX_LINES, AuditLine
 from ringrift.node.state.commands import SetConfigMode, encode_command
 from ringrift.node.state.members import MAX_MEMBERS, Abilities, Boot, Member
 from ringrift.node.state.models import MAX_MODELS, Check, ConfigRow, Model, Verdict
 from ringrift.node.state.results import Done
+from ringrift.node.state.sessions import MAX_SESSIONS, WINDOW, CachedResult, Session
 from ringrift.node.state.shards import MAX_SHARDS, Shard, ShardFacts, Totals
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import MAX_STATE_BYTES, ClusterState

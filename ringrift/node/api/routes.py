@@ -35,7 +35,7 @@ from ringrift.node.net.access import (
 )
 from ringrift.node.net.certificates import Subject
 from ringrift.node.runtime.reporting import EventBus
-from ringrift.node.state.charter import MAX_TEXT
+from ringrift.node.state.audit import MAX_TEXT
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.decoding import json_decoder

@@ -24,12 +24,12 @@ from ringrift.node.runtime.profile import sanitize_name
 from ringrift.node.runtime.settings import GpuSettings, Settings, WorkerSettings
 from ringrift.node.runtime.speed import measure_core_gflops
 from ringrift.node.state import formats
-from ringrift.node.state.charter import Timing
 from ringrift.node.state.commands import Command, CommandError, JoinMember, LeaveCluster, SetTiming
 from ringrift.node.state.members import Abilities, Boot, Reach
 from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots, plan_slots
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE, GpuAllocator, select_visible_gpus
+from ringrift.wire.join import Timing
 
 LEAVE_TIMEOUT_S = 2.0
 POLL_INTERVAL_S = 1.0

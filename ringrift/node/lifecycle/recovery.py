@@ -25,7 +25,7 @@ from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
 from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.state.apply_members import revoke_member
-from ringrift.node.state.charter import AuditLine
+from ringrift.node.state.audit import AuditLine
 from ringrift.node.state.commands import ChangeVoters, CommandError, RevokeMember, encode_command
 from ringrift.node.state.members import NODE_ROLES, Member
 from ringrift.node.state.repair import repair_state

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from msgspec import UNSET
 
 from ringrift.node.state import formats
-from ringrift.node.state.charter import MAX_SESSIONS, MAX_SESSIONS_PER_OWNER, Session
 from ringrift.node.state.commands import RaiseFormat
+from ringrift.node.state.sessions import MAX_SESSIONS, MAX_SESSIONS_PER_OWNER, Session
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import MAX_VOTERS, Voters
 

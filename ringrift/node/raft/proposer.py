@@ -12,9 +12,9 @@ from ringrift.node.raft.replica import (
     ReplicaError,
 )
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.state.charter import WINDOW
 from ringrift.node.state.commands import Command, OpenSession
 from ringrift.node.state.results import SessionLost, SessionOpened
+from ringrift.node.state.sessions import WINDOW
 from ringrift.wire.raft import NO_SESSION
 
 RETRY_INTERVAL_S = 0.05

@@ -12,7 +12,6 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from ringrift.node.state import formats
-from ringrift.node.state.charter import Timing
 from ringrift.node.state.formats import (
     Actor,
     CommandBase,
@@ -39,6 +38,7 @@ from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import MAX_EVENT_BYTES
 from ringrift.wire.job import ConfigName, Sha256, Simulations
+from ringrift.wire.join import Timing
 from ringrift.wire.panels import (
     MAX_PANEL_SIZE,
     Evidence,

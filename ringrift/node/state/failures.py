@@ -11,8 +11,8 @@ import msgspec
 from msgspec.structs import replace
 
 from ringrift.node.state import formats
-from ringrift.node.state.charter import Charter
 from ringrift.node.state.messages import Text
+from ringrift.node.state.parameters import Charter
 from ringrift.node.state.table import Table
 from ringrift.wire.work_kinds import Kind
 

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from ringrift.node.state import apply_files, reports
 from ringrift.node.state import commands as c
-from ringrift.node.state.charter import MAX_SESSIONS_PER_OWNER
 from ringrift.node.state.messages import Message
 from ringrift.node.state.reports import Violation
 from ringrift.node.state.results import Done, Effect
+from ringrift.node.state.sessions import MAX_SESSIONS_PER_OWNER
 from ringrift.node.state.shards import Totals
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.work import EvaluationWork, Item

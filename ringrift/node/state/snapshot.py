@@ -18,13 +18,16 @@ import msgspec
 
 from ringrift.node.state import formats
 from ringrift.node.state import tables as checks
-from ringrift.node.state.charter import AuditLine, ClusterParameters, Session, SharedSetting
+from ringrift.node.state.audit import AuditLine
 from ringrift.node.state.failures import FailureStreak
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import ConfigRow, EvidenceFile, Model
 from ringrift.node.state.oversized_rows import decode_oversized_row
 from ringrift.node.state.panels import Abandonments, Panel
+from ringrift.node.state.parameters import ClusterParameters
+from ringrift.node.state.sessions import Session
 from ringrift.node.state.shards import Retired, Shard, Totals
+from ringrift.node.state.shared_settings import SharedSetting
 from ringrift.node.state.table import Table, encode_row, fingerprint_row
 from ringrift.node.state.tables import Tables
 from ringrift.node.state.tallies import UncertifiedTest

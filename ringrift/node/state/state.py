@@ -44,7 +44,7 @@ from ringrift.node.state import (
 from ringrift.node.state import commands as c
 from ringrift.node.state import tables as checks
 from ringrift.node.state.apply_claims import Rejection, build_claimant, find_rejection
-from ringrift.node.state.charter import AuditLine, CachedResult
+from ringrift.node.state.audit import AuditLine
 from ringrift.node.state.features import Features
 from ringrift.node.state.files import NeededFile
 from ringrift.node.state.formats import CHECKED_REPORTS, REPLICA_TRACKING
@@ -59,6 +59,7 @@ from ringrift.node.state.results import (
     SessionLost,
     format_result_message,
 )
+from ringrift.node.state.sessions import CachedResult
 from ringrift.node.state.snapshot import (
     Loader,
     RaftPosition,

@@ -8,23 +8,18 @@ and totals.
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ringrift.node.state import charter
-from ringrift.node.state.charter import (
-    MAX_TEXT,
-    Audit,
-    AuditLine,
-    Charter,
-    Sessions,
-    SharedSettings,
-)
+from ringrift.node.state.audit import MAX_TEXT, Audit, AuditLine
 from ringrift.node.state.failures import Failures
 from ringrift.node.state.members import Members
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MATCHES, MAX_MODELS, ConfigRow, Configs, Model, Models
 from ringrift.node.state.panels import Panels
+from ringrift.node.state.parameters import Charter
 from ringrift.node.state.queue import WorkQueue
 from ringrift.node.state.results import Refused
+from ringrift.node.state.sessions import MAX_SESSIONS, Sessions, check_session
 from ringrift.node.state.shards import Shard, Shards
+from ringrift.node.state.shared_settings import SharedSettings
 from ringrift.node.state.tallies import Tallies
 from ringrift.node.state.tokens import MAX_TOKENS, Tokens
 from ringrift.node.state.work import Item
@@ -127,9 +122,9 @@ def check_tables(tables: Tables, index: int) -> None:
     for member in tables.members.rows.values():
         tables.members.check(member)
     assert len(tables.tokens.rows) <= MAX_TOKENS
-    assert len(tables.sessions.rows) <= charter.MAX_SESSIONS
+    assert len(tables.sessions.rows) <= MAX_SESSIONS
     for session in tables.sessions.rows.values():
-        charter.check_session(session, index)
+        check_session(session, index)
     tables.shards.check_totals()
     for config in tables.configs.rows.values():
         _check_config(tables, config)

@@ -23,8 +23,8 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.services.replica import ReplicaRunner
 from ringrift.node.sim.disk import DiskHandle, MemoryDisk
 from ringrift.node.state import commands as c
-from ringrift.node.state.charter import WINDOW
 from ringrift.node.state.results import Done, Queued, SessionOpened
+from ringrift.node.state.sessions import WINDOW
 from tests.support.node.context import fake_context
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY, make_boot

@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
-from ringrift.node.state.charter import WINDOW
 from ringrift.node.state.models import Check, Verdict
 from ringrift.node.state.results import (
     Claimed,
@@ -15,6 +14,7 @@ from ringrift.node.state.results import (
     SessionOpened,
     ShardKept,
 )
+from ringrift.node.state.sessions import WINDOW
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, SelfplayWork

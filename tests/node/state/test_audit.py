@@ -1,6 +1,6 @@
 """The audit log records the actor and result of every operator command."""
 
-from ringrift.node.state import charter
+from ringrift.node.state import audit
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
 from ringrift.node.state.snapshot import Loader
@@ -93,7 +93,7 @@ def test_revoked_and_viewer_commands_are_refused_and_audited() -> None:
 def test_old_records_can_be_archived_before_eviction(
     bounds: ConstantPatcher,
 ) -> None:
-    bounds("ringrift.node.state.charter", MAX_LINES=5)
+    bounds("ringrift.node.state.audit", MAX_LINES=5)
     ledger = Ledger.bootstrap()
     archived: list[int] = []
     for _ in range(20):
@@ -127,4 +127,4 @@ def test_long_audit_action_is_truncated() -> None:
     )
     ledger.do(many)
     (_, line) = ledger.state.audit.after(0)[-1]
-    assert len(line.action) == charter.MAX_TEXT and line.refused
+    assert len(line.action) == audit.MAX_TEXT and line.refused

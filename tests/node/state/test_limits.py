@@ -6,7 +6,17 @@ from ringrift.node.pipeline.selfplay import selfplay_jobs
 from ringrift.node.pipeline.selfplay.allocation import NO_SHARES
 from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
-from ringrift.node.state import charter, members, models, queue, shards, state, tokens
+from ringrift.node.state import (
+    audit,
+    members,
+    models,
+    queue,
+    sessions,
+    shards,
+    shared_settings,
+    state,
+    tokens,
+)
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done, Refused, SessionOpened, ShardKept
 from ringrift.node.state.table import encode_row
@@ -40,7 +50,7 @@ def test_member_count_is_limited(bounds: ConstantPatcher) -> None:
 
 def test_session_count_is_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
-    bounds("ringrift.node.state.charter", MAX_SESSIONS=1)
+    bounds("ringrift.node.state.sessions", MAX_SESSIONS=1)
     assert_refused(ledger.submit(0, 0, c.OpenSession(owner="m", boot=1)), "1 sessions")
     # A new boot replaces the owner's earlier session, so it needs no extra capacity.
     assert not isinstance(ledger.submit(0, 0, c.OpenSession(owner="n", boot=2)), Refused)
@@ -103,13 +113,13 @@ def test_total_row_count_is_limited() -> None:
     max_rows = (
         members.MAX_MEMBERS
         + tokens.MAX_TOKENS
-        + charter.MAX_SESSIONS
+        + sessions.MAX_SESSIONS
         + models.MAX_MODELS
         + shards.MAX_SHARDS
         + queue.MAX_ITEMS_V15
-        + charter.MAX_LINES
+        + audit.MAX_LINES
         + 2 * configs
-        + charter.MAX_SETTINGS
+        + shared_settings.MAX_SETTINGS
         + shards.MAX_REMEMBERED_BYTES // 450  # the shortest row of retired shards
         + 1
     )

@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from ringrift.node.state import apply_files, reports
 from ringrift.node.state import commands as c
-from ringrift.node.state.charter import MAX_SESSIONS_PER_OWNER
 from ringrift.node.state.formats import CHECKED_REPORTS
 from ringrift.node.state.results import SessionOpened, ShardKept
+from ringrift.node.state.sessions import MAX_SESSIONS_PER_OWNER
 from ringrift.node.state.table import MAX_STORED_INT
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.panels import TaskResult

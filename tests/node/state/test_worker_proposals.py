@@ -12,7 +12,7 @@ from msgspec import inspect
 from ringrift.node.net.access import authorize_proposal
 from ringrift.node.sim.pipeline.limits import list_limit_variants
 from ringrift.node.state import commands as c
-from ringrift.node.state.charter import MAX_SESSIONS_PER_OWNER
+from ringrift.node.state.sessions import MAX_SESSIONS_PER_OWNER
 from tests.support.node.state.consumers import consume
 from tests.support.node.state.proposals import (
     TEMPLATES,

@@ -20,8 +20,8 @@ from ringrift.node.sim.checkers.history import (
 )
 from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.state import commands as c
-from ringrift.node.state.charter import WINDOW
 from ringrift.node.state.results import Applied, Done, Result, SessionLost, SessionOpened
+from ringrift.node.state.sessions import WINDOW
 from ringrift.wire.raft import NO_SESSION, Voters
 
 

@@ -11,8 +11,8 @@ from ringrift.node.sim.pipeline.log import ForbiddenError
 from ringrift.node.sim.pipeline.plan import CONFIG, Scenario
 from ringrift.node.sim.pipeline.worker import Job, Worker
 from ringrift.node.state import commands as c
-from ringrift.node.state.charter import MAX_SESSIONS
 from ringrift.node.state.models import Model
+from ringrift.node.state.sessions import MAX_SESSIONS
 from ringrift.node.state.work import (
     MIN_MATCH_OPENINGS,
     EvaluationWork,

@@ -24,8 +24,8 @@ from ringrift.node.raft.ready import (
 )
 from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state import apply_work, queue, snapshot, state
-from ringrift.node.state.charter import CachedResult, Session, Sessions
 from ringrift.node.state.results import Done, Effect, Refused, SessionOpened
+from ringrift.node.state.sessions import CachedResult, Session, Sessions
 from ringrift.node.state.snapshot import Loader, TableCopies
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import AppendReply, Entry, RaftMessage, RequestVote, Voters

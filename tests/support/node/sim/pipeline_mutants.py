@@ -17,7 +17,7 @@ from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.pipeline.plan import Consensus, Scenario
 from ringrift.node.sim.pipeline.safety import SafetyChecker
 from ringrift.node.state import apply_files, apply_results, apply_work
-from ringrift.node.state.charter import Sessions
+from ringrift.node.state.sessions import Sessions
 from ringrift.node.state.table import MAX_STORED_INT
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
