@@ -61,7 +61,7 @@ def add_fleet(state: ClusterState, now_ms: int) -> None:
         boot = replace(boot, panel_key=SigningKey(node.encode()).public_key)
         key = fake_hash(rng.getrandbits(63))
         state.members.rows[node] = Member(
-            id=node, name=node, role="node", key=key, life=boot, joined_at_ms=now_ms
+            id=node, name=node, role="node", key=key, boot_record=boot, joined_at_ms=now_ms
         )
     champion = _add_models(state, rng, now_ms)
     for number in range(SHARDS):

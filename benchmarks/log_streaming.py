@@ -179,7 +179,7 @@ async def start_voter() -> AsyncIterator[tuple[Voter, Proposer]]:
         async with trio.open_nursery() as nursery:
             await nursery.start(replica.run)
             proposer = Proposer(replica, CLOCK, "n", 1)
-            await proposer.propose(c.JoinMember(node="n", name="n", life=BOOT))
+            await proposer.propose(c.JoinMember(node="n", name="n", boot_record=BOOT))
             yield replica, proposer
             nursery.cancel_scope.cancel()
 

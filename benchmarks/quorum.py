@@ -194,7 +194,7 @@ class ClaimWorkload:
         """
         abilities = Abilities(kinds=("selfplay",), slots=1_024, cores=1, memory_bytes=0)
         boot = Boot(boot=1, nonce="0" * 32, version="0", supports=1, abilities=abilities)
-        join = c.JoinMember(node=self.NODE, name=self.NODE, life=boot)
+        join = c.JoinMember(node=self.NODE, name=self.NODE, boot_record=boot)
         for command in (WRITE, join):
             result = (await self._session.propose(command)).result
             assert isinstance(result, Done), result

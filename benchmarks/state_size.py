@@ -141,7 +141,7 @@ def build_full_state(scale: float) -> ClusterState:
             name=name,
             role="voter" if number < 7 else "node",
             key=fake_hash(number),
-            life=boot,
+            boot_record=boot,
             joined_at_ms=1_790_000_000_000,
         )
     for number in range(count(MAX_TOKENS)):

@@ -77,7 +77,7 @@ class Cluster:
         boot = Boot(
             boot=1, nonce="0" * 32, version="1", supports=NEWEST, abilities=abilities, reach=Reach()
         )
-        self.apply(c.JoinMember(node=NODE, name=NODE, life=boot))
+        self.apply(c.JoinMember(node=NODE, name=NODE, boot_record=boot))
         self.apply(c.RaiseFormat(format=NEWEST, by=NODE))
 
     def apply(self, command: c.Command) -> Result:

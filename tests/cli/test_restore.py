@@ -86,7 +86,7 @@ def add_credentials(site: Site) -> None:
         site.state.members.rows,
         replace(make_boot(supports=NEWEST), root=root_key("root.pem")),
     )
-    rows["n"] = replace(rows["n"], key=sha(1), life=boot)
+    rows["n"] = replace(rows["n"], key=sha(1), boot_record=boot)
     site.state.members.admit("m", "m", "node", sha(2))
     site.back_up()
 

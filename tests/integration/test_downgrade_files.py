@@ -44,7 +44,7 @@ def test_release_reads_a_raft_snapshot_a_shard_with_statistics_and_a_model(direc
     state = ClusterState()
     for entry in fixture.entries:
         state.apply(entry)
-    assert state.charter.current.format == mixed.RELEASE_FORMAT
+    assert state.parameters.current.format == mixed.RELEASE_FORMAT
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
     storage, _ = Storage.recover(disk, CLUSTER_ID, "n")
     storage.write(Ready(1, hard_state=HardState(1, "n"), entries=tuple(fixture.entries)))

@@ -89,7 +89,7 @@ def cluster(directory: Path, old: Build, new: Build) -> Iterator[Cluster]:
 
 
 def active_format(cluster: Cluster) -> int:
-    return cluster.state("old").charter.current.format
+    return cluster.state("old").parameters.current.format
 
 
 class Operator:

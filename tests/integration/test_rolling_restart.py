@@ -73,7 +73,7 @@ def test_held_cluster_can_be_downgraded_and_finalizes_without_a_restart(director
         install_everywhere(new)
         pids = [status.pid for status in cluster.poll().values()]
         for hold in holds:
-            assert cluster.state("a").charter.current.format == RELEASE_FORMAT
+            assert cluster.state("a").parameters.current.format == RELEASE_FORMAT
             hold.unlink()
             cluster.compare_digests()
         cluster.wait_for(

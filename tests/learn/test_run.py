@@ -172,7 +172,7 @@ async def import_model(data: Path) -> None:
         await nursery.start(voter.run)
         session = Proposer(voter, clock, node, boot)
         boot_info = make_boot(boot, supports=NEWEST)
-        await session.propose(JoinMember(node=node, name=node, life=boot_info))
+        await session.propose(JoinMember(node=node, name=node, boot_record=boot_info))
         while raised := plan_format_upgrade(voter.state, frozenset()):
             await session.propose(raised[0])
         assert isinstance((await session.propose(command)).result, Done)

@@ -42,7 +42,9 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     scripted.submit(0, 0, c.OpenSession(owner="n", boot=1))
     scripted.submit(0, 0, c.NoOp())
     for node in ("n", "m"):
-        scripted.do(msgspec.structs.replace(join_command(node), life=make_boot(supports=NEWEST)))
+        scripted.do(
+            msgspec.structs.replace(join_command(node), boot_record=make_boot(supports=NEWEST))
+        )
     for voters in (("n",), ("n", "m")):
         encoded = c.encode_command(c.ChangeVoters())
         scripted.entries.append(Entry(scripted.state.index + 1, 1, 1_000, 0, 0, encoded, voters))
@@ -79,7 +81,7 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     scripted.do(c.ScheduleRetirement(config=CONFIG, through=1))
     ephemeral = msgspec.structs.replace(make_boot(supports=NEWEST), ephemeral=True)
     for by in ("spot", "member-expiry"):
-        scripted.do(c.JoinMember(node="spot", name="spot", life=ephemeral))
+        scripted.do(c.JoinMember(node="spot", name="spot", boot_record=ephemeral))
         scripted.do(c.LeaveCluster(node="spot", boot=1, by=by))
 
     panels = PanelCluster(consensus="required")

@@ -99,7 +99,7 @@ def build_format_3() -> list[Entry]:
     """Format 3: replicas, signers, retirement and manual promotion."""
     ledger = make_ledger(3)
     record = replace(make_boot(supports=3), signs=True, ephemeral=True)
-    ledger.do(c.JoinMember(node="m", name="m", life=record))
+    ledger.do(c.JoinMember(node="m", name="m", boot_record=record))
     former, model = ledger.publish(5, state=sha(105)), ledger.publish(6, state=sha(106))
     for number in range(2, 6):
         ledger.register(number)
@@ -188,7 +188,7 @@ def build_format_8() -> list[Entry]:
     ledger = make_ledger(8)
     for boot, after in ((1, UNSET), (2, "killed by SIGKILL")):
         record = replace(make_boot(boot, supports=8), after=after)
-        ledger.do(c.JoinMember(node="m", name="m", life=record))
+        ledger.do(c.JoinMember(node="m", name="m", boot_record=record))
     return ledger.entries
 
 

@@ -76,7 +76,7 @@ def test_format_2_log_replays_to_the_same_state(tmp_path: Path) -> None:
         assert encode_command(decode_command(entry.command)) == entry.command
         recovered.state.apply(entry)
     state = recovered.state
-    assert state.charter.current.format == 2
+    assert state.parameters.current.format == 2
     assert state.models.rows[sha(6)].matches[sha(5)].histogram == (8, 18, 14)
     assert [*state.shards.rows] == [sha(2)]
     assert state.digest() == "6ea177c716210f66b9a60e8e188f17c8d2cdc7fe39297ffcbb2505734385202b"
@@ -304,7 +304,7 @@ def test_saved_snapshot_loads_with_the_same_contents() -> None:
     }  # fmt: skip
     assert state.shards.totals_for(CONFIG).games == 483
     assert sum(len(model.matches) for model in state.models.rows.values()) == 5
-    assert state.charter.current.timing == "lan"
+    assert state.parameters.current.timing == "lan"
 
 
 def test_unset_new_field_does_not_change_row_encoding() -> None:
@@ -401,7 +401,7 @@ async def raise_format(data: Path) -> None:
         await nursery.start(voter.run)
         session = Proposer(voter, SystemClock(), node, identity["boot"] + 1)
         boot = make_boot(identity["boot"] + 1, supports=formats.NEWEST)
-        await session.propose(JoinMember(node=node, name=node, life=boot))
+        await session.propose(JoinMember(node=node, name=node, boot_record=boot))
         while raised := plan_format_upgrade(voter.state, frozenset()):
             assert isinstance((await session.propose(raised[0])).result, Done)
         nursery.cancel_scope.cancel()

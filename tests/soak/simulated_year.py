@@ -173,7 +173,9 @@ class Simulation:
             supports=NEWEST, signs=True, ephemeral=False, reach=Reach(),
             abilities=Abilities(KINDS, SLOTS, SLOTS, 1 << 36),
         )  # fmt: skip
-        self.propose(machine.name, c.JoinMember(node=machine.name, name=machine.name, life=boot))
+        self.propose(
+            machine.name, c.JoinMember(node=machine.name, name=machine.name, boot_record=boot)
+        )
 
     def offline_nodes(self) -> set[str]:
         """Return the offline nodes. Nodes that sleep are offline for a third of each day."""

@@ -67,7 +67,7 @@ def build_manual_work(
 
 def _resolve_capable_node(state: ClusterState, given: str, work: AddWork) -> str:
     row, kind = state.members.rows[resolve_member(state, given)], payload_kind(work.payload)
-    if row.life is not None and kind not in row.life.abilities.kinds:
+    if row.boot_record is not None and kind not in row.boot_record.abilities.kinds:
         raise RequestError(
             400,
             f"{row.name} does not run {kind} jobs (see its worker.kinds setting). "

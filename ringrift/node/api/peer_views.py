@@ -42,7 +42,7 @@ def build_peer_view(
         memory_percent=node.memory_percent,
         disk_percent=disk_percent,
         disk_free_gb=None if free_bytes is None else round(free_bytes / GIB, 1),
-        has_gpu=None if row.life is None else row.life.abilities.gpu is not None,
-        gpu_name=None if row.life is None else row.life.abilities.gpu,
+        has_gpu=None if row.boot_record is None else row.boot_record.abilities.gpu is not None,
+        gpu_name=None if row.boot_record is None else row.boot_record.abilities.gpu,
         gpu_percent=round(fmean(gpu_percents), 1) if gpu_percents else None,
     )

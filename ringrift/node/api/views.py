@@ -285,10 +285,10 @@ def build_status_view(
         resilience=score_node_resilience(state, observed),
         feedback=observed.shares.loops,
         architectures=observed.shares.architectures,
-        timing=state.charter.current.timing if state.index else None,
+        timing=state.parameters.current.timing if state.index else None,
         readiness=ready,
         supported_format=formats.NEWEST,
-        active_format=state.charter.current.format if state.index else None,
+        active_format=state.parameters.current.format if state.index else None,
         wait_reasons=count_reasons(waiting.values()),
         games_per_s=throughput.total,
         replicas=observed.replicas,
@@ -348,7 +348,7 @@ def _list_backups(state: ClusterState, observed: Observation) -> tuple[BackupAge
     for row in state.members.nodes():
         received = observed.reports.get(row.id)
         if received is None:
-            is_complete &= row.life is None or observed.is_down(row.id)
+            is_complete &= row.boot_record is None or observed.is_down(row.id)
         elif (backup := received.report.backup) is not None:
             age_s = None if backup.age_s is None else backup.age_s + received.age_s
             backups.append(BackupAgeView(row.id, age_s, backup.interval_s))
@@ -366,7 +366,7 @@ def _build_node_view(
     """Build a node's view from its member record, gossiped metrics and latest report."""
     # The last measurements of a node that is down no longer describe it.
     soft = SoftState() if observed.is_down(row.id) else observed.get_soft_state(row.id)
-    abilities = None if row.life is None else row.life.abilities
+    abilities = None if row.boot_record is None else row.boot_record.abilities
     computes = abilities is None or bool(abilities.kinds)
     is_watched = row.id in state.voters and has_direct_link(state, observed.me, row.id)
     view = NodeView(
@@ -379,7 +379,7 @@ def _build_node_view(
         restart_generation=row.restart_generation,
         alive=observed.is_alive(row.id),
         age_s=observed.age_s(row.joined_at_ms),
-        version=None if row.life is None else row.life.version,
+        version=None if row.boot_record is None else row.boot_record.version,
         slots=soft.slots if computes else 0,
         slots_busy=soft.slots_busy,
         cpu_percent=soft.cpu_percent,
@@ -399,8 +399,8 @@ def _build_node_view(
         memory_bytes=None if abilities is None else abilities.memory_bytes,
         open_circuit_count=None if soft.circuits is None else soft.circuits[0],
         circuit_count=None if soft.circuits is None else soft.circuits[1],
-        inbound=None if row.life is None or row.key is None else row.reach.inbound,
-        signer=None if row.life is None else _unset_to_none(row.life.signs),
+        inbound=None if row.boot_record is None or row.key is None else row.reach.inbound,
+        signer=None if row.boot_record is None else _unset_to_none(row.boot_record.signs),
         boot=row.boot or None,
         provider=hosting.provider,
         cost_per_hour=hosting.cost_per_hour,
@@ -449,7 +449,7 @@ def _get_unreachable_s(row: Member, observed: Observation) -> float | None:
 
 def _build_gpu_views(row: Member, soft: SoftState) -> tuple[GpuView, ...]:
     """Build a peer's GPU views from gossip, which has one model name for all GPUs and no jobs."""
-    name = None if row.life is None else row.life.abilities.gpu
+    name = None if row.boot_record is None else row.boot_record.abilities.gpu
     return tuple(
         GpuView(
             name=name or "NVIDIA GPU",
@@ -490,7 +490,7 @@ def _build_member_views(
 def _build_member_view(
     state: ClusterState, row: Member, observed: Observation, hosting: Hosting, *, only_signer: bool
 ) -> MemberView:
-    boot = row.life
+    boot = row.boot_record
     return MemberView(
         id=row.id,
         name=row.name,
@@ -500,7 +500,7 @@ def _build_member_view(
         revoked=row.revoked is not None,
         alive=observed.is_alive(row.id),
         mode=_get_node_mode(state, row, observed) if row.is_node else row.mode,
-        version=None if row.life is None else row.life.version,
+        version=None if row.boot_record is None else row.boot_record.version,
         addresses=tuple(map(str, row.reach.addresses)),
         warnings=_build_member_warnings(row, observed, only_signer=only_signer),
         supported_format=None if boot is None else boot.supports,

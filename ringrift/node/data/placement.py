@@ -30,7 +30,7 @@ MIN_RETENTION_S = 3600.0
 
 def is_ephemeral(row: Member) -> bool:
     """Return whether a node may disappear together with its disk."""
-    return row.life is not None and row.life.ephemeral is True
+    return row.boot_record is not None and row.boot_record.ephemeral is True
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class ReplicaPlacement:
         """Return the nodes that should store a file's missing replicas."""
 
         def rank(node: str) -> tuple[bool, bool, int]:
-            boot = self.eligible[node].life
+            boot = self.eligible[node].boot_record
             trains = boot is not None and "training" in boot.abilities.kinds
             hashed = zlib.crc32(f"{node} {sha256}".encode())
             return node not in self.durable, not trains, hashed

@@ -106,7 +106,7 @@ class SourceSelector:
                 or self._is_link_failing(row.id, now)
                 or now - self._missed_at.get((row.id, sha256), -math.inf) < MISS_TTL_S
             )
-            trains = row.life is not None and "training" in row.life.abilities.kinds
+            trains = row.boot_record is not None and "training" in row.boot_record.abilities.kinds
             return failed, row.id not in holders, not trains
 
         others = [

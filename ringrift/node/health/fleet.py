@@ -47,8 +47,8 @@ def summarize_fleet(state: ClusterState, observed: Observation) -> FleetSummary:
         received = observed.reports.get(row.id)  # A node that is down may still be billed.
         own = None if received is None else received.report
         nodes[row.id] = Hosting() if own is None else Hosting(own.provider, own.cost_per_hour)
-        if row.life is not None and row.life.instance:
-            by_instance_id[row.life.instance] = row.id
+        if row.boot_record is not None and row.boot_record.instance:
+            by_instance_id[row.boot_record.instance] = row.id
     unjoined: dict[tuple[str, str], float | None] = {}
     joined = set[tuple[str, str]]()
     for instance in _list_instances(observed):

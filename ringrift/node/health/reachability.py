@@ -117,7 +117,7 @@ def has_direct_link(state: ClusterState, me: str, peer: str) -> bool:
     """Return whether two nodes should be connected. A node behind NAT connects only to relays."""
     for node, other in ((me, peer), (peer, me)):
         row = state.members.rows.get(node)
-        if row is not None and row.life is not None and not row.reach.inbound:
+        if row is not None and row.boot_record is not None and not row.reach.inbound:
             return other in row.reach.anchors
     return me != peer
 

@@ -44,7 +44,9 @@ class Scan:
         return [
             row
             for row in self.state.members.nodes()
-            if self.observed.is_alive(row.id) is False and row.life is not None and not row.expires
+            if self.observed.is_alive(row.id) is False
+            and row.boot_record is not None
+            and not row.expires
         ]
 
     @cached_property

@@ -119,7 +119,7 @@ def _score_gossip(state: ClusterState, observed: Observation) -> ScoreComponentV
         row.id
         for row in state.members.nodes()
         if row.id != observed.me
-        and row.life is not None
+        and row.boot_record is not None
         and row.id not in observed.restarting
         and (observed.is_alive(row.id) or not row.expires)
     ]

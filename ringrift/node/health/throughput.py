@@ -81,8 +81,8 @@ def measure_throughput(
     nodes: dict[str, float | None] = {
         row.id: 0.0
         for row in state.members.nodes()
-        if row.life is not None
-        and "selfplay" in row.life.abilities.kinds
+        if row.boot_record is not None
+        and "selfplay" in row.boot_record.abilities.kinds
         and row.id not in running.selfplay_by_node
         and observed.leader_id is not None  # Offline self-play holds no claims.
         and observed.is_alive(row.id)

@@ -24,7 +24,9 @@ def list_holds(state: ClusterState, observed: Observation) -> dict[str, FormatHo
 
 def build_upgrade_view(state: ClusterState, observed: Observation) -> UpgradeView | None:
     """Return the upgrade's progress, or None if all nodes run one build without a hold."""
-    builds = Counter(row.life.version for row in state.members.nodes() if row.life is not None)
+    builds = Counter(
+        row.boot_record.version for row in state.members.nodes() if row.boot_record is not None
+    )
     holds = list_holds(state, observed)
     if len(builds) <= 1 and not holds:
         return None

@@ -203,13 +203,15 @@ class Membership:
             return
         self._leaving = True
         with self.clock.move_on_after(LEAVE_TIMEOUT_S), suppress(ReplicaError, CommandError):
-            await self.propose(LeaveCluster(node=node, boot=self.join.life.boot, by=node))
+            await self.propose(LeaveCluster(node=node, boot=self.join.boot_record.boot, by=node))
 
     def _build_boot_record(self) -> Boot:
         """Return the current boot record, omitting fields that the state format lacks."""
         features = self.replica.state.features
-        supports = self.limit_format(self.replica.state.charter.current.format)
-        record = msgspec.structs.replace(self.join.life, reach=self.reach(), supports=supports)
+        supports = self.limit_format(self.replica.state.parameters.current.format)
+        record = msgspec.structs.replace(
+            self.join.boot_record, reach=self.reach(), supports=supports
+        )
         row = self.replica.state.members.rows.get(self.join.node)
         if row is not None and row.ephemeral and row.role == "node":
             record = msgspec.structs.replace(record, ephemeral=True)
@@ -232,7 +234,9 @@ class Membership:
 
     async def _join(self, record: Boot) -> None:
         while True:
-            result = (await self.propose(msgspec.structs.replace(self.join, life=record))).result
+            result = (
+                await self.propose(msgspec.structs.replace(self.join, boot_record=record))
+            ).result
             if not isinstance(result, Refused):
                 return
             # While the command was in flight, a chosen relay may have become unreachable, or this
@@ -244,12 +248,12 @@ class Membership:
     async def _publish_changes(self) -> None:
         """Update this node's record if it changed, or if it expired during a partition."""
         row, record = self.replica.state.members.rows[self.join.node], self._build_boot_record()
-        outdated = row.life != record or row.left is not None
+        outdated = row.boot_record != record or row.left is not None
         if outdated and row.boot == record.boot and not self._leaving:
             await self._join(record)
 
     async def _commit_initial_timing(self) -> None:
         """Commit the timing preset chosen at cluster creation, unless one is already stored."""
-        charter = self.replica.state.charter
-        if not charter.rows and charter.current.timing != self.timing:
+        parameters = self.replica.state.parameters
+        if not parameters.rows and parameters.current.timing != self.timing:
             await self.propose(SetTiming(timing=self.timing, by=self.join.node))

@@ -82,8 +82,8 @@ def prepare_recovered_state(
     # Join tokens contain the old cluster ID, so they are no longer valid.
     for token in list(state.tokens.rows):
         del state.tokens.rows[token]
-    for key, charter in list(state.charter.rows.items()):
-        state.charter.rows[key] = replace(charter, transfer=None)
+    for key, parameters in list(state.parameters.rows.items()):
+        state.parameters.rows[key] = replace(parameters, transfer=None)
     repairs = _repair(state, voter.node, operation, now_ms)
     state.audit.record(state.index, AuditLine(now_ms, voter.node, operation, result, refused=False))
     return repairs

@@ -227,7 +227,7 @@ def _plan_new_node(
             f"Restoring cluster {snapshot.incarnation[:8]} on a new node requires its root key. "
             "Pass the file that `ringrift init` wrote as --root."
         )
-    identity = Identity(options.node, "0" * 32, 0, timing=state.charter.current.timing)
+    identity = Identity(options.node, "0" * 32, 0, timing=state.parameters.current.timing)
     credentials = None if root is None else own.create_voter_credentials(root, options.node, now)
     return RecoveryTarget(paths, identity, credentials, has_root_key=root is not None, is_new=True)
 
@@ -257,7 +257,11 @@ def _plan_existing_node(
 
 
 def _root_fingerprints(state: ClusterState) -> set[str]:
-    return {row.life.root for row in state.members.rows.values() if row.life and row.life.root}
+    return {
+        row.boot_record.root
+        for row in state.members.rows.values()
+        if row.boot_record and row.boot_record.root
+    }
 
 
 def _reset_holders(state: ClusterState, node: str, present: set[str]) -> None:

@@ -42,8 +42,8 @@ def desired_identity(identity: Identity, state: ClusterState) -> Identity:
     if row is not None and row.revoked is None:
         # A demoted voter keeps voting until it is removed from the Raft configuration.
         votes = row.role == "voter" or (votes and identity.node_id in state.voters)
-    if state.charter.rows:
-        timing = state.charter.current.timing
+    if state.parameters.rows:
+        timing = state.parameters.current.timing
     return msgspec.structs.replace(identity, votes=votes, timing=timing)
 
 

@@ -76,35 +76,35 @@ class Discovery:
             if enabled
         ]
 
-    async def run_tailscale(self, pulse: LoopReporter) -> None:
+    async def run_tailscale(self, reporter: LoopReporter) -> None:
         """Poll Tailscale for online machines until cancelled."""
-        pulse.ready()
+        reporter.ready()
         while True:
             try:
                 net = await tailscale.query_tailscale(self._me.port, self._clock, self._programs)
             except TailscaleError as error:
                 self.tailnet = {}
-                pulse.report(reason=str(error), healthy=False)
+                reporter.report(reason=str(error), healthy=False)
             else:
                 self.userspace_ips, self.tailnet = net.userspace_ips, net.by_address
                 self._add_hints(net.hints)
-                pulse.report({"machines": net.machines, "online": net.online}, net.reason)
+                reporter.report({"machines": net.machines, "online": net.online}, net.reason)
             await self._clock.sleep(POLL_INTERVAL_S)
 
-    async def run_mdns(self, pulse: LoopReporter) -> None:
+    async def run_mdns(self, reporter: LoopReporter) -> None:
         """Announce this node and browse for peers until cancelled, backing off on errors."""
-        pulse.ready("announcing this node")
+        reporter.ready("announcing this node")
         failures = 0
         while True:
             try:
-                await self._announce_and_browse(pulse)
+                await self._announce_and_browse(reporter)
                 failures = 0
             except MdnsError as error:
-                pulse.report(reason=str(error), healthy=False)
+                reporter.report(reason=str(error), healthy=False)
                 failures += 1
                 await self._clock.sleep(compute_backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
 
-    async def _announce_and_browse(self, pulse: LoopReporter) -> None:
+    async def _announce_and_browse(self, reporter: LoopReporter) -> None:
         """Announce this node and browse for peers over mDNS until a local address changes."""
         addresses = await self._list_addresses()
         if not addresses:
@@ -130,7 +130,7 @@ class Discovery:
                     cache.record_response(name, await self._blocking(partial(mdns.resolve, name)))
                 self._add_hints(cache.hints())
                 metrics = cache.metrics()
-                pulse.report(metrics, _format_status(metrics))
+                reporter.report(metrics, _format_status(metrics))
                 await wakeup.wait(0.0 if cache.has_pending_queries else POLL_INTERVAL_S)
         finally:
             with trio.CancelScope(shield=True):

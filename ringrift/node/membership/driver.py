@@ -90,7 +90,7 @@ class GossipDriver:
             self._table = table
             self._send_and_wake(self._core.set_members(table, self._clock.now()))
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Run probes, gossip and anti-entropy until cancelled."""
         refresh_at = publish_at = self._clock.now()
         while True:
@@ -99,7 +99,7 @@ class GossipDriver:
                 refresh_at = now + REFRESH_INTERVAL_S
                 self.refresh_members()
                 self._send_heartbeats()
-                self._report_health(pulse, now)
+                self._report_health(reporter, now)
             if now >= publish_at:
                 publish_at = now + PUBLISH_INTERVAL_S
                 self._send_all(self._core.publish(self._soft_state(), now))
@@ -117,7 +117,7 @@ class GossipDriver:
             if peer not in self._table or self._table[peer].is_voter:
                 self._send(peer, HEARTBEAT)
 
-    def _report_health(self, pulse: LoopReporter, now: float) -> None:
+    def _report_health(self, reporter: LoopReporter, now: float) -> None:
         core, statuses = self._core, self._core.member_statuses(now)
         counts = Counter(member.status for member in statuses.values())
         metrics: dict[str, MetricValue] = {**counts, "ill_health": core.health.score}
@@ -127,9 +127,9 @@ class GossipDriver:
         down = sum(node in statuses and statuses[node].status == "dead" for node in voters)
         if voters and 2 * down >= len(voters):
             reason = f"partitioned: {down} of {len(voters)} voters are unreachable"
-            pulse.report(metrics, reason, healthy=False)
+            reporter.report(metrics, reason, healthy=False)
         else:
-            pulse.report(metrics, f"{counts['alive']} of {len(statuses)} peers are alive")
+            reporter.report(metrics, f"{counts['alive']} of {len(statuses)} peers are alive")
 
     def _send_and_wake(self, messages: OutgoingMessages) -> None:
         """Send messages and wake the loop, because the next tick may now be earlier."""

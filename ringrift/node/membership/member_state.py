@@ -207,9 +207,13 @@ class Peer:
 def build_peer_table(members: Iterable[Member]) -> dict[str, Peer]:
     """Build the peer table from the members that are nodes and have booted at least once."""
     return {
-        row.id: Peer(row.role == "voter", row.life.reach.inbound, frozenset(row.life.reach.anchors))
+        row.id: Peer(
+            row.role == "voter",
+            row.boot_record.reach.inbound,
+            frozenset(row.boot_record.reach.anchors),
+        )
         for row in members
-        if row.is_node and row.life is not None
+        if row.is_node and row.boot_record is not None
     }
 
 

@@ -288,13 +288,13 @@ class CertificateRenewer:
     renewed: int = 0
     _reissue_at: float = -math.inf
 
-    async def run(self, pulse: LoopReporter) -> None:
+    async def run(self, reporter: LoopReporter) -> None:
         """Check certificate expiry and cluster membership until cancelled."""
         delay_s = MIN_BACKOFF_S
         failures = 0
         failure = rejection = ""
         while True:
-            self._report(pulse, failure, rejection)
+            self._report(reporter, failure, rejection)
             await self.clock.sleep(delay_s)
             failure = await self._renew()
             rejection = await self._check_rejection()
@@ -305,7 +305,7 @@ class CertificateRenewer:
                 failures = 0
                 delay_s = CHECK_INTERVAL_S
 
-    def _report(self, pulse: LoopReporter, failure: str, rejection: str) -> None:
+    def _report(self, reporter: LoopReporter, failure: str, rejection: str) -> None:
         current, now = self.holder.credentials, self.now()
         days, signer_days = current.days_left(now), current.signer_days_left(now)
         clock = self.holder.clocks.describe_skew()
@@ -337,7 +337,7 @@ class CertificateRenewer:
             problem = kinds.CERTIFICATE_EXPIRING.build(reason, fix=fix)
         elif no_signers:
             problem = kinds.NO_SIGNER.build(reason)
-        pulse.report(
+        reporter.report(
             {"days_left": round(days, 2), "renewed": self.renewed}, reason, problem=problem
         )
 

@@ -83,7 +83,7 @@ class JoinHandler:
             log.warning("join rejected", name=request.name, reason=result.reason)
             raise RequestError(403, result.reason)
         state = self.state()
-        role, timing = state.members.rows[member].role, state.charter.current.timing
+        role, timing = state.members.rows[member].role, state.parameters.current.timing
         chain = self.issuer.issue_chain(member, key, role)
         log.info("member admitted", member=member, role=role)
         return JoinReply(member, role, self.cluster_id, timing, chain, voter_addresses(state))

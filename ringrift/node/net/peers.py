@@ -400,7 +400,7 @@ class Peers:
             targets = {
                 row.id
                 for row in state.members.nodes()
-                if row.reach.inbound or row.role == "voter" or row.life is None
+                if row.reach.inbound or row.role == "voter" or row.boot_record is None
             }
         else:
             targets = set(reach.anchors)
@@ -474,7 +474,7 @@ class Peers:
 
     # Background loops.
 
-    async def run_links(self, pulse: LoopReporter) -> None:
+    async def run_links(self, reporter: LoopReporter) -> None:
         """Maintain peer links until cancelled, and disconnect revoked members."""
         mesh = self.router.mesh
         async with trio.open_nursery() as nursery:
@@ -490,7 +490,7 @@ class Peers:
                 self.refresh()
                 self.router.broadcast_clock()
                 targets = self._dial_targets.keys()
-                pulse.report(
+                reporter.report(
                     {
                         "linked": len(mesh.links),
                         "reachable": len(targets),
@@ -501,10 +501,10 @@ class Peers:
                 )
                 await self._clock.sleep(POLL_INTERVAL_S)
 
-    async def run_port(self, pulse: LoopReporter, app: ASGIApp) -> None:
+    async def run_port(self, reporter: LoopReporter, app: ASGIApp) -> None:
         """Accept peer links and HTTPS requests on the peer port until cancelled."""
         if not self.address.reach.inbound:
-            pulse.ready("not listening: this node makes outbound connections only")
+            reporter.ready("not listening: this node makes outbound connections only")
             await trio.sleep_forever()
         with bind(self.address.listen, self.address.port) as listener:
             port = PeerPort(
@@ -518,7 +518,7 @@ class Peers:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(port.run)
                 while True:
-                    pulse.report(
+                    reporter.report(
                         {"open": port.open, "shown_out": port.rejected},
                         f"listening on {Place(self.address.listen, self.address.port)}",
                     )

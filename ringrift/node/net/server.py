@@ -149,14 +149,14 @@ Bind = Callable[[], socket.socket]
 def build_server_loop(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
     """Return a loop that serves `app`, and binds a Unix socket again if its file is removed."""
 
-    async def body(pulse: LoopReporter) -> None:
+    async def body(reporter: LoopReporter) -> None:
         while True:
             with bind() as listener:
                 is_unix = listener.family == socket.AF_UNIX
                 file = SocketFile(Path(listener.getsockname())) if is_unix else None
                 async with trio.open_nursery() as nursery:
                     (address,) = await nursery.start(serve, app, listener, keep_alive_s)
-                    pulse.ready(f"listening on {address}")
+                    reporter.ready(f"listening on {address}")
                     if file is not None:
                         await file.cancel_when_lost(nursery.cancel_scope)
 

@@ -58,7 +58,7 @@ def effective_settings(state: ClusterState, profile: Settings) -> Settings:
 
 def follows_profile(state: ClusterState) -> bool:
     """Whether the cluster has a single machine, so that unset settings follow its profile."""
-    return sum(row.life is not None for row in state.members.nodes()) <= 1
+    return sum(row.boot_record is not None for row in state.members.nodes()) <= 1
 
 
 @lru_cache(maxsize=16)

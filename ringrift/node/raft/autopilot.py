@@ -55,7 +55,7 @@ def plan_voter_change(
         low_memory: Nodes at risk of an out-of-memory kill. Leadership is moved away from them.
     """
     voters = state.voters
-    transfer = state.charter.current.transfer
+    transfer = state.parameters.current.transfer
     if transfer is not None and transfer.term == term:
         targets = [v for v in voters if v != me and v in linked and transfer.to in (None, v)]
         if targets:
@@ -107,7 +107,7 @@ NAME = "format"
 
 def plan_format_upgrade(state: ClusterState, dead: AbstractSet[str]) -> list[RaiseFormat]:
     """Plan an upgrade to the next state format, if all voters and live nodes support it."""
-    target = state.charter.current.format + 1
+    target = state.parameters.current.format + 1
     if target > formats.NEWEST:
         return []
     behind = state.members.find_outdated_nodes(target, state.voters)

@@ -77,7 +77,7 @@ async def find_witness(peers: Peers, clock: Clock, within_s: float) -> str | Non
 def has_joined(state: ClusterState, node: str, boot: Boot) -> bool:
     """Return whether the cluster state records this boot as the node's current boot."""
     row = state.members.rows.get(node)
-    return row is not None and row.life is not None and row.life.nonce == boot.nonce
+    return row is not None and row.boot_record is not None and row.boot_record.nonce == boot.nonce
 
 
 class DuplicateCheck(Service):

@@ -41,7 +41,7 @@ class EnvironmentMonitor(Service):
         self._profile = profile.ProfileMonitor(name, node.settings, os.environ, node.clock)
         self._installation = installation.InstallationMonitor(
             installation.Fingerprint.from_current_process(),
-            lambda: installation.run_self_test(name, node.state().charter.current.format),
+            lambda: installation.run_self_test(name, node.state().parameters.current.format),
             lambda: self._reason_to_wait() or "the node is about to restart",
             ThreadRunner(1),
             node.clock,

@@ -60,7 +60,7 @@ class MembershipService(Service):
             join=JoinMember(
                 node=node.me,
                 name=node_name(node.settings, node.me),
-                life=boot,
+                boot_record=boot,
                 key=None if peers is None else peers.key,
             ),
             timing=node.identity.timing,

@@ -60,7 +60,7 @@ class ReportService(Service):
         if self._node.peers is None:
             return []  # A restored state may still list other nodes.
         rows = self._node.state().members.nodes()
-        return [row.id for row in rows if row.id != self._node.me and row.life is not None]
+        return [row.id for row in rows if row.id != self._node.me and row.boot_record is not None]
 
     def _build_report(self, loops: tuple[LoopView, ...]) -> r.NodeReport:
         """Build this node's report, without job progress."""

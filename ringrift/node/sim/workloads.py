@@ -110,7 +110,7 @@ class Worker:
             supports=formats.NEWEST,
             abilities=Abilities(kinds=("selfplay",), slots=2, cores=2, memory_bytes=0),
         )
-        return c.JoinMember(node=self.name, name=self.name, life=boot, key=key)
+        return c.JoinMember(node=self.name, name=self.name, boot_record=boot, key=key)
 
     def _choose_command(self) -> c.Command | None:
         rng = self._rng

@@ -144,8 +144,10 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
 
 
 def _find_missing_capability(member: Member, item: Item) -> MissingCapability | None:
-    assert member.life is not None, member
-    return find_missing_capability(member.life.abilities, item.kind, item.needs, item.timeout_s)
+    assert member.boot_record is not None, member
+    return find_missing_capability(
+        member.boot_record.abilities, item.kind, item.needs, item.timeout_s
+    )
 
 
 def _has_alternative_node(tables: Tables, item: Item) -> bool:

@@ -38,7 +38,7 @@ def register_shard(tables: Tables, command: c.RegisterShard, position: LogPositi
     if maker is not None and maker.is_quarantined:
         return Effect(Refused.of("node_in_quarantine", node=maker.id))
     late = tables.work.validate_claim(command.item, command.claim) is not None
-    if tables.charter.current.format >= CHECKED_REPORTS:
+    if tables.parameters.current.format >= CHECKED_REPORTS:
         violation = check_shard(facts, None if item is None else item.payload)
         if violation is not None and late:
             return Effect(violation.refusal)
@@ -63,7 +63,7 @@ def register_shard(tables: Tables, command: c.RegisterShard, position: LogPositi
 
 
 def _get_max_total(tables: Tables) -> int:
-    return MAX_TOTAL if tables.charter.current.format >= CHECKED_REPORTS else MAX_STORED_INT
+    return MAX_TOTAL if tables.parameters.current.format >= CHECKED_REPORTS else MAX_STORED_INT
 
 
 def import_games(tables: Tables, command: c.ImportGames, position: LogPosition) -> Effect:
@@ -77,7 +77,7 @@ def import_games(tables: Tables, command: c.ImportGames, position: LogPosition) 
     effect = register_shard(tables, c.RegisterShard(item=0, claim=0, shard=facts), position)
     if isinstance(effect.result, Refused):
         return effect
-    if tables.charter.current.format >= SAFE_OPERATIONS:
+    if tables.parameters.current.format >= SAFE_OPERATIONS:
         shard = tables.shards.rows[facts.sha256]
         tables.shards.rows[facts.sha256] = replace(
             shard, copies=shard.holders, imported_from=command.source
@@ -283,7 +283,7 @@ def _update_holders(
     tables: Tables, holders: Iterable[str], node: str, has: bool
 ) -> tuple[str, ...]:
     others = {holder for holder in holders if holder != node}
-    if has and tables.charter.current.format >= SAFE_OPERATIONS:
+    if has and tables.parameters.current.format >= SAFE_OPERATIONS:
         # Prune departed nodes from the holders. A node that rejoins reports its files again.
         members = tables.members.rows
         others = {other for other in others if other in members and members[other].is_node}

@@ -40,7 +40,7 @@ def open_session(tables: Tables, command: c.OpenSession, position: LogPosition) 
     if row is not None and row.revoked is not None:
         return Effect(Refused.of("caller_revoked", member=command.owner))
     effect = tables.sessions.open(position.index, command.owner, command.boot)
-    if tables.charter.current.format >= formats.CHECKED_REPORTS:
+    if tables.parameters.current.format >= formats.CHECKED_REPORTS:
         # Refusing the new session instead could lock out a node whose requests were retried.
         tables.sessions.close_surplus(command.owner)
     return effect
@@ -51,8 +51,8 @@ def expire_session(tables: Tables, command: c.ExpireSession, position: LogPositi
 
 
 def join_member(tables: Tables, command: c.JoinMember, position: LogPosition) -> Effect:
-    node, boot = command.node, command.life
-    state_format = tables.charter.current.format
+    node, boot = command.node, command.boot_record
+    state_format = tables.parameters.current.format
     if boot.supports < state_format:
         return Effect(Refused.of("format_unsupported", format=state_format, node=node))
     before = tables.members.rows.get(node)
@@ -190,7 +190,7 @@ def _protect_last_of_role(tables: Tables, row: Member) -> Refused | None:
 
 
 def set_timing(tables: Tables, command: c.SetTiming, position: LogPosition) -> Effect:
-    return tables.charter.set_timing(command.timing)
+    return tables.parameters.set_timing(command.timing)
 
 
 def share_settings(tables: Tables, command: c.ShareSettings, position: LogPosition) -> Effect:
@@ -206,7 +206,7 @@ def transfer_leadership(
         return Effect(
             Refused.of("not_a_voter", node=command.to, voters=", ".join(position.current_voters))
         )
-    return tables.charter.transfer(command.term, command.to)
+    return tables.parameters.transfer(command.term, command.to)
 
 
 def raise_format(tables: Tables, command: c.RaiseFormat, position: LogPosition) -> Effect:
@@ -218,8 +218,8 @@ def raise_format(tables: Tables, command: c.RaiseFormat, position: LogPosition) 
         return Effect(Refused.of("nodes_outdated", nodes=", ".join(blocking[:5])))
     if command.format > formats.NEWEST:
         raise formats.FormatError(command.format)
-    needs_repair = tables.charter.current.format < formats.CHECKED_REPORTS <= command.format
-    raised = tables.charter.raise_format(command.format)
+    needs_repair = tables.parameters.current.format < formats.CHECKED_REPORTS <= command.format
+    raised = tables.parameters.raise_format(command.format)
     repaired = repair_state(tables, position) if needs_repair else None
     return raised if repaired is None else Effect(repaired.result, raised.events + repaired.events)
 

@@ -84,7 +84,7 @@ def _list_approval_events(verdict: Verdict) -> list[AnyEvent]:
 
 def _needs_lineage_restart(tables: Tables, champion: Model) -> bool:
     """Whether training would otherwise continue from models unrelated to an imported champion."""
-    state_format = tables.charter.current.format
+    state_format = tables.parameters.current.format
     if champion.imported is UNSET or state_format < SAFE_OPERATIONS:
         return False
     # A configuration's first model is trained further while it is being evaluated.
@@ -105,7 +105,7 @@ def reject(tables: Tables, command: c.Reject, position: LogPosition) -> Effect:
     is_skipped = (
         command.verdict.decision == "undecided"
         and not command.verdict.checks
-        and tables.charter.current.format >= SMALL_GAINS
+        and tables.parameters.current.format >= SMALL_GAINS
     )
     event_type = CandidateSkipped if is_skipped else PromotionRejected
     event = event_type(
@@ -156,7 +156,7 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
         return Effect(Refused.of("champion_replaced", model=champion[:12], config=config))
     previous = tables.models.champion_before(row)
     restored = None if previous is None else previous.sha256
-    stored = tables.charter.store(
+    stored = tables.parameters.store(
         Message.of("rollback_reason", model=champion[:12], reason=command.reason)
     )
     stored, reason = c.truncate_reason(stored) if isinstance(stored, str) else stored, str(stored)
@@ -230,7 +230,7 @@ def _replace_champion(tables: Tables, config: str, model: str | None) -> None:
     """Set the champion, and remember the previous champion for a rollback."""
     row = tables.configs.rows[config]
     former = row.former_champions
-    if row.champion is not None and tables.charter.current.format >= SAFE_OPERATIONS:
+    if row.champion is not None and tables.parameters.current.format >= SAFE_OPERATIONS:
         former = (*(former or ()), row.champion)[-MAX_FORMER_CHAMPIONS:]
     tables.configs.rows[config] = replace(row, champion=model, former_champions=former)
 

@@ -297,7 +297,7 @@ def abandon_panel(tables: Tables, command: c.AbandonPanel, position: LogPosition
     if panel is None or panel.id != command.panel:
         return Effect(_build_outdated_refusal(command.candidate))
     cancelled = _cancel_tasks(tables, panel, position)
-    if tables.charter.current.format >= formats.PANEL_REFILLS:
+    if tables.parameters.current.format >= formats.PANEL_REFILLS:
         _record_abandonment(tables, panel.terms, command, position)
     if command.fall_back:
         _fall_back(tables, panel)

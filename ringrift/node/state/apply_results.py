@@ -120,7 +120,7 @@ def _record_match(
     if apply_work.is_frozen(tables, work):
         return tables.work.complete(item, position.at_ms, None)
     is_chunk = work.first_opening is not UNSET
-    is_resumable = tables.charter.current.format >= LEARNING_CONTROLS and work.error is None
+    is_resumable = tables.parameters.current.format >= LEARNING_CONTROLS and work.error is None
     if is_resumable and played < work.openings:
         remainder = replace(item, payload=work.skip_openings(played))
         stopped = Failure(f"stopped after {played} of {work.openings} openings", counts=False)
@@ -133,7 +133,7 @@ def _record_match(
         outcome = replace(outcome, early=True)
     recorded = tables.models.record_match(work.candidate, work.match_key, outcome, partial=is_chunk)
     is_test = work.match_key == tables.configs.rows[item.config].champion
-    if recorded and is_test and tables.charter.current.format >= PANEL_REFILLS:
+    if recorded and is_test and tables.parameters.current.format >= PANEL_REFILLS:
         assert item.claim is not None, item
         tables.tallies.add(work.candidate, work.opponent, item.claim.node, outcome.histogram)
     return Effect(ended.result, ended.events + recorded)

@@ -59,7 +59,7 @@ def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effec
             waits_for=tuple(item for item in sorted({*command.depends_on}) if rows[item].live),
             target=command.target,
         ),
-        tables.charter.current.format,
+        tables.parameters.current.format,
     )
     match command.payload:
         case TrainingWork(parent=str() as parent, rollback=str() as reason):
@@ -71,7 +71,7 @@ def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effec
 
 def is_frozen(tables: Tables, work: EvaluationWork) -> bool:
     """Return whether a match would change the promotion matches behind a verdict."""
-    if tables.charter.current.format < FROZEN_MATCHES or work.rating or work.task is not UNSET:
+    if tables.parameters.current.format < FROZEN_MATCHES or work.rating or work.task is not UNSET:
         return False
     model = tables.models.rows.get(work.candidate)
     return model is not None and model.verdict is not None
@@ -97,7 +97,7 @@ def _validate_coverage(tables: Tables, command: c.AddWork) -> Refused | None:
 
 def checks_reports(tables: Tables) -> bool:
     """Return whether the state format checks reports against the work that was requested."""
-    return tables.charter.current.format >= CHECKED_REPORTS
+    return tables.parameters.current.format >= CHECKED_REPORTS
 
 
 def _validate_constraints(tables: Tables, command: c.AddWork) -> Refused | None:
@@ -147,7 +147,7 @@ def retry_work(tables: Tables, command: c.RetryWork, position: LogPosition) -> E
             excluded=(),
             retry_of=row.id,
         ),
-        tables.charter.current.format,
+        tables.parameters.current.format,
     )
 
 

@@ -330,7 +330,7 @@ class ExpireSession(CommandBase, frozen=True, tag="expire_session"):
 
 
 class JoinMember(CommandBase, frozen=True, tag="join_member"):
-    """Announce a node's boot, or update the record of its current boot (`life`).
+    """Announce a node's boot, or update the record of its current boot.
 
     `key` is the SHA-256 of the node's SPKI, or None in a cluster without keys. The first member's
     key is trusted as given. A new boot requeues earlier claims without counting an attempt.
@@ -341,7 +341,7 @@ class JoinMember(CommandBase, frozen=True, tag="join_member"):
 
     node: NodeId
     name: NodeId
-    life: Boot
+    boot_record: Boot = msgspec.field(name="life")
     key: Sha256 | None = None
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state import formats
 from ringrift.node.state.messages import Text
-from ringrift.node.state.parameters import Charter
+from ringrift.node.state.parameters import ParameterTable
 from ringrift.node.state.table import Table
 from ringrift.wire.work_kinds import Kind
 
@@ -42,8 +42,8 @@ class FailureStreak(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_l
 class Failures:
     """The table of failure streaks, keyed by node ID. It is empty before format 15."""
 
-    def __init__(self, charter: Charter) -> None:
-        self._charter = charter
+    def __init__(self, parameters: ParameterTable) -> None:
+        self._parameters = parameters
         self.rows: Table[str, dict[Kind, FailureStreak]] = Table("failures")
 
     def list_failing(self, node: str) -> Mapping[Kind, FailureStreak]:
@@ -55,7 +55,7 @@ class Failures:
 
     def record(self, node: str, kind: Kind, error: Text, index: int, at_ms: int) -> None:
         """Start or extend a streak."""
-        if self._charter.current.format < formats.PANEL_REFILLS:
+        if self._parameters.current.format < formats.PANEL_REFILLS:
             return
         streak = self.find(node, kind)
         if streak is None:

@@ -58,7 +58,7 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         resumable |= {} if row.champion is None else {row.champion: None}
         weights |= dict.fromkeys(filter(None, (row.generator, row.cpu_generator or None)))
         weights |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
-        if tables.charter.current.format >= LEARNING_CONTROLS:
+        if tables.parameters.current.format >= LEARNING_CONTROLS:
             opponents = champions[-1 - RATING_OPPONENTS :]
             weights |= dict.fromkeys(model.sha256 for model in opponents if model.holders)
         # Keep the models needed to undo the latest promotions and rollbacks.
@@ -88,7 +88,7 @@ def _list_spare_parents(tables: Tables, row: ConfigRow) -> list[Model]:
     def take_trusted(newest: Iterator[Model]) -> list[Model]:
         return list(islice((m for m in newest if is_trusted(m, row.champion)), SPARE_PARENTS))
 
-    if tables.charter.current.format < GPU_MODELS:
+    if tables.parameters.current.format < GPU_MODELS:
         return take_trusted(tables.models.newest_first(row.name))
     spare = [
         model

@@ -136,7 +136,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     Attributes:
         key: SHA-256 of the member's public key (SPKI).
         revoked: Log index at which it was revoked.
-        life: The node's latest boot, which began at `joined_at_ms`, or None if it never started.
+        boot_record: Its latest boot, which began at `joined_at_ms`, or None if it never started.
         mode, deadline_s: The desired mode and the drain deadline.
         restart_generation: The node exits when this exceeds the value it started with.
         circuits_generation: When this changes, the node resets `circuit`, or all its circuit
@@ -151,7 +151,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     role: Role
     key: Sha256 | None = None
     revoked: int | None = None
-    life: Boot | None = None
+    boot_record: Boot | None = msgspec.field(default=None, name="life")
     joined_at_ms: int | None = None
     mode: Mode = "active"
     deadline_s: int | None = None
@@ -169,21 +169,21 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
 
     @property
     def panel_key(self) -> str | None:
-        return None if self.life is None else self.life.panel_key or None
+        return None if self.boot_record is None else self.boot_record.panel_key or None
 
     @property
     def has_gpu(self) -> bool:
-        return self.life is not None and self.life.abilities.gpu is not None
+        return self.boot_record is not None and self.boot_record.abilities.gpu is not None
 
     @property
     def boot(self) -> int:
         """The latest boot number, or 0 if the node never started."""
-        return 0 if self.life is None else self.life.boot
+        return 0 if self.boot_record is None else self.boot_record.boot
 
     @property
     def reach(self) -> Reach:
         """The addresses and relays of the latest boot, or `NO_REACH` if it never started."""
-        return NO_REACH if self.life is None else self.life.reach
+        return NO_REACH if self.boot_record is None else self.boot_record.reach
 
     @property
     def is_node(self) -> bool:
@@ -198,14 +198,14 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     @property
     def expires(self) -> bool:
         """Whether this member is an ephemeral non-voter, removed once stopped or unreachable."""
-        declared = self.life is not None and self.life.ephemeral is True
+        declared = self.boot_record is not None and self.boot_record.ephemeral is True
         return self.is_node and self.role == "node" and (self.ephemeral or declared)
 
     @property
     def is_schedulable(self) -> bool:
         """Whether this member is a started, active node that can claim work."""
         is_active = self.mode == "active" and not self.is_quarantined
-        return self.is_node and self.life is not None and is_active
+        return self.is_node and self.boot_record is not None and is_active
 
 
 class Members:
@@ -236,25 +236,29 @@ class Members:
         return min(self._list_supported_formats(voters).values(), default=NEWEST)
 
     def _list_supported_formats(self, voters: Iterable[str]) -> dict[str, int]:
-        started = {row.id: row.life.supports for row in self.nodes() if row.life}
+        started = {row.id: row.boot_record.supports for row in self.nodes() if row.boot_record}
         return dict.fromkeys(voters, 0) | started
 
     def signers(self) -> list[str] | None:
         """Return the nodes that can sign certificates, or None if any node has yet to report."""
-        signs = {row.id: row.life.signs for row in self.nodes() if row.life is not None}
+        signs = {
+            row.id: row.boot_record.signs for row in self.nodes() if row.boot_record is not None
+        }
         return None if UNSET in signs.values() else [node for node in signs if signs[node]]
 
     def count_active(self, role: Role) -> int:
         """Count the members that have `role`, excluding revoked members."""
         return sum(row.role == role and row.revoked is None for row in self.rows.values())
 
-    def join(self, node: str, name: str, key: Sha256 | None, life: Boot, at_ms: int) -> Effect:
+    def join(
+        self, node: str, name: str, key: Sha256 | None, boot_record: Boot, at_ms: int
+    ) -> Effect:
         """Record a node's new boot, or update its current boot."""
         row = self.rows.get(node)
         refused = (
-            self._validate_join(node, row, key, life)
-            or self._validate_relays(node, life.reach)
-            or self._validate_voter_relays(node, life.reach)
+            self._validate_join(node, row, key, boot_record)
+            or self._validate_relays(node, boot_record.reach)
+            or self._validate_voter_relays(node, boot_record.reach)
         )
         if refused is not None:
             return Effect(refused)
@@ -262,19 +266,25 @@ class Members:
             role: Role = "node" if self.rows else "voter"
             self._evict_if_full()
             row = Member(id=node, name=name, role=role, key=key)
-        if row.life is not None and row.life.boot == life.boot and row.left is None:
-            self.rows[node] = replace(row, name=name, life=life)
+        if (
+            row.boot_record is not None
+            and row.boot_record.boot == boot_record.boot
+            and row.left is None
+        ):
+            self.rows[node] = replace(row, name=name, boot_record=boot_record)
             effect = Effect(Done.of("node_updated", node=node))
         else:
-            self.rows[node] = replace(row, name=name, life=life, joined_at_ms=at_ms, left=None)
-            event = NodeStarted(node=node, boot=life.boot, after=life.after or "")
+            self.rows[node] = replace(
+                row, name=name, boot_record=boot_record, joined_at_ms=at_ms, left=None
+            )
+            event = NodeStarted(node=node, boot=boot_record.boot, after=boot_record.after or "")
             effect = Effect(Done.of("node_started", node=node), (event,))
-        if not life.reach.inbound:
+        if not boot_record.reach.inbound:
             self._remove_relay(node)
         return effect
 
     def _validate_join(
-        self, node: str, row: Member | None, key: Sha256 | None, life: Boot
+        self, node: str, row: Member | None, key: Sha256 | None, boot_record: Boot
     ) -> Refused | None:
         if row is None:
             if self.rows and not (self.is_open and key is None):
@@ -284,14 +294,18 @@ class Members:
             return _build_non_node_refusal(row)
         if row.key != key:
             return Refused.of("key_mismatch", node=node)
-        if life.boot < row.boot:
-            return Refused.of("boot_outdated", node=node, current=row.boot, boot=life.boot)
-        if row.life is not None and life.boot == row.boot and life.nonce != row.life.nonce:
+        if boot_record.boot < row.boot:
+            return Refused.of("boot_outdated", node=node, current=row.boot, boot=boot_record.boot)
+        if (
+            row.boot_record is not None
+            and boot_record.boot == row.boot
+            and boot_record.nonce != row.boot_record.nonce
+        ):
             return Refused.of("node_already_running", node=node)
-        if life.panel_key is not UNSET and life.panel_key != row.panel_key:
+        if boot_record.panel_key is not UNSET and boot_record.panel_key != row.panel_key:
             # Copying another node's key would otherwise keep that node out of every panel.
             others = (other.panel_key for other in self.rows.values() if other.may_connect)
-            if life.panel_key in others:
+            if boot_record.panel_key in others:
                 return Refused.of("key_in_use", member=node)
         return None
 
@@ -404,10 +418,10 @@ class Members:
     def check(self, row: Member) -> None:
         """Assert the invariants of a member and its relays."""
         assert len(self.rows) <= MAX_MEMBERS
-        assert (row.life is None) == (row.joined_at_ms is None), row
+        assert (row.boot_record is None) == (row.joined_at_ms is None), row
         assert row.mode == "draining" or row.deadline_s is None, row
-        if row.is_node and row.life is not None:
-            assert self._validate_relays(row.id, row.life.reach) is None, row
+        if row.is_node and row.boot_record is not None:
+            assert self._validate_relays(row.id, row.boot_record.reach) is None, row
 
     def _find_node(self, node: str) -> Member | Refused:
         row = self.rows.get(node)
@@ -439,10 +453,10 @@ class Members:
     def _remove_relay(self, node: str) -> None:
         """Remove a node from every member's relay list."""
         for row in list(self.rows.values()):
-            if row.life is not None and node in row.life.reach.anchors:
-                kept = tuple(relay for relay in row.life.reach.anchors if relay != node)
-                reach = replace(row.life.reach, anchors=kept)
-                self.rows[row.id] = replace(row, life=replace(row.life, reach=reach))
+            if row.boot_record is not None and node in row.boot_record.reach.anchors:
+                kept = tuple(relay for relay in row.boot_record.reach.anchors if relay != node)
+                reach = replace(row.boot_record.reach, anchors=kept)
+                self.rows[row.id] = replace(row, boot_record=replace(row.boot_record, reach=reach))
 
 
 def build_departed_refusal(node: str) -> Refused:

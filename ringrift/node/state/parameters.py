@@ -27,7 +27,7 @@ class ClusterParameters(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     transfer: Transfer | None = None
 
 
-class Charter:
+class ParameterTable:
     """The single-row table of cluster parameters, which is empty until one is set."""
 
     def __init__(self) -> None:

@@ -125,7 +125,7 @@ def check_request(command: c.Command) -> Violation | None:
         case c.ImportNetwork():
             return check_file_size(command.bytes) or _check_names("command", command)
         case c.JoinMember():
-            return _check_names("command", command) or _check_speeds(command.life.abilities)
+            return _check_names("command", command) or _check_speeds(command.boot_record.abilities)
         case c.SetConfigMode() | c.ReturnWork():
             return _check_names("command", command)
         case _:

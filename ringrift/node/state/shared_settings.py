@@ -5,7 +5,7 @@ from collections.abc import Iterable
 import msgspec
 
 from ringrift.node.state import formats, legacy_messages
-from ringrift.node.state.parameters import Charter
+from ringrift.node.state.parameters import ParameterTable
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.table import Table
 from ringrift.wire.events import SettingsChanged
@@ -43,8 +43,8 @@ MAX_SETTINGS = 200
 class SharedSettings:
     """Shared settings by `section.field`."""
 
-    def __init__(self, charter: Charter) -> None:
-        self._charter = charter
+    def __init__(self, parameters: ParameterTable) -> None:
+        self._parameters = parameters
         self.rows: Table[str, SharedSetting] = Table("settings")
 
     def update(self, values: Iterable[tuple[str, str]], by: str, index: int, at_ms: int) -> Effect:
@@ -54,7 +54,7 @@ class SharedSettings:
             return Effect(Refused.of("too_many_settings", limit=MAX_SETTINGS))
         if not changed:
             return Effect(Done.of("settings_unchanged"))
-        coded = self._charter.current.format >= formats.RESULT_CODES
+        coded = self._parameters.current.format >= formats.RESULT_CODES
         for name, value in changed:
             row = SharedSetting(value, self.value(name), by, index)
             if coded:

@@ -116,7 +116,7 @@ def copy_tables(tables: Tables) -> TableCopies:
 def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
     """Return every table by name, in snapshot order."""
     ordered = (
-        tables.charter.rows,
+        tables.parameters.rows,
         tables.members.rows,
         tables.tokens.rows,
         tables.sessions.rows,
@@ -140,7 +140,7 @@ def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
 def compute_digest(tables: Tables, position: RaftPosition) -> str:
     """Return the state's SHA-256 hex digest, which is equal on all replicas at the same index."""
     totals = {name: table.total() for name, table in tables_by_name(tables).items()}
-    return _hash_totals(tables.charter.current.format, totals, position)
+    return _hash_totals(tables.parameters.current.format, totals, position)
 
 
 def _hash_totals(state_format: int, totals: Mapping[str, int], position: RaftPosition) -> str:
@@ -247,7 +247,7 @@ class Loader:
         if tail.chunks != self._chunks or tail.digest != digest:
             raise SnapshotError("The snapshot's contents do not match its digest.")
         try:
-            assert self._tables.charter.current.format == self._head.format
+            assert self._tables.parameters.current.format == self._head.format
             checks.check_tables(self._tables, self._head.index)
         except AssertionError as error:
             raise SnapshotError("The snapshot failed a consistency check.") from error

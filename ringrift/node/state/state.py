@@ -4,7 +4,7 @@ Rows are immutable, but tables can change at any `await`. Commonly read attribut
 
     state.index, state.term           The last applied entry
     state.voters                      Voter IDs; empty before the first membership entry
-    state.charter.current             Timing profile and state format
+    state.parameters.current          Timing profile and state format
     state.members.rows[id]            Member: role, key, latest boot, desired mode
     state.tokens.rows[sha256]         Token: role, lifetime, usage
     state.configs.rows[config]        ConfigRow: mode, self-play model, champion
@@ -161,7 +161,7 @@ class ClusterState:
         self.voters: Voters = ()
         self.marks: dict[int, str] = {}
         self._tables = t = tables or Tables.empty()
-        self.charter, self.members, self.tokens = t.charter, t.members, t.tokens
+        self.parameters, self.members, self.tokens = t.parameters, t.members, t.tokens
         self.sessions, self.models, self.shards = t.sessions, t.models, t.shards
         self.configs, self.work, self.audit = t.configs, t.work, t.audit
         self.settings, self.panels = t.settings, t.panels
@@ -217,7 +217,7 @@ class ClusterState:
         effect = Effect(self._to_stored_result(effect.result), effect.events)
         actor = c.audit_actor(command)
         if actor is not None:
-            outcome = self.charter.store(format_result_message(effect.result))
+            outcome = self.parameters.store(format_result_message(effect.result))
             line = AuditLine(
                 entry.at_ms,
                 actor,
@@ -233,7 +233,7 @@ class ClusterState:
     def _to_stored_result(self, result: Result) -> Result:
         """Return a result in the representation that the active state format stores."""
         if isinstance(result, Done | Refused | SessionLost):
-            return replace(result, message=self.charter.store(result.message))
+            return replace(result, message=self.parameters.store(result.message))
         return result
 
     def _check_admission(self, command: c.Command) -> Refused | None:
@@ -245,7 +245,9 @@ class ClusterState:
             return Refused.of("caller_read_only", member=row.id)
         if self.full and isinstance(command, _GROWTH_COMMANDS):
             return Refused.of("state_full", size=self.size_bytes, limit=MAX_STATE_BYTES)
-        if self.charter.current.format >= CHECKED_REPORTS and (violation := check_request(command)):
+        if self.parameters.current.format >= CHECKED_REPORTS and (
+            violation := check_request(command)
+        ):
             return violation.refusal
         return None
 
@@ -272,7 +274,7 @@ class ClusterState:
         # Rows are immutable, so later entries cannot affect the shallow copies.
         copied = copy_tables(self._tables)
         return dump(
-            copied, self.charter.current.format, cluster_id, self._raft_position(), self.digest()
+            copied, self.parameters.current.format, cluster_id, self._raft_position(), self.digest()
         )
 
     @staticmethod
@@ -332,7 +334,7 @@ class ClusterState:
     @property
     def features(self) -> Features:
         """The features of the active state format."""
-        return Features(self.charter.current.format)
+        return Features(self.parameters.current.format)
 
     @property
     def shared_features(self) -> Features:
@@ -340,22 +342,26 @@ class ClusterState:
 
         A node that missed the upgrade must still be able to decode messages to learn about it.
         """
-        return Features(min(self.charter.current.format, self.members.common_format(self.voters)))
+        return Features(
+            min(self.parameters.current.format, self.members.common_format(self.voters))
+        )
 
     @property
     def expected_features(self) -> Features:
         """The features that are active, or soon will be because every node supports them."""
-        return Features(max(self.charter.current.format, self.members.common_format(self.voters)))
+        return Features(
+            max(self.parameters.current.format, self.members.common_format(self.voters))
+        )
 
     @property
     def is_upgrading(self) -> bool:
         """Whether every node supports a newer state format than the active one."""
-        return self.members.common_format(self.voters) > self.charter.current.format
+        return self.members.common_format(self.voters) > self.parameters.current.format
 
     @property
     def live_item_capacity(self) -> int:
         """The number of work items that can still be added."""
-        return live_item_limit(self.charter.current.format) - self.work.live_count
+        return live_item_limit(self.parameters.current.format) - self.work.live_count
 
     def needed_files(self) -> Iterator[NeededFile]:
         """Iterate over the files that the cluster still needs, with their holders."""
@@ -367,7 +373,7 @@ class ClusterState:
 
     def available_models(self, unreachable: AbstractSet[str]) -> AbstractSet[str]:
         """Return the hashes of retained models that have a reachable replica."""
-        if self.charter.current.format < REPLICA_TRACKING:
+        if self.parameters.current.format < REPLICA_TRACKING:
             return self.models.rows.keys()
         if self._available_models[0] != self.index:
             self._available_models = (self.index, {})
@@ -386,7 +392,7 @@ class ClusterState:
 
         Always true before format 3, when replicas were not tracked.
         """
-        if self.charter.current.format < REPLICA_TRACKING:
+        if self.parameters.current.format < REPLICA_TRACKING:
             return True
         rows = self.members.rows
         return any(h not in unreachable and h in rows and rows[h].is_node for h in holders)

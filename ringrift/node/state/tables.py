@@ -14,7 +14,7 @@ from ringrift.node.state.members import Members
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MATCHES, MAX_MODELS, ConfigRow, Configs, Model, Models
 from ringrift.node.state.panels import Panels
-from ringrift.node.state.parameters import Charter
+from ringrift.node.state.parameters import ParameterTable
 from ringrift.node.state.queue import WorkQueue
 from ringrift.node.state.results import Refused
 from ringrift.node.state.sessions import MAX_SESSIONS, Sessions, check_session
@@ -29,7 +29,7 @@ from ringrift.wire.raft import Voters
 class Tables(NamedTuple):
     """All tables of the state. A table precedes the tables that refer to it."""
 
-    charter: Charter
+    parameters: ParameterTable
     members: Members
     tokens: Tokens
     sessions: Sessions
@@ -45,7 +45,7 @@ class Tables(NamedTuple):
 
     @staticmethod
     def empty() -> "Tables":
-        parameters = Charter()
+        parameters = ParameterTable()
         return Tables(
             parameters, Members(), Tokens(), Sessions(), Models(), Shards(), Configs(),
             WorkQueue(parameters.store), Audit(), SharedSettings(parameters), Panels(), Tallies(),
@@ -118,7 +118,7 @@ def _check_item(tables: Tables, row: Item) -> None:
 
 def check_tables(tables: Tables, index: int) -> None:
     """Assert the invariants of the small tables, indexes and totals at log index `index`."""
-    tables.charter.check()
+    tables.parameters.check()
     for member in tables.members.rows.values():
         tables.members.check(member)
     assert len(tables.tokens.rows) <= MAX_TOKENS

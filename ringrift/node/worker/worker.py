@@ -393,7 +393,7 @@ class Worker:
         if self._waiting_since is None:
             self._waiting_since = now
         workers = sum(
-            row.is_schedulable and bool(row.life and row.life.abilities.kinds)
+            row.is_schedulable and bool(row.boot_record and row.boot_record.abilities.kinds)
             for row in self._replica.state.members.nodes()
         )
         stopping = any(attempt.stop_reason is not None for attempt in self._attempts.values())

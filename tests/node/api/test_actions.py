@@ -297,7 +297,7 @@ async def test_manual_training_is_queued_before_it_is_due() -> None:
 async def test_explicit_node_overrides_gpu_requirement(node: str | None, needs_gpu: bool) -> None:
     ledger = Ledger.bootstrap(state_format=CPU_FALLBACK)
     metadata = make_boot(supports=CPU_FALLBACK, abilities=make_abilities(gpu="H100"))
-    ledger.do(c.JoinMember(node="g", name="g", life=metadata))
+    ledger.do(c.JoinMember(node="g", name="g", boot_record=metadata))
     ledger.register(1)
     large = c.ImportNetwork(
         config="hex8_2p", model=sha(8), bytes=27_000_000, parent=None, state=None, source="x",

@@ -24,7 +24,7 @@ def fetch_status(**observed: object) -> dict:
     ledger = Ledger.bootstrap()
     gpu_boot = make_boot(abilities=replace(make_abilities(), gpu="H100"))
     for node, boot in (("gpu", gpu_boot), ("dead", make_boot()), ("new", make_boot())):
-        ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     ledger.state.voters = ("n", "gpu", "dead")
     ledger.add()
     ledger.claim(node="gpu")

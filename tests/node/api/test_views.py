@@ -53,7 +53,7 @@ def test_member_view_warns_about_sole_signer_and_sole_replicas() -> None:
     ledger = Ledger.bootstrap(state_format=3)
     for node, signs in (("n", True), ("m", False)):
         report = replace(make_boot(supports=3), signs=signs)
-        ledger.do(c.JoinMember(node=node, name=node, life=report))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=report))
     observation = dataclasses.replace(make_observation(), sole_replicas={"n": 3, "m": 1})
     warnings = {member.id: member.warnings for member in make_status(ledger, observation).members}
     assert [warning.partition(".")[0] for warning in warnings["n"]] == [
@@ -181,7 +181,9 @@ def test_node_view_lists_gpus() -> None:
     """Local GPUs are observed directly. A peer's GPUs come from gossip and share one name."""
     ledger = Ledger.bootstrap()
     report = make_boot(abilities=replace(make_boot().abilities, gpu="NVIDIA H100"))
-    ledger.state.members.rows["m"] = replace(ledger.state.members.rows["n"], id="m", life=report)
+    ledger.state.members.rows["m"] = replace(
+        ledger.state.members.rows["n"], id="m", boot_record=report
+    )
     own = GpuView(
         name="NVIDIA A100 MIG 1g.5gb", busy_percent=None, memory_used_bytes=1, memory_bytes=5,
         work=("training of hex8_2p",),

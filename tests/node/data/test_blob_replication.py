@@ -114,7 +114,7 @@ def test_training_nodes_are_preferred_for_replicas() -> None:
     boot = make_boot(supports=FORMAT, abilities=make_abilities(kinds=("selfplay",)))
     for node in ("b", "c"):
         fleet.join(node)
-        fleet.ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        fleet.ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     for number in range(10):
         fleet.add_shard("n", number)
     fleet.replicate()

@@ -40,7 +40,7 @@ def build_ledger(reaches: dict[str, Reach], trains: set[str]) -> Ledger:
     for node, reach in reaches.items():
         abilities = make_abilities(kinds=ALL_KINDS if node in trains else ("selfplay",))
         boot = make_boot(abilities=abilities, reach=reach)
-        ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     return ledger
 
 

@@ -96,7 +96,7 @@ class Scenario:
             boot = replace(
                 make_boot(2, supports=IMPORTS), abilities=make_abilities(kinds=machine.kinds)
             )
-            ledger.do(c.JoinMember(node=machine.name, name=machine.name, life=boot))
+            ledger.do(c.JoinMember(node=machine.name, name=machine.name, boot_record=boot))
         ledger.state.voters = tuple(each.name for each in scenario.machines if each.votes)
         return scenario
 

@@ -187,7 +187,7 @@ def test_restarting_a_standalone_node_needs_no_warning() -> None:
 def test_nodes_without_work_kinds_are_not_workers() -> None:
     monitor, drain = Monitor(), actions.SetNodeMode(node="x", mode="draining")
     assert action_warnings(monitor.run(), drain) == ()
-    idle = replace(monitor.ledger.state.members.rows["n"].life.abilities, kinds=())
+    idle = replace(monitor.ledger.state.members.rows["n"].boot_record.abilities, kinds=())
     for voter in "nab":
         monitor.describe(voter, abilities=idle)
     status = monitor.run()

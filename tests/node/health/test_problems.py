@@ -65,7 +65,7 @@ def test_unreachable_node_is_a_warning_unless_quorum_is_at_risk() -> None:
 def test_unreachable_ephemeral_node_is_ignored() -> None:
     ledger = cluster("a", "b")
     boot = replace(make_boot(supports=3), ephemeral=True)
-    ledger.do(c.JoinMember(node="spot", name="spot", life=boot))
+    ledger.do(c.JoinMember(node="spot", name="spot", boot_record=boot))
     assert problems_by_kind(ledger, observed(("spot",))) == {}
 
 
@@ -110,7 +110,7 @@ def test_unschedulable_work_counts_nodes_by_reason() -> None:
     abilities = Abilities(kinds=("selfplay",), slots=1, cores=1, memory_bytes=1)
     for node in ("n", "x"):
         boot = replace(make_boot(boot=2, supports=3), abilities=abilities)
-        ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     ledger.register(1)
     ledger.do(c.SetNodeMode(node="a", mode="draining", by="n"))
     item = ledger.add(training((sha(1),)))
@@ -128,7 +128,7 @@ def test_work_blocked_by_an_unreachable_node_is_merged_into_its_problem() -> Non
     abilities = Abilities(kinds=("selfplay",), slots=1, cores=1, memory_bytes=1)
     for node in ("n", "a", "b"):
         boot = replace(make_boot(boot=2, supports=3), abilities=abilities)
-        ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     (found,) = list_problems(ledger, observed(("x",)))
     assert (found.severity, found.so) == ("warning", TAKEOVER)
     ledger.register(1)
@@ -431,7 +431,7 @@ def test_drained_and_stopped_node_is_reported_as_one_problem() -> None:
     selfplay_only = replace(make_boot(supports=3).abilities, kinds=("selfplay",))
     for node in ("n", "a", "b"):
         boot = replace(make_boot(supports=3), abilities=selfplay_only)
-        ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     ledger.register(1)
     ledger.add(training((sha(1),)))
     ledger.do(c.SetNodeMode(node="x", mode="draining", by="n"))
@@ -511,7 +511,7 @@ def test_work_blocked_by_a_drain_is_not_attributed_to_memory() -> None:
 def test_ephemeral_node_problems_clear_when_it_disappears() -> None:
     ledger, tracker = cluster("a", "b"), ProblemTracker()
     boot = replace(make_boot(supports=3), ephemeral=True)
-    ledger.do(c.JoinMember(node="spot", name="spot", life=boot))
+    ledger.do(c.JoinMember(node="spot", name="spot", boot_record=boot))
     full = SoftState(hindered=(("selfplay", "disk: 1 GB free, 10 GB needed"),))
     assert tracker.update(ledger.state, observed(soft={"spot": full}), 0.0) != ()
     assert tracker.update(ledger.state, observed(("spot",)), 100.0) == ()

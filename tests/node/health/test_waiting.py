@@ -52,7 +52,7 @@ class Machine:
         self.tier, self.disk_free_bytes, self.is_up = "NORMAL", 10, True
         self.circuits, self.clock = CircuitBreakers(), VirtualClock()
         abilities = replace(make_abilities(gpu, kinds=kinds), slots=slots)
-        ledger.do(c.JoinMember(node=name, name=name, life=make_boot(abilities=abilities)))
+        ledger.do(c.JoinMember(node=name, name=name, boot_record=make_boot(abilities=abilities)))
         self.worker = Worker(
             Workspace(
                 node_id=name, boot=1, directory=Path("unused"), command=(), blobs=None, run_id=None
@@ -96,7 +96,7 @@ class Fleet:
         self.model = ledger.publish(7)
         ledger.do(c.SetConfigMode(config=OTHER_CONFIG, mode="active", by="n"))
         voter = make_boot(2, abilities=make_abilities(kinds=()))
-        ledger.do(c.JoinMember(node="n", name="n", life=voter))
+        ledger.do(c.JoinMember(node="n", name="n", boot_record=voter))
         session = ledger.submit(0, 0, c.OpenSession(owner="test", boot=1))
         original = ledger.do
         ledger.do = lambda command: original(command, session.session)

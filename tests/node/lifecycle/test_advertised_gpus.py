@@ -55,16 +55,17 @@ async def test_gpu_is_withdrawn_while_all_gpus_fail(
 ) -> None:
     async with run_voter() as harness, trio.open_nursery() as nursery:
         works, member = [True], make_membership(harness, 1, [])
-        boot = member.join.life
+        boot = member.join.boot_record
         member.join = replace(
-            join_command("n"), life=replace(boot, abilities=replace(boot.abilities, gpu="Tesla T4"))
+            join_command("n"),
+            boot_record=replace(boot, abilities=replace(boot.abilities, gpu="Tesla T4")),
         )
         member.has_gpu = lambda: works[0]
         nursery.start_soon(member.run, harness.reporter)
 
         async def get_advertised_gpu() -> str | None:
             await trio.sleep(3)
-            record = harness.replica.state.members.rows["n"].life
+            record = harness.replica.state.members.rows["n"].boot_record
             assert record is not None
             return record.abilities.gpu
 

@@ -110,7 +110,7 @@ def test_conversion_survives_a_crash_at_every_sync(paths, tmp_path, monkeypatch)
         state = inspect_log(copy).state
         key = credentials.read(copy.tls).subject.fingerprint
         assert state.members.rows[before.identity.node_id].key == key
-        assert state.charter.current.timing == "wan"
+        assert state.parameters.current.timing == "wan"
         for table in ("models", "shards", "configs"):
             assert dict(state.tables()[table].items()) == dict(before.state.tables()[table].items())
     assert crash_at > 10

@@ -67,11 +67,11 @@ def test_recovery_preserves_committed_state(seed: int, steps: int) -> None:
 
 def test_recovery_clears_tokens_and_pending_leadership_transfer(tmp_path: Path) -> None:
     state = StoppedCluster(tmp_path).ledger.state
-    assert state.tokens.rows and state.charter.current.transfer is not None
+    assert state.tokens.rows and state.parameters.current.transfer is not None
     voter = InitialVoter("b", "b", state.members.rows["b"].key)
     roles = {row.id: row.role for row in state.members.rows.values()}
     prepare_recovered_state(state, voter, OLD, NEW, "operator recover", 1)
-    assert not state.tokens.rows and state.charter.current.transfer is None
+    assert not state.tokens.rows and state.parameters.current.transfer is None
     # Roles are unchanged, so returning voters can vote again.
     assert {row.id: row.role for row in state.members.rows.values()} == roles
 

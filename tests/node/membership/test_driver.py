@@ -24,7 +24,9 @@ RELAYS = ("v1", "v2")
 def member(name: str, *, inbound: bool = True) -> Member:
     reach = Reach() if inbound else Reach(inbound=False, anchors=RELAYS)
     role = "voter" if name in VOTERS else "node"
-    return Member(id=name, name=name, role=role, life=make_boot(1, reach=reach), joined_at_ms=0)
+    return Member(
+        id=name, name=name, role=role, boot_record=make_boot(1, reach=reach), joined_at_ms=0
+    )
 
 
 @dataclass

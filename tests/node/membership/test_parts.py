@@ -37,13 +37,13 @@ def test_member_is_probed_only_by_nodes_that_can_connect_to_it() -> None:
 
 def test_peer_table_contains_only_booted_nodes() -> None:
     rows = [
-        Member(id="v", name="v", role="voter", life=make_boot(1), joined_at_ms=0),
+        Member(id="v", name="v", role="voter", boot_record=make_boot(1), joined_at_ms=0),
         Member(id="n", name="n", role="node"),
         Member(id="o", name="o", role="operator"),
-        Member(id="r", name="r", role="node", life=make_boot(1), joined_at_ms=0, revoked=7),
+        Member(id="r", name="r", role="node", boot_record=make_boot(1), joined_at_ms=0, revoked=7),
         Member(
             id="f", name="f", role="node", joined_at_ms=0,
-            life=make_boot(1, reach=Reach(inbound=False, anchors=("v",))),
+            boot_record=make_boot(1, reach=Reach(inbound=False, anchors=("v",))),
         ),
     ]  # fmt: skip
     assert build_peer_table(rows) == {

@@ -20,7 +20,7 @@ def make_cluster(voters: int, nodes: int, outbound_only: int) -> Ledger:
     names = [(f"v{i}", OPEN) for i in range(voters)] + [(f"n{i}", OPEN) for i in range(nodes)]
     names += [(f"h{i}", Reach(inbound=False)) for i in range(outbound_only)]
     for name, reach in names:
-        ledger.do(c.JoinMember(node=name, name=name, life=make_boot(reach=reach)))
+        ledger.do(c.JoinMember(node=name, name=name, boot_record=make_boot(reach=reach)))
         if name.startswith("v"):
             ledger.do(c.ChangeRole(member=name, role="voter", by="n"))
     return ledger
@@ -35,7 +35,9 @@ def test_chosen_relays_are_valid_and_stable(voters: int, nodes: int, unreachable
     ledger = make_cluster(voters, nodes, 1)
     chosen = choose_relays(ledger.state, "h0", unreachable)
     assert len(chosen) == min(3, voters + nodes + 1)
-    command = c.JoinMember(node="h0", name="h0", life=make_boot(reach=Reach(False, (), chosen)))
+    command = c.JoinMember(
+        node="h0", name="h0", boot_record=make_boot(reach=Reach(False, (), chosen))
+    )
     assert isinstance(ledger.do(command), Done)
     ledger.state.check()
     assert choose_relays(ledger.state, "h0", unreachable) == chosen
@@ -44,7 +46,9 @@ def test_chosen_relays_are_valid_and_stable(voters: int, nodes: int, unreachable
 def test_only_the_unreachable_relay_is_replaced() -> None:
     ledger = make_cluster(4, 4, 1)
     chosen = choose_relays(ledger.state, "h0", frozenset())
-    ledger.do(c.JoinMember(node="h0", name="h0", life=make_boot(reach=Reach(False, (), chosen))))
+    ledger.do(
+        c.JoinMember(node="h0", name="h0", boot_record=make_boot(reach=Reach(False, (), chosen)))
+    )
     gone = next(name for name in chosen if name.startswith("v"))
     after = choose_relays(ledger.state, "h0", {gone})
     assert gone not in after

@@ -181,7 +181,7 @@ async def test_cluster_without_signers_is_reported(
 
     def register_boot(*, signs: bool) -> None:
         boot = replace(make_boot(supports=3), signs=signs)
-        ledger.do(c.JoinMember(node="gpu", name="gpu", key=key, life=boot))
+        ledger.do(c.JoinMember(node="gpu", name="gpu", key=key, boot_record=boot))
 
     register_boot(signs=False)
     harness.renewal.state = lambda: ledger.state

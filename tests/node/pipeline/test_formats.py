@@ -36,7 +36,7 @@ def new_rule(tables: Tables, command: c.SetConfigMode, position: LogPosition) ->
     """Apply `SetConfigMode` as version 2 does, recording the log index from format 2."""
     effect = OLD_RULE(tables, command, position)
     row = tables.configs.rows[command.config]
-    at = position.index if tables.charter.current.format >= 2 else UNSET
+    at = position.index if tables.parameters.current.format >= 2 else UNSET
     tables.configs.rows[row.name] = NewConfigRow(**(asdict(row) | {"changed_at": at}))
     return effect
 
@@ -73,7 +73,7 @@ class Cluster:
         self.versions[node], self.states[node] = 2, ClusterState()
         if node == "n":
             self.ledger.state = self.catch_up(node)
-        return self.do(replace(join_command(node), life=make_boot(2, supports=2)))
+        return self.do(replace(join_command(node), boot_record=make_boot(2, supports=2)))
 
     def catch_up(self, node: str) -> ClusterState:
         """Apply all outstanding entries on a node and return its state."""
@@ -123,7 +123,7 @@ def test_format_is_raised_after_the_last_upgrade_without_divergence() -> None:
 
     with pytest.raises(formats.FormatError, match="supports up to 1"):
         cluster.catch_up("dead")
-    assert isinstance(cluster.do(replace(join_command("dead"), life=make_boot(2))), Refused)
+    assert isinstance(cluster.do(replace(join_command("dead"), boot_record=make_boot(2))), Refused)
     assert isinstance(cluster.upgrade("dead"), Done)
     assert cluster.catch_up("dead").digest() == cluster.ledger.state.digest()
 

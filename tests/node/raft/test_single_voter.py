@@ -418,7 +418,7 @@ async def test_command_that_needs_a_newer_state_format_is_rejected(
             with pytest.raises(c.CommandError, match="format 2"):
                 await session.propose(newer)
         assert isinstance((await session.propose(unset)).result, Queued)
-        await session.propose(c.JoinMember(node="n", name="n", life=make_boot(supports=2)))
+        await session.propose(c.JoinMember(node="n", name="n", boot_record=make_boot(supports=2)))
         await session.propose(c.RaiseFormat(format=2, by="n"))
         assert isinstance((await session.propose(ADD)).result, Queued)
         nursery.cancel_scope.cancel()

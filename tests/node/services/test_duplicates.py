@@ -24,7 +24,7 @@ async def diagnose(
     data: Path, *, witness: str | None = None, heard: bool = False, superseded: bool = False
 ) -> str | None:
     state, clock, record = Ledger.bootstrap().state, VirtualClock(), LoopRecord()
-    boot = state.members.rows["n"].life
+    boot = state.members.rows["n"].boot_record
     if superseded:
         boot = replace(boot, nonce="f" * 32)
 

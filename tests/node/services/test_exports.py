@@ -52,7 +52,7 @@ class Cluster:
         boot = make_boot(2, nonce=2, reach=Reach(inbound=False))
         item = self.ledger.add()
         self.ledger.register(1, item, self.ledger.claim().claim)
-        self.ledger.do(c.JoinMember(node="n", name="n", life=boot))
+        self.ledger.do(c.JoinMember(node="n", name="n", boot_record=boot))
         self.uploads, self.upload_s, self.uploaded = 0, 60.0, False
         self.full: set[str] = set()
         # Every query is delivered to the holder, with the real timeout.

@@ -367,7 +367,7 @@ def test_match_chunks_accumulate_without_repeating_openings() -> None:
     ledger = Ledger.bootstrap(state_format=2)
     work = EvaluationWork(ledger.publish(5), "random-1", 20, 32)
     for node in ("m", "o"):
-        ledger.do(replace(join_command(node), life=make_boot(supports=2)))
+        ledger.do(replace(join_command(node), boot_record=make_boot(supports=2)))
     items = [ledger.add(replace(work, first_opening=first), attempts=1) for first in (0, 20, 40)]
     claims = [ledger.claim(node=node).claim for node in ("n", "m", "o")]
     for first in (0, 40, 61):

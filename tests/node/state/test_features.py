@@ -49,7 +49,7 @@ def test_features_during_an_upgrade(
 ) -> None:
     state = Ledger.bootstrap(state_format=active).state
     row = state.members.rows["n"]
-    state.members.rows["n"] = replace(row, life=replace(row.life, supports=supported))
+    state.members.rows["n"] = replace(row, boot_record=replace(row.boot_record, supports=supported))
     assert state.features.panels == (active == formats.PANELS)
     assert state.shared_features.panels == is_shared
     assert state.expected_features.panels == is_expected

@@ -200,7 +200,7 @@ def test_signers_are_unknown_until_all_nodes_report() -> None:
 
     def announce(node: str, *, signs: bool) -> None:
         boot = replace(make_boot(supports=FORMAT), signs=signs)
-        ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
 
     announce("n", signs=True)
     announce("m", signs=False)

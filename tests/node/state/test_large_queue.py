@@ -42,7 +42,7 @@ def test_fifty_large_nodes_fill_every_slot() -> None:
     abilities = Abilities(("selfplay",), SLOTS, SLOTS, 1 << 38)
     for node in nodes:
         boot = make_boot(supports=LARGE_QUEUES, abilities=abilities)
-        ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     settings = PipelineSettings()
     shares = ShareAllocator().compute(state, settings, None, 0)
     populator = SelfplayScheduler()

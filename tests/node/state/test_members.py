@@ -28,7 +28,7 @@ def test_open_cluster_makes_only_the_first_member_a_voter() -> None:
     ledger = Ledger.bootstrap()
     ledger.do(join_command("m"))
     assert [row.role for row in ledger.state.members.rows.values()] == ["voter", "node"]
-    keyed = c.JoinMember(node="k", name="k", life=make_boot(), key=sha(3))
+    keyed = c.JoinMember(node="k", name="k", boot_record=make_boot(), key=sha(3))
     assert "needs a token" in refusal(ledger.do(keyed))
 
 
@@ -41,7 +41,7 @@ def test_closed_cluster_requires_admission_and_a_matching_key() -> None:
     applied = ledger.apply(c.AdmitMember(by="n", token=secret, member="m", name="m", key=sha(502)))
     assert applied.events == (MemberAdmitted(member="m", role="node"),)
     row = ledger.state.members.rows["m"]
-    assert (row.role, row.key, row.life, row.boot, row.is_schedulable) == (
+    assert (row.role, row.key, row.boot_record, row.boot, row.is_schedulable) == (
         "node",
         sha(502),
         None,
@@ -49,7 +49,7 @@ def test_closed_cluster_requires_admission_and_a_matching_key() -> None:
         False,
     )
     assert "another key" in refusal(ledger.do(join_command("m")))
-    started = ledger.apply(c.JoinMember(node="m", name="m", life=make_boot(), key=sha(502)))
+    started = ledger.apply(c.JoinMember(node="m", name="m", boot_record=make_boot(), key=sha(502)))
     assert started.events == (NodeStarted(node="m", boot=1),)
     assert ledger.state.members.rows["m"].is_schedulable
 
@@ -99,21 +99,21 @@ def test_keyless_member_needs_a_token_issued_for_its_id() -> None:
 
 def test_only_the_original_process_can_update_its_boot() -> None:
     ledger = Ledger.bootstrap()
-    twin = c.JoinMember(node="n", name="n", life=make_boot(1, nonce=2))
+    twin = c.JoinMember(node="n", name="n", boot_record=make_boot(1, nonce=2))
     assert "another process" in refusal(ledger.do(twin))
     moved = make_boot(reach=Reach(addresses=(Place("10.0.0.7", 8775),)))
-    again = ledger.apply(c.JoinMember(node="n", name="new name", life=moved))
+    again = ledger.apply(c.JoinMember(node="n", name="new name", boot_record=moved))
     assert (again.result, again.events) == (Done("node n is up already"), ())
-    assert ledger.state.members.rows["n"].life == moved
+    assert ledger.state.members.rows["n"].boot_record == moved
     assert ledger.state.members.rows["n"].name == "new name"
-    after = c.JoinMember(node="n", name="n", life=make_boot(2, nonce=2))
+    after = c.JoinMember(node="n", name="n", boot_record=make_boot(2, nonce=2))
     assert isinstance(ledger.do(after), Done)
     assert "life 1 is over" in refusal(ledger.do(join_command("n")))
 
 
 def test_node_commands_are_refused_for_operators() -> None:
     ledger = make_closed_cluster()
-    person = c.JoinMember(node="alice", name="alice", life=make_boot(), key=sha(501))
+    person = c.JoinMember(node="alice", name="alice", boot_record=make_boot(), key=sha(501))
     requests = [
         person,
         c.SetNodeMode(node="alice", mode="draining", by="n"),
@@ -137,7 +137,7 @@ def test_relays_must_be_distinct_reachable_nodes_including_two_voters() -> None:
 
     def join_with_relays(*relays: str) -> Result:
         reach = Reach(inbound=False, anchors=relays)
-        return ledger.do(c.JoinMember(node="x", name="x", life=make_boot(reach=reach)))
+        return ledger.do(c.JoinMember(node="x", name="x", boot_record=make_boot(reach=reach)))
 
     assert "different nodes" in refusal(join_with_relays("a", "a"))
     assert "different nodes" in refusal(join_with_relays("a", "n", "x"))
@@ -145,7 +145,9 @@ def test_relays_must_be_distinct_reachable_nodes_including_two_voters() -> None:
     assert "2 of the anchors of x must be voters" in refusal(join_with_relays("a", "b", "c"))
     assert isinstance(join_with_relays("a", "n", "c"), Done)
     needless = make_boot(reach=Reach(anchors=("a",)))
-    assert "needs no anchors" in refusal(ledger.do(c.JoinMember(node="y", name="y", life=needless)))
+    assert "needs no anchors" in refusal(
+        ledger.do(c.JoinMember(node="y", name="y", boot_record=needless))
+    )
     with pytest.raises(c.CommandError):
         join_with_relays("a", "n", "c", "b")
     assert MAX_RELAYS == 3
@@ -157,11 +159,11 @@ def test_revoked_and_outbound_only_nodes_are_removed_as_relays() -> None:
     for node in ("a", "b"):
         ledger.do(join_command(node))
     reach = Reach(inbound=False, anchors=("n", "a", "b"))
-    ledger.do(c.JoinMember(node="x", name="x", life=make_boot(reach=reach)))
+    ledger.do(c.JoinMember(node="x", name="x", boot_record=make_boot(reach=reach)))
     ledger.do(c.RevokeMember(member="a", by="n"))
-    ledger.do(c.JoinMember(node="b", name="b", life=make_boot(2, reach=OUTBOUND_ONLY)))
+    ledger.do(c.JoinMember(node="b", name="b", boot_record=make_boot(2, reach=OUTBOUND_ONLY)))
     row = ledger.state.members.rows["x"]
-    assert row.life is not None and row.life.reach.anchors == ("n",)
+    assert row.boot_record is not None and row.boot_record.reach.anchors == ("n",)
     ledger.state.check()
 
 
@@ -171,7 +173,7 @@ def test_revoked_and_outbound_only_nodes_are_removed_as_relays() -> None:
 def test_revocation_closes_sessions_and_releases_work() -> None:
     ledger = make_closed_cluster()
     admit(ledger, create_token(ledger, 2, "node"), "m", 502)
-    ledger.do(c.JoinMember(node="m", name="m", life=make_boot(), key=sha(502)))
+    ledger.do(c.JoinMember(node="m", name="m", boot_record=make_boot(), key=sha(502)))
     opened = ledger.submit(0, 0, c.OpenSession(owner="m", boot=1))
     assert isinstance(opened, SessionOpened)
     held, targeted = ledger.add(priority=60), ledger.add(target="m")
@@ -184,7 +186,7 @@ def test_revocation_closes_sessions_and_releases_work() -> None:
     done = c.ReturnWork(item=held, claim=claimed.claim, reason="late")
     assert isinstance(ledger.submit(opened.session, 1, done), SessionLost)
     assert "is revoked" in refusal(ledger.submit(0, 0, c.OpenSession(owner="m", boot=2)))
-    again = c.JoinMember(node="m", name="m", life=make_boot(2), key=sha(502))
+    again = c.JoinMember(node="m", name="m", boot_record=make_boot(2), key=sha(502))
     assert "is revoked" in refusal(ledger.do(again))
     assert isinstance(
         ledger.do(c.ClaimWork(node="m", boot=1, kinds=("selfplay",), slots=1)), Refused
@@ -230,7 +232,7 @@ def test_full_table_evicts_the_oldest_revoked_member(bounds: ConstantPatcher) ->
         ledger.do(c.RevokeMember(member=member, by="alice"))
     assert isinstance(admit(ledger, secret, "p", 502), Done)
     assert list(ledger.state.members.rows) == ["n", "alice", "m", "p"]
-    gone = c.JoinMember(node="o", name="o", life=make_boot(), key=sha(511))
+    gone = c.JoinMember(node="o", name="o", boot_record=make_boot(), key=sha(511))
     assert "needs a token" in refusal(ledger.do(gone))
 
 
@@ -243,10 +245,10 @@ def test_format_upgrade_requires_support_from_every_node(
     bounds("ringrift.node.state.formats", NEWEST=1)
     ledger = make_closed_cluster()
     admit(ledger, create_token(ledger, 2, "node"), "m", 502)
-    ledger.do(c.JoinMember(node="m", name="m", life=make_boot(), key=sha(502)))
+    ledger.do(c.JoinMember(node="m", name="m", boot_record=make_boot(), key=sha(502)))
     raised = c.RaiseFormat(format=2, by="alice")
     assert refusal(ledger.do(raised)) == "m, n must be updated or revoked first."
-    ledger.do(c.JoinMember(node="n", name="n", life=make_boot(2, supports=2), key=sha(500)))
+    ledger.do(c.JoinMember(node="n", name="n", boot_record=make_boot(2, supports=2), key=sha(500)))
     assert "m must be" in refusal(ledger.do(raised))
     ledger.do(c.RevokeMember(member="m", by="alice"))
     before = ledger.state.digest()
@@ -255,10 +257,10 @@ def test_format_upgrade_requires_support_from_every_node(
     assert ledger.state.digest() == before
     bounds("ringrift.node.state.formats", NEWEST=2)
     assert isinstance(ledger.do(raised), Done)
-    assert ledger.state.charter.current.format == 2
+    assert ledger.state.parameters.current.format == 2
     assert "has format 2 already" in refusal(ledger.do(raised))
     admit(ledger, create_token(ledger, 3, "node"), "old", 503)
-    late = c.JoinMember(node="old", name="old", life=make_boot(), key=sha(503))
+    late = c.JoinMember(node="old", name="old", boot_record=make_boot(), key=sha(503))
     assert "must be updated first" in refusal(ledger.do(late))
 
 
@@ -266,15 +268,15 @@ def test_voter_that_never_started_blocks_the_format_upgrade() -> None:
     ledger = make_closed_cluster()
     voters = c.encode_command(c.ChangeVoters())
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, voters, ("n", "z")))
-    ledger.do(c.JoinMember(node="n", name="n", life=make_boot(2, supports=9), key=sha(500)))
+    ledger.do(c.JoinMember(node="n", name="n", boot_record=make_boot(2, supports=9), key=sha(500)))
     assert "z must be" in refusal(ledger.do(c.RaiseFormat(format=2, by="alice")))
 
 
 def test_timing_profile_is_cluster_wide() -> None:
     ledger = make_closed_cluster()
-    assert ledger.state.charter.current.timing == "local"
+    assert ledger.state.parameters.current.timing == "local"
     ledger.do(c.SetTiming(timing="wan", by="alice"))
-    assert ledger.state.charter.current.timing == "wan"
+    assert ledger.state.parameters.current.timing == "wan"
     assert isinstance(ledger.do(c.SetTiming(timing="wan", by="alice")), Done)
 
 

@@ -114,8 +114,8 @@ def test_unmet_requirements_are_reported_by_reason() -> None:
     ledger = Ledger.bootstrap()
     gpu = make_boot(abilities=make_abilities(gpu="H100", memory_bytes=64 << 30))
     narrow = make_boot(abilities=make_abilities(kinds=("training",)))
-    ledger.do(c.JoinMember(node="g", name="g", life=gpu))
-    ledger.do(c.JoinMember(node="t", name="t", life=narrow))
+    ledger.do(c.JoinMember(node="g", name="g", boot_record=gpu))
+    ledger.do(c.JoinMember(node="t", name="t", boot_record=narrow))
     ledger.add(needs=Needs(gpu=True))
     ledger.add(needs=Needs(memory_bytes=32 << 30))
     assert claim_rejections(ledger) == {"gpu": 1, "memory": 1}
@@ -141,7 +141,7 @@ def test_revoked_and_incapable_nodes_do_not_count_as_alternatives() -> None:
     ledger.do(join_command("m"))
     ledger.do(join_command("o"))
     able_to_train = make_boot(2, abilities=make_abilities(kinds=("training",)))
-    ledger.do(c.JoinMember(node="o", name="o", life=able_to_train))
+    ledger.do(c.JoinMember(node="o", name="o", boot_record=able_to_train))
     item = ledger.add()
     fail(ledger)
     assert claim_rejections(ledger) == {"excluded": 1}

@@ -45,7 +45,9 @@ class WorkMachine(RuleBasedStateMachine):
     def _join(self, node: str) -> None:
         boot = self.model.boots[node] = self.model.boots[node] + 1
         record = make_boot(boot, abilities=make_abilities(gpu="H100" if node == GPU else None))
-        assert isinstance(self.ledger.do(c.JoinMember(node=node, name=node, life=record)), Done)
+        assert isinstance(
+            self.ledger.do(c.JoinMember(node=node, name=node, boot_record=record)), Done
+        )
 
     @rule(
         kind=st.sampled_from(KINDS),

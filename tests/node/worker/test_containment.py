@@ -48,7 +48,7 @@ class Site:
     ) -> None:
         ledger = self.ledger = Ledger.bootstrap(state_format)
         boot = make_boot(supports=state_format, abilities=replace(make_abilities(), slots=slots))
-        ledger.do(c.JoinMember(node="n", name="n", life=boot))
+        ledger.do(c.JoinMember(node="n", name="n", boot_record=boot))
         self.settings = PipelineSettings(configs=configs, transfer=False)
         self.broken: set[str] = set()
         self.completed, self.crashed = Counter[str](), Counter[str]()
@@ -74,7 +74,7 @@ class Site:
         )
 
     async def _propose(self, command: c.Command) -> object:
-        require(command, self.ledger.state.charter.current.format)
+        require(command, self.ledger.state.parameters.current.format)
         return SimpleNamespace(result=self.ledger.do(command))
 
     async def run_job(self, attempt: Attempt) -> FinalCommand:

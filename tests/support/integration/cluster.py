@@ -95,7 +95,7 @@ class Cluster:
     def member(self, host: Host) -> Member | None:
         """Return the host's member record, if it has started and not left."""
         rows = self.state().members.nodes()
-        return next((row for row in rows if row.name == host.name and row.life), None)
+        return next((row for row in rows if row.name == host.name and row.boot_record), None)
 
     def uses_relays(self, host: Host) -> bool:
         member = self.member(host)

@@ -505,9 +505,11 @@ def training_tracks(log: Transcript) -> None:
     main = training((sha(1),), parent=A)
     log.twice(add_work(main))
     log.do(c.CancelWork(item=next(log.state.work.pending()).id, by="n"))
-    abilities = log.state.members.rows["n"].life.abilities
-    life = replace(log.state.members.rows["n"].life, abilities=replace(abilities, core_gflops=1))
-    log.do(c.JoinMember(node="n", name="n", life=life))
+    abilities = log.state.members.rows["n"].boot_record.abilities
+    boot_record = replace(
+        log.state.members.rows["n"].boot_record, abilities=replace(abilities, core_gflops=1)
+    )
+    log.do(c.JoinMember(node="n", name="n", boot_record=boot_record))
     log.twice(
         replace(add_work(main.with_track("v4")), needs=Needs(gflop=10**9, gpu_memory_bytes=1))
     )
@@ -714,8 +716,8 @@ def invalid_panel_results(log: Transcript) -> None:
 @since(15)
 def repairs(log: Transcript) -> None:
     # Only format 14 accepts the values that the upgrade repairs.
-    charter = log.state.charter
-    charter.rows["cluster"] = replace(charter.current, format=14)
+    parameters = log.state.parameters
+    parameters.rows["cluster"] = replace(parameters.current, format=14)
     log.publish(int(MODEL, 16))
     for build in (
         trained(policy_loss=-1.0, holdout_value_loss=-1.0),

@@ -41,7 +41,7 @@ class Transcript(Ledger):
 
     def join(self, node: str, key: str | None = None, **boot_fields: object) -> Result:
         boot = replace(make_boot(supports=self.format), **boot_fields)
-        return self.do(c.JoinMember(node=node, name=node, life=boot, key=key))
+        return self.do(c.JoinMember(node=node, name=node, boot_record=boot, key=key))
 
     def twice(self, command: c.Command) -> None:
         self.do(command)
@@ -68,7 +68,7 @@ class Transcript(Ledger):
     def _apply(
         self, session: int, seq: int, command: c.Command, voters: tuple[str, ...] | None = None
     ) -> Applied:
-        formats.require(command, self.state.charter.current.format)
+        formats.require(command, self.state.parameters.current.format)
         index = self.state.index + 1
         at_ms = 1000 + self.clock_offset_ms + index
         entry = Entry(index, 1, at_ms, session, seq, c.encode_command(command), voters)

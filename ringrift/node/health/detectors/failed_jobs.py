@@ -37,7 +37,7 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
     succeeding = {
         kind
         for row in nodes
-        for kind in (row.life.abilities.kinds if row.life else ())
+        for kind in (row.boot_record.abilities.kinds if row.boot_record else ())
         if failures.find(row.id, kind) is None
     }
     for row in nodes:

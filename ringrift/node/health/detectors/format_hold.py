@@ -14,7 +14,7 @@ MAX_HOLD_S = 24 * 3600.0
 
 def detect(scan: Scan) -> Iterator[ProblemView]:
     """Yield a warning if holds have kept the cluster on an older state format for too long."""
-    active = scan.state.charter.current.format
+    active = scan.state.parameters.current.format
     holds = {
         node: hold
         for node, hold in list_holds(scan.state, scan.observed).items()

@@ -23,7 +23,7 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
         yield from _detect_stranded_files(scan)
     for row in scan.state.members.nodes():
         outages = scan.outages.get(row.id, 0)
-        if outages >= FLAP_COUNT and row.life is not None and not row.expires:
+        if outages >= FLAP_COUNT and row.boot_record is not None and not row.expires:
             because = f"it was unreachable {outages} times within an hour"
             yield kinds.NODE_FLAPS.build(because, row.id, scan.names[row.id])
 

@@ -82,9 +82,9 @@ def newest_shard_hash(state: ClusterState, config: str) -> str:
 
 
 def _can_run_selfplay(state: ClusterState, observed: Observation, row: Member) -> bool:
-    if not row.is_schedulable or row.life is None or observed.is_alive(row.id) is False:
+    if not row.is_schedulable or row.boot_record is None or observed.is_alive(row.id) is False:
         return False
-    abilities = row.life.abilities
+    abilities = row.boot_record.abilities
     hindered = dict(observed.get_soft_state(row.id).hindered or ())
     others = (item for item in state.work.claimed_by(row.id) if item.kind != "selfplay")
     taken = sum(count_required_slots(item.kind, abilities.slots) for item in others)

@@ -314,7 +314,7 @@ class QueueExplainer:
         verdict = worker.assess(item.kind)
         if fault := worker.config_faults.get(scoped_circuit_name(item.kind, item.config)):
             verdict = min(verdict, fault)
-        if worker.member.life is None:
+        if worker.member.boot_record is None:
             return verdict
         rejection = _REJECTIONS.get(find_rejection(self._tables, worker.claimant, item))
         if rejection is None or rejection[0] > verdict.obstacle:
@@ -355,7 +355,7 @@ class QueueExplainer:
         return slots
 
     def _build_worker(self, row: Member) -> _Worker:
-        slots = 0 if row.life is None else row.life.abilities.slots
+        slots = 0 if row.boot_record is None else row.boot_record.abilities.slots
         claimant = Claimant(row, WORK_KINDS)
         selfplay = self._running.count_selfplay(row.id)
         used = selfplay * count_required_slots("selfplay", slots)
@@ -391,9 +391,9 @@ class QueueExplainer:
         self, row: Member, kind: Kind, gate: ClaimGate | None, *, has_report: bool
     ) -> Verdict:
         """Return why a node would not claim a kind of work even with a free slot."""
-        if row.life is None:
+        if row.boot_record is None:
             return Verdict(Obstacle.NO_NODE, "has never started")
-        if kind not in row.life.abilities.kinds:
+        if kind not in row.boot_record.abilities.kinds:
             return Verdict(Obstacle.NO_NODE, f"does not run {kind}")
         if self._observed.is_alive(row.id) is False:
             return Verdict(Obstacle.UNREACHABLE, "is unreachable")

@@ -38,8 +38,8 @@ def _estimate_gflop(config: str, parameters: float, positions: float) -> int:
 
 def _list_abilities(state: ClusterState, unreachable: AbstractSet[str]) -> Iterator[Abilities]:
     for row in state.members.nodes():
-        if row.is_schedulable and row.id not in unreachable and row.life is not None:
-            yield row.life.abilities
+        if row.is_schedulable and row.id not in unreachable and row.boot_record is not None:
+            yield row.boot_record.abilities
 
 
 def has_capable_node(

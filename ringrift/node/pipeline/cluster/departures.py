@@ -29,7 +29,7 @@ class MemberExpiry:
         absent = {
             (term, row.id, row.boot): timeout_s
             for row in state.members.nodes()
-            if row.expires and (row.id in unreachable or row.life is None)
+            if row.expires and (row.id in unreachable or row.boot_record is None)
         }
         return [
             LeaveCluster(node=node, boot=boot, by=NAME)

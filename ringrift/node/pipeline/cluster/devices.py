@@ -74,7 +74,7 @@ def is_gpu_only(state: ClusterState, config: str, work: TrainingWork, timeout_s:
 def has_gpu_node(state: ClusterState, kind: Kind, unreachable: AbstractSet[str]) -> bool:
     """Return whether a reachable GPU node accepts this kind of work."""
     boots = [
-        row.life
+        row.boot_record
         for row in state.members.nodes()
         if row.is_schedulable and row.id not in unreachable
     ]

@@ -14,13 +14,13 @@ from ringrift.wire.presets import describe_architecture
 
 def explain_idle_gpu(state: ClusterState, settings: PipelineSettings, node: Member) -> str:
     """Return the most likely reason that one of a node's GPUs is idle."""
-    if node.life is None or node.life.abilities.gpu is None:
+    if node.boot_record is None or node.boot_record.abilities.gpu is None:
         return "the node cannot use it; run `ringrift doctor` there"
     if node.is_quarantined:
         return "the node is quarantined"
     if not node.is_schedulable:
         return f"the node is {state.node_mode(node.id)}"
-    if "selfplay" not in node.life.abilities.kinds:
+    if "selfplay" not in node.boot_record.abilities.kinds:
         return "waiting for work; worker.kinds excludes self-play"
     rows = [row for row in state.configs.rows.values() if row.mode == "active"]
     if not rows:

@@ -158,7 +158,7 @@ def _is_near_deadline(state: ClusterState, config: str) -> bool:
 def _cores_per_item(state: ClusterState, node: str, kind: Kind) -> float:
     """Return the number of cores that a node uses per item, or 1 for an unknown node."""
     member = state.members.rows.get(node)
-    if member is None or member.life is None:
+    if member is None or member.boot_record is None:
         return 1
-    abilities = member.life.abilities
+    abilities = member.boot_record.abilities
     return count_required_slots(kind, abilities.slots) * abilities.cores / abilities.slots

@@ -85,9 +85,9 @@ class Evaluators:
                 row
                 for row in state.members.rows.values()
                 if row.may_connect
-                and row.life is not None
+                and row.boot_record is not None
                 and not find_missing_capability(
-                    row.life.abilities, "evaluation", needs, item.timeout_s
+                    row.boot_record.abilities, "evaluation", needs, item.timeout_s
                 )
             ]
 

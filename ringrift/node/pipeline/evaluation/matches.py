@@ -91,7 +91,9 @@ def build_evaluation_item(
 def count_evaluation_nodes(state: ClusterState) -> int:
     """Count the schedulable nodes that accept evaluation work."""
     return sum(
-        row.is_schedulable and row.life is not None and "evaluation" in row.life.abilities.kinds
+        row.is_schedulable
+        and row.boot_record is not None
+        and "evaluation" in row.boot_record.abilities.kinds
         for row in state.members.nodes()
     )
 

@@ -20,8 +20,14 @@ def count_blocked_slots(
     blocked = Counter[str]()
     for node, report in reports.items():
         row = state.members.rows.get(node)
-        if report.skipped_configs and row and row.life and row.is_schedulable and node not in dead:
-            blocked.update(dict.fromkeys(report.skipped_configs, row.life.abilities.slots))
+        if (
+            report.skipped_configs
+            and row
+            and row.boot_record
+            and row.is_schedulable
+            and node not in dead
+        ):
+            blocked.update(dict.fromkeys(report.skipped_configs, row.boot_record.abilities.slots))
     return blocked
 
 

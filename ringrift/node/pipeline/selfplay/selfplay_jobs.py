@@ -34,7 +34,11 @@ NAME = "populator"
 
 def count_active_slots(state: ClusterState, dead: AbstractSet[str]) -> int:
     """Return the total slots advertised by schedulable nodes that are not dead."""
-    boots = [row.life for row in state.members.nodes() if row.is_schedulable and row.id not in dead]
+    boots = [
+        row.boot_record
+        for row in state.members.nodes()
+        if row.is_schedulable and row.id not in dead
+    ]
     return sum(boot.abilities.slots for boot in boots if boot and boot.abilities.kinds)
 
 

@@ -133,8 +133,10 @@ class Node:
             panel_key=self.panel_key.public_key,
         )
         self._announced_format = self.cluster.log.format
-        life = self.cluster.omit_newer_fields(boot)
-        join = c.JoinMember(node=self.name, name=self.name, life=life, key=self.tls_key)
+        boot_record = self.cluster.omit_newer_fields(boot)
+        join = c.JoinMember(
+            node=self.name, name=self.name, boot_record=boot_record, key=self.tls_key
+        )
         if isinstance(result := self.propose(join), Refused):
             text = f"cannot join: {result.reason}"
             raise self.cluster.log.build_violation("no command is refused forever", text, self.name)

@@ -64,7 +64,7 @@ class Log:
 
     @property
     def format(self) -> int:
-        return self.state.charter.current.format
+        return self.state.parameters.current.format
 
     def build_violation(self, rule: Rule, text: str, node: str = CLUSTER) -> Violation:
         return Violation(rule, node, self._events.now, text)
@@ -155,8 +155,8 @@ def _describe(command: c.Command, applied: Applied) -> str:
             detail = f"refused: {reason}"
         case c.Promote(model=model, verdict=verdict) | c.Reject(model=model, verdict=verdict), _:
             detail = f"{model[:8]} {verdict.decision}: {str(verdict.reason)[:120]}"
-        case c.JoinMember(life=life), _:
-            detail = f"boot {life.boot}, format {life.supports}, {' '.join(life.abilities.kinds)}"
+        case c.JoinMember(boot_record=boot), _:
+            detail = f"boot {boot.boot}, format {boot.supports}, {' '.join(boot.abilities.kinds)}"
         case c.OpenPanel(terms=terms), _:
             detail = f"{terms.candidate[:8]} {' '.join(it.node for it in terms.members)}"
         case c.StartStage(candidate=model, number=number, kind=kind), _:

@@ -73,7 +73,7 @@ class Fleet:
                 make_abilities(gpu="H100" if node in gpu_nodes else None), slots=slots, cores=slots
             )
             boot = replace(make_boot(supports=LEARNING_CONTROLS), abilities=abilities)
-            self.ledger.do(c.JoinMember(node=node, name=node, life=boot))
+            self.ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
             self.events.call_later(POLL_INTERVAL_S, self.poll, node)
         self.ledger.state.voters = VOTERS
         for config in CONFIGS:

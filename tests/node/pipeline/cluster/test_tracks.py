@@ -50,7 +50,7 @@ class Cluster:
     def join(self, node, gpu=None, **measured):
         abilities = replace(make_abilities(gpu), **measured)
         boot = make_boot(supports=GPU_MODELS, abilities=abilities)
-        self.do(c.JoinMember(node=node, name=node, life=boot))
+        self.do(c.JoinMember(node=node, name=node, boot_record=boot))
 
     def add_gpu(self, memory_bytes=24 << 30, gflops=50_000):
         self.join("gpu", "H100", gpu_gflops=gflops, gpu_memory_bytes=memory_bytes)

@@ -153,7 +153,7 @@ def test_match_chunks_end_at_sequential_test_analysis_points(
 def test_concurrent_chunks_are_analyzed_after_all_finish() -> None:
     ledger = ledger_with_challenger()
     for node in ("m", "o"):
-        ledger.do(msgspec.structs.replace(join_command(node), life=make_boot(supports=2)))
+        ledger.do(msgspec.structs.replace(join_command(node), boot_record=make_boot(supports=2)))
     for _ in range(2):
         assert len(queue_chunks(ledger)) == 1
         play(ledger, 4, 10, 6)
@@ -320,7 +320,7 @@ def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
     machine = msgspec.structs.replace(make_abilities(), slots=slots, cores=2 * slots)
-    ledger.do(msgspec.structs.replace(join_command("n"), life=make_boot(abilities=machine)))
+    ledger.do(msgspec.structs.replace(join_command("n"), boot_record=make_boot(abilities=machine)))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
     # Two training jobs (on 1 of 4 or 8 of 32 slots) and two matches, all equally long.
     win_promotion(ledger, ledger.publish(5))

@@ -254,8 +254,12 @@ def test_quarantined_non_voter_cannot_submit_actions() -> None:
 
 def test_node_cannot_copy_another_key() -> None:
     cluster = PanelCluster()
-    life = replace(cluster.state.members.rows["n1"].life, panel_key=cluster.keys["n2"].public_key)
-    assert cluster.refuse(c.JoinMember(node="n1", name="n1", life=life)) == "key_in_use"
+    boot_record = replace(
+        cluster.state.members.rows["n1"].boot_record, panel_key=cluster.keys["n2"].public_key
+    )
+    assert (
+        cluster.refuse(c.JoinMember(node="n1", name="n1", boot_record=boot_record)) == "key_in_use"
+    )
 
 
 def test_without_a_panel_the_verdict_counts_its_nodes() -> None:

@@ -109,12 +109,12 @@ def measure_claimed_odds(cluster: FeedbackCluster) -> float:
     """Return the games of `CONFIG` per game of `OTHER` among the jobs that a large node claims."""
     member = cluster.state.members.rows.get("large")
     join = join_command("large", member.boot + 1 if member else 1, supports=LEARNING_CONTROLS)
-    life = replace(join.life, abilities=replace(make_abilities(), slots=96, cores=96))
-    cluster.ledger.do(replace(join, life=life))
+    boot_record = replace(join.boot_record, abilities=replace(make_abilities(), slots=96, cores=96))
+    cluster.ledger.do(replace(join, boot_record=boot_record))
     cluster.configure(selfplay_games_per_item=512)
     cluster.run_controller("populator")
     games = Counter[str]()
-    for number in cluster.ledger.claim(100, "large", life.boot).items:
+    for number in cluster.ledger.claim(100, "large", boot_record.boot).items:
         item = cluster.state.work.rows[number]
         games[item.config] += item.payload.games
     cluster.cancel_live_work()

@@ -342,7 +342,7 @@ def test_small_architecture_continues_if_the_larger_job_is_cancelled():
 def test_training_waits_for_an_unreachable_larger_model():
     ledger = ledger_with_champion("scout")
     add_losing_challengers(ledger, "scout64", 110)
-    ledger.do(c.JoinMember(node="m", name="m", life=make_boot(supports=LOOKAHEAD_MODELS)))
+    ledger.do(c.JoinMember(node="m", name="m", boot_record=make_boot(supports=LOOKAHEAD_MODELS)))
     ledger.do(c.ReportFiles(node="m", has=(sha(1), sha(2), sha(100))))
     state, unreachable = ledger.state, frozenset({"n"})
     assert state.available_models(unreachable) == {sha(100)}

@@ -220,7 +220,7 @@ def test_large_model_requires_a_gpu_if_one_is_reachable() -> None:
         ("s", make_abilities(gpu="H100", kinds=("selfplay",))),
     ):
         boot = msgspec.structs.replace(make_boot(supports=CPU_FALLBACK), abilities=abilities)
-        ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     assert needs_gpu(ledger) is True
     assert needs_gpu(ledger, "g") is False
     fail_job(ledger, trigger_job(ledger))
@@ -254,7 +254,7 @@ def make_ledger(
     """Create two nodes, optionally with a GPU, and a model with the given architecture."""
     ledger = Ledger.bootstrap(state_format=state_format)
     joined = make_boot(supports=state_format, abilities=make_abilities(gpu=gpu))
-    ledger.do(c.JoinMember(node="m", name="m", life=joined))
+    ledger.do(c.JoinMember(node="m", name="m", boot_record=joined))
     ledger.register(1)
     publish(ledger, 7, architecture)
     for number in (2, 3):

@@ -117,7 +117,7 @@ class BlobCluster:
 
     def add_member(self, name: str, reach: Reach, kinds: tuple[Kind, ...] = ("selfplay",)) -> None:
         boot = make_boot(abilities=make_abilities(kinds=kinds), reach=reach)
-        self.ledger.do(c.JoinMember(node=name, name=name, life=boot))
+        self.ledger.do(c.JoinMember(node=name, name=name, boot_record=boot))
 
     def register_shard(self, node: BlobNode, data: bytes, *, stored: bytes | None = None) -> str:
         """Store and register a shard on a node. Pass `stored` to write different bytes to disk."""

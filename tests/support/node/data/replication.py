@@ -26,7 +26,7 @@ class Fleet:
 
     def join(self, node: str, *, ephemeral: bool = False, reach: Reach | None = None) -> None:
         boot = replace(make_boot(supports=FORMAT, reach=reach), ephemeral=ephemeral)
-        self.ledger.do(c.JoinMember(node=node, name=node, life=boot))
+        self.ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
         self.disks[node] = set()
 
     def add_shard(self, node: str, number: int) -> None:

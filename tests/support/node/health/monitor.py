@@ -43,11 +43,13 @@ class Monitor:
     def describe(self, node: str, **fields: Any) -> None:
         """Change fields of a node's current boot."""
         rows, change = self.ledger.state.members.rows, msgspec.structs.replace
-        rows[node] = change(rows[node], life=change(rows[node].life, **fields))
+        rows[node] = change(rows[node], boot_record=change(rows[node].boot_record, **fields))
 
     def reboot(self, node: str) -> None:
         boot = self.ledger.state.members.rows[node].boot + 1
-        self.ledger.do(c.JoinMember(node=node, name=node, life=make_boot(boot=boot, supports=3)))
+        self.ledger.do(
+            c.JoinMember(node=node, name=node, boot_record=make_boot(boot=boot, supports=3))
+        )
 
     def run(
         self,

@@ -65,7 +65,9 @@ class StoppedCluster:
         reach = Reach(addresses=(Place("127.0.0.1", 9_000 + ord(name[0])),))
         key = self.credentials[name].subject.fingerprint
         boot = make_boot(reach=reach)
-        assert isinstance(self.apply(c.JoinMember(node=name, name=name, key=key, life=boot)), Done)
+        assert isinstance(
+            self.apply(c.JoinMember(node=name, name=name, key=key, boot_record=boot)), Done
+        )
 
     def write_directory(self, name: str, upto: int | None = None, term: int = 3) -> NodePaths:
         """Write the data directory of a node that stopped after the first `upto` entries."""

@@ -27,8 +27,8 @@ async def main(node: str, cluster_id: str, listen: str, port: str) -> None:
     settings = DiscoverySettings(tailscale=False)
     discovery = Discovery(me, listen, settings, book, print_peers, clock, ThreadRunner(2))
     async with trio.open_nursery() as nursery:
-        pulse = LoopReporter(LoopRecord(), clock, lambda: None)
-        nursery.start_soon(discovery.run_mdns, pulse)
+        reporter = LoopReporter(LoopRecord(), clock, lambda: None)
+        nursery.start_soon(discovery.run_mdns, reporter)
         await trio.to_thread.run_sync(sys.stdin.read)
         nursery.cancel_scope.cancel()
 

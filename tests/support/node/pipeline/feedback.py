@@ -72,7 +72,7 @@ class FeedbackCluster:
     def train(self, games: int = 100, loss: float = 2.5, spikes: int = 0) -> str:
         """Complete a training job with the given validation loss and return the model."""
         metrics = {"holdout_policy_loss": loss - 0.5, "holdout_value_loss": 0.5}
-        if self.state.charter.current.format >= LEARNING_CONTROLS:
+        if self.state.parameters.current.format >= LEARNING_CONTROLS:
             metrics |= {"architecture": None, "loss_spikes": spikes}
         self.newest = self.ledger.publish(self._create_file(), games, self.newest, **metrics)
         return self.newest

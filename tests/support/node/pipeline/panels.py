@@ -44,11 +44,13 @@ class PanelCluster:
         self.boot(node, 1, **fields)
 
     def boot(self, node: str, boot: int, **fields) -> None:
-        life = replace(make_boot(boot, supports=NEWEST), panel_key=self.keys[node].public_key)
-        self.do(c.JoinMember(node=node, name=node, life=replace(life, **fields)))
+        boot_record = replace(
+            make_boot(boot, supports=NEWEST), panel_key=self.keys[node].public_key
+        )
+        self.do(c.JoinMember(node=node, name=node, boot_record=replace(boot_record, **fields)))
 
     def do(self, command: c.Command):
-        require(command, self.state.charter.current.format)
+        require(command, self.state.parameters.current.format)
         applied = self.ledger.apply(command)
         assert not isinstance(applied.result, Refused), (command, applied.result)
         self.events += applied.events

@@ -29,7 +29,7 @@ class SeedLedger(Ledger):
         return result
 
     def import_model(self, config=CONFIG, **fields) -> str:
-        if self.state.charter.current.format == NEWEST:
+        if self.state.parameters.current.format == NEWEST:
             fields = {"architecture": SCOUT} | fields
         model = sha(self.state.index + 10_000)
         self.do(

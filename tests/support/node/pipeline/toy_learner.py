@@ -160,7 +160,7 @@ class ToyLearner:
             c.JoinMember(
                 node="n",
                 name="n",
-                life=replace(make_boot(2, supports=NEWEST), abilities=abilities),
+                boot_record=replace(make_boot(2, supports=NEWEST), abilities=abilities),
             )
         )
         for config in curves:

@@ -20,7 +20,7 @@ def make_closed_cluster() -> Ledger:
     """Create a cluster with a voter "n" and an operator "alice", both with keys."""
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
-    ledger.do(c.JoinMember(node="n", name="n", life=make_boot(), key=sha(500)))
+    ledger.do(c.JoinMember(node="n", name="n", boot_record=make_boot(), key=sha(500)))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
     admit(ledger, create_token(ledger, 1, "operator"), "alice", 501)
     return ledger

@@ -122,7 +122,9 @@ def join_command(
     node: str, boot: int = 1, *, name: str | None = None, supports: int = 1
 ) -> c.JoinMember:
     """Build the command with which a node announces its boot."""
-    return c.JoinMember(node=node, name=name or node, life=make_boot(boot, supports=supports))
+    return c.JoinMember(
+        node=node, name=name or node, boot_record=make_boot(boot, supports=supports)
+    )
 
 
 class Ledger:
@@ -145,7 +147,7 @@ class Ledger:
         """
         ledger = Ledger()
         ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
-        ledger.do(replace(join_command("n"), life=make_boot(supports=state_format)))
+        ledger.do(replace(join_command("n"), boot_record=make_boot(supports=state_format)))
         ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
         if state_format > 1:
             ledger.do(c.RaiseFormat(format=state_format, by="n"))
@@ -277,7 +279,7 @@ def _random_command(ledger: Ledger, rng: random.Random) -> c.Command:
     newcomer = f"newcomer-{number % 5}"
     role: Role = rng.choice(["node", "voter", "operator", "viewer"])
     options: list[c.Command] = [
-        join_command(node, boot + rng.randint(0, 1), supports=state.charter.current.format),
+        join_command(node, boot + rng.randint(0, 1), supports=state.parameters.current.format),
         c.SetNodeMode(node=node, mode=rng.choice(["active", "active", "draining"]), by="n"),
         c.SetConfigMode(config=CONFIG, mode=rng.choice(["active", "active", "paused"]), by="n"),
         c.RestartNode(node=node, by="n"),
@@ -317,7 +319,7 @@ def _random_command(ledger: Ledger, rng: random.Random) -> c.Command:
         c.Reject(config=CONFIG, model=rng.choice(models), verdict=verdict),
         c.ExpireSession(session=rng.randint(1, 500), last_index=rng.randint(1, 500)),
     ]
-    if state.charter.current.format >= REPLICA_TRACKING:
+    if state.parameters.current.format >= REPLICA_TRACKING:
         files = (rng.choice([*shards, *models]), rng.choice(shards))
         options += [
             c.ReportFiles(node=node, has=files),
@@ -329,10 +331,12 @@ def _random_command(ledger: Ledger, rng: random.Random) -> c.Command:
             options.append(c.RetireShards(config=CONFIG, shards=files[1:]))
         if len(models) > 6:
             options.append(c.RetireModels(models=(rng.choice(models),)))
-    if state.charter.current.format >= SAFE_OPERATIONS:
+    if state.parameters.current.format >= SAFE_OPERATIONS:
         champion = state.configs.rows[CONFIG].champion or sha(7)
         chosen = (rng.choice(shards), rng.choice(shards))
-        ephemeral = replace(make_boot(boot, supports=state.charter.current.format), ephemeral=True)
+        ephemeral = replace(
+            make_boot(boot, supports=state.parameters.current.format), ephemeral=True
+        )
         options += [
             c.RollBack(config=CONFIG, champion=champion, reason="drawn", by="n"),
             c.SetChampion(
@@ -342,7 +346,7 @@ def _random_command(ledger: Ledger, rng: random.Random) -> c.Command:
             c.UndropGames(config=CONFIG, selection="drawn", shards=chosen, by="n"),
             c.ForgetShards(shards=chosen, only_dropped=True),
             c.ScheduleRetirement(config=CONFIG, through=number),
-            c.JoinMember(node=node, name=node, life=ephemeral),
+            c.JoinMember(node=node, name=node, boot_record=ephemeral),
             c.LeaveCluster(node=node, boot=boot, by=node),
         ]
     frequent = (c.AddWork, c.ClaimWork, c.CompleteWork, c.RegisterShard)

@@ -76,8 +76,8 @@ def adding(payload: Payload, **fields: object) -> c.AddWork:
 
 
 def joining(**speeds: int) -> c.JoinMember:
-    life = make_boot(supports=1_000, abilities=replace(make_abilities(), **speeds))
-    return c.JoinMember(node="m", name="m", life=life)
+    boot_record = make_boot(supports=1_000, abilities=replace(make_abilities(), **speeds))
+    return c.JoinMember(node="m", name="m", boot_record=boot_record)
 
 
 INVALID_REPORTS: list[tuple[str, Build]] = [

@@ -176,10 +176,14 @@ def report_fork(worker: Worker) -> c.Command:
 
 
 def join(worker: Worker) -> c.Command:
-    life = worker.state.members.rows[WORKER].life
-    abilities = replace(life.abilities, gpu="x", core_gflops=9, gpu_gflops=9, gpu_memory_bytes=9)
-    life = replace(life, boot=life.boot + 1, abilities=abilities, ephemeral=True)
-    return c.JoinMember(node=WORKER, name=WORKER, life=life)
+    boot_record = worker.state.members.rows[WORKER].boot_record
+    abilities = replace(
+        boot_record.abilities, gpu="x", core_gflops=9, gpu_gflops=9, gpu_memory_bytes=9
+    )
+    boot_record = replace(
+        boot_record, boot=boot_record.boot + 1, abilities=abilities, ephemeral=True
+    )
+    return c.JoinMember(node=WORKER, name=WORKER, boot_record=boot_record)
 
 
 def leave(worker: Worker) -> c.Command:
