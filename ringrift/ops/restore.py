@@ -143,7 +143,9 @@ class _Restore:
         catalog: Catalog | None,
         machine_role: bool = False,
     ) -> None:
-        self._paths, self._request, self._catalog = paths, request, catalog
+        self._paths = paths
+        self._request = request
+        self._catalog = catalog
         self._reporter = reporter
         self._machine_role = machine_role
         # The cluster and its rejoin token stay None if only files are restored.
@@ -231,7 +233,8 @@ class _Restore:
         return True
 
     def _create_cluster(self, snapshot: Snapshot) -> None:
-        paths, state = self._paths, snapshot.state
+        paths = self._paths
+        state = snapshot.state
         now = dt.datetime.now(dt.UTC)
         plan = plan_restore(paths, snapshot, self._options, secrets.token_hex(16), now)
         node = plan.target.identity
@@ -268,10 +271,8 @@ class _Restore:
         failures = restore_files(
             self._paths, state, repository, partial(report_files, self._reporter)
         )
-        present, required = (
-            len(list(state.needed_files())) - len(failures),
-            list_required_files(state),
-        )
+        present = len(list(state.needed_files())) - len(failures)
+        required = list_required_files(state)
         failures = {sha256: reason for sha256, reason in failures.items() if sha256 in required}
         self._reporter.info(
             f"{present} of {present + len(failures)} files are present and verified."
@@ -302,7 +303,8 @@ class _Restore:
     def _fail_with_suggestion(
         self, message: str, key: SnapshotId | None, lost: list[str], code: int
     ) -> NoReturn:
-        catalog, request = self._catalog, self._request
+        catalog = self._catalog
+        request = self._request
         if catalog is None or key is None:
             raise UserError(message, code)
         older = catalog.find_latest_usable_before(key, lost)

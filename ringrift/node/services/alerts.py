@@ -80,8 +80,13 @@ class AlertDriver:
         clock: Clock,
         blocking: BlockingRunner,
     ) -> None:
-        self._notifier, self._views, self._queries, self._post = notifier, views, queries, post
-        self._path, self._clock, self._blocking = path, clock, blocking
+        self._notifier = notifier
+        self._views = views
+        self._queries = queries
+        self._post = post
+        self._path = path
+        self._clock = clock
+        self._blocking = blocking
         self._saved_digest = notifier.ledger.digest()
         self._delivery_error = self._disk_error = ""
         self._sent = 0
@@ -171,7 +176,8 @@ class AlertDriver:
     async def _deliver(self) -> None:
         while True:
             await self._clock.sleep(UPDATE_INTERVAL_S)
-            batch, status = self._notifier.next_batch(self._clock.now()), self._views.status
+            batch = self._notifier.next_batch(self._clock.now())
+            status = self._views.status
             if not batch or status is None:
                 continue
             try:
@@ -208,4 +214,5 @@ class AlertDriver:
             except OSError as error:
                 self._disk_error = f"cannot write {LEDGER_FILE}: {error.strerror}"
             else:
-                self._saved_digest, self._disk_error = digest, ""
+                self._saved_digest = digest
+                self._disk_error = ""

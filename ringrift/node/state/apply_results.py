@@ -114,7 +114,8 @@ def _record_match(
     position: LogPosition,
 ) -> Effect:
     """Record a match result. If the job stopped early, requeue the item with the remainder."""
-    seats, played = int(item.config.rpartition("_")[2][:1]), sum(outcome.histogram)
+    seats = int(item.config.rpartition("_")[2][:1])
+    played = sum(outcome.histogram)
     if len(outcome.histogram) != seats + 1 or not played:
         return Effect(Refused.of("histogram_invalid", bins=seats + 1))
     if apply_work.is_frozen(tables, work):
@@ -145,13 +146,16 @@ def _publish_model(
     assert item.claim is not None, item
     if len(tables.models.rows) >= MAX_MODELS:
         return Effect(Refused.of("too_many_models", limit=MAX_MODELS))
-    totals, row = tables.shards.totals_for(item.config), tables.configs.rows[item.config]
+    totals = tables.shards.totals_for(item.config)
+    row = tables.configs.rows[item.config]
     if not work.track:
         # Shards may have been lost since the job was queued.
-        games, rows = min(work.games_seen, totals.games), min(work.rows_seen, totals.full_rows)
+        games = min(work.games_seen, totals.games)
+        rows = min(work.rows_seen, totals.full_rows)
         tables.configs.rows[item.config] = replace(row, games_fitted=games, rows_fitted=rows)
     else:
-        architecture, spikes = outcome.architecture or None, outcome.loss_spikes or 0
+        architecture = outcome.architecture or None
+        spikes = outcome.loss_spikes or 0
         outcome = replace(outcome, architecture=architecture, loss_spikes=spikes)
     model = Model(
         sha256=outcome.model,

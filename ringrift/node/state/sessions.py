@@ -103,7 +103,8 @@ class Sessions:
         )
         floor = row.floor
         if len(cached) > WINDOW:
-            floor, cached = cached[0].seq, cached[1:]
+            floor = cached[0].seq
+            cached = cached[1:]
         assert len(cached) <= WINDOW and floor < cached[0].seq
         self.rows[session] = msgspec.structs.replace(
             row, kept=cached, floor=floor, last_index=index

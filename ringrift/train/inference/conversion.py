@@ -27,7 +27,8 @@ _PIECE_COUNT_FEATURES = [0, 3, 4]
 _SHARED_POLICY_OUTPUTS = 2 + PLACE_PLANES + 1
 """Policy outputs that mean the same everywhere: origin, destination, placement and elimination."""
 _CONFIG_FIELDS = ("planes", "policy_planes", "height", "width", "players")
-_HEX_TAPS, _HEX_CENTRE = 7, 3
+_HEX_TAPS = 7
+_HEX_CENTRE = 3
 
 
 class TransferError(ValueError):
@@ -41,7 +42,8 @@ def transfer_network(network: Network, source: Config, target: Config) -> Networ
         TransferError: The architecture has weights that depend on the board size.
     """
     _check_transferable(network.architecture)
-    old, new = tables_for(source), tables_for(target)
+    old = tables_for(source)
+    new = tables_for(target)
     weights = {name: tensor.clone() for name, tensor in network.state_dict().items()}
     stem = "trunk.stem.filter.weight"
     weights[stem] = _convert_stem(weights[stem], old, new)
