@@ -10,15 +10,19 @@ from ringrift.wire.views import FixStep, ProblemView
 
 @dataclass(frozen=True, slots=True)
 class EnvironmentFault:
-    """A fault that the node has not repaired. `instruction` replaces the fix in the catalog."""
+    """A fault that the node has not repaired.
+
+    `instruction` and its `command` replace the fix in the catalog.
+    """
 
     kind: ProblemKind
     cause: str
     instruction: str = ""
+    command: tuple[str, ...] = ()
 
     @property
     def fix(self) -> FixStep:
-        return FixStep(self.instruction) if self.instruction else self.kind.fix[0]
+        return FixStep(self.instruction, self.command) if self.instruction else self.kind.fix[0]
 
     @property
     def problem(self) -> ProblemView:

@@ -32,8 +32,8 @@ def rescue_state(base: Bootstrap, fault: EnvironmentFault) -> tuple[int, str]:
         return EXIT_REFUSED, f"{fault} Saving the state from memory failed: {error}"
     if base.replica.state.voters != (identity.node_id,):
         fix = f"The state was saved to {snapshot}. The node will restart as an observer."
-        return EXIT_FAILED, str(replace(fault, fix=fix))
+        return EXIT_FAILED, str(replace(fault, instruction=fix))
     options = ("--data", str(paths.data), "--confirm", identity.incarnation[:8])
     command = ("operator", "snapshot", "restore", str(snapshot), *options)
     fix = "The state was saved from memory. Restore it before you start the node again"
-    return EXIT_REFUSED, str(replace(fault, fix=fix, command=command))
+    return EXIT_REFUSED, str(replace(fault, instruction=fix, command=command))
