@@ -51,7 +51,8 @@ def test_home_is_expanded_in_arguments_and_options(home: Path) -> None:
     done = ringrift("profile", "new", "own.toml", "--extends=~/base.toml", "--json")
     assert json.loads(done.stdout)["extends"] == str(home / "base.toml")
     (home / "node.env").write_text("export A=1")
-    done = ringrift("service", "print", "--env-file=~/node.env", "--manager=systemd")
+    options = ("--env-file=~/node.env", "--manager=systemd", "--data=/srv/ringrift")
+    done = ringrift("service", "print", *options)
     assert done.returncode == 2 and f"{home}/node.env:1:" in done.stderr
 
 

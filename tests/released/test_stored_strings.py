@@ -20,6 +20,7 @@ STATE_PACKAGE = Path(formats.__file__).parent
 
 # Modules, classes, functions and constants whose strings never reach a row.
 UNSTORED_SCOPES = {
+    "features.py",
     "snapshot.py",
     "oversized_rows.py",
     "messages.py",

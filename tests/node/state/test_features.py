@@ -12,7 +12,8 @@ from tests.support.paths import ROOT
 
 FORMAT_READERS = (
     "node/api/views.py",  # Reports the active format.
-    "upgrade.py",  # The health detector for held upgrades.
+    "node/health/upgrade.py",  # Reports the progress of an upgrade.
+    "node/health/detectors/format_hold.py",  # Names the format that is held.
     "node/lifecycle/member.py",  # Announces the supported format.
     "node/raft/autopilot.py",  # Raises the format.
     "node/services/environment.py",  # Passes the active format to the self-test of new code.

@@ -155,7 +155,7 @@ def test_restored_state_deduplicates_retired_games_identically(seed: int, max_by
     rng, ledger = random.Random(seed), make_ledger()
     copy = restore(ledger)
     with pytest.MonkeyPatch.context() as patch:
-        ConstantPatcher(patch)(MAX_REMEMBERED_BYTES=max_bytes)
+        ConstantPatcher(patch)("ringrift.node.state.shards", MAX_REMEMBERED_BYTES=max_bytes)
         for step in range(150):
             known = ledger.state.shards.by_age(CONFIG)
             if len(known) > 4 and rng.random() < 0.3:

@@ -96,7 +96,7 @@ def test_move_prefix_reconstructs_position(game: GameRecord):
 @pytest.mark.parametrize("config", ["hex8_2p", "square8_3p"])
 def test_version_2_shards_remain_readable(config: str):
     """The fixture files must never be regenerated."""
-    header, (record,) = read_shard(Path(__file__).with_name("data") / f"version-2-{config}.shard")
+    header, (record,) = read_shard(Path(__file__).with_name(f"version-2-{config}.shard"))
     assert (header.config, header.games, record.number) == (config, 1, 0)
     assert any(row.part > 0 for row in record.rows) == (config == "hex8_2p")
     decisions = Replayer(tables_for(Config.parse(header.config))).decisions(record, swap=False)
