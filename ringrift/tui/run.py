@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from ringrift.base.writing import atomic_write
 from ringrift.client import Address, AsyncClient, Client, ClientError
 from ringrift.connection import Warn
 from ringrift.present.problems import summarize_health
@@ -72,7 +73,8 @@ async def save_screenshot(
         async def capture(pilot: Any) -> None:
             await app.wait_until_loaded(SCREENSHOT_TIMEOUT_S)
             await pilot.pause(0.1)
-            target.write_text(position_text(app.export_screenshot()), encoding="utf-8")
+            with atomic_write(target) as file:
+                file.write(position_text(app.export_screenshot()).encode())
             app.exit()
 
         await app.run_async(headless=True, size=size, auto_pilot=capture)

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from ringrift.node.health.reports import ReceivedReport
+from ringrift.node.membership.liveness import HEALTH_TIMEOUT_S, is_down
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
 from ringrift.node.membership.tailnet import TailnetMachine
@@ -30,10 +31,6 @@ class HistorySource(Protocol):
     def games_per_s(self, config: str) -> float | None: ...
 
     def last_at_ms(self, event: str, config: str | None = None) -> int | None: ...
-
-
-NO_CONTACT_TIMEOUT_S = 60.0
-"""Time after which a node that has never made contact is down, for example after a power cut."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +128,7 @@ class Observation:
             return standing.status != "dead"
         if node in self.linked:
             return True
-        return False if standing is not None and standing.since_s >= NO_CONTACT_TIMEOUT_S else None
+        return False if standing is not None and is_down(standing, HEALTH_TIMEOUT_S) else None
 
     def get_soft_state(self, node: str) -> SoftState:
         """Return a node's latest soft state, or an empty one if it has not reported any."""

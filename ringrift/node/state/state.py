@@ -43,7 +43,7 @@ from ringrift.node.state import (
 )
 from ringrift.node.state import commands as c
 from ringrift.node.state import tables as checks
-from ringrift.node.state.apply_claims import Rejection, build_claimant, find_rejection
+from ringrift.node.state.apply_claims import build_claimant, find_rejection
 from ringrift.node.state.audit import AuditLine
 from ringrift.node.state.features import Features
 from ringrift.node.state.files import NeededFile
@@ -70,7 +70,7 @@ from ringrift.node.state.snapshot import (
 )
 from ringrift.node.state.table import Table
 from ringrift.node.state.tables import LogPosition, Tables
-from ringrift.node.state.work import Item, Kind, live_item_limit
+from ringrift.node.state.work import Kind, live_item_limit
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
 
 TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]] = {
@@ -315,13 +315,6 @@ class ClusterState:
                 if len(found) == len(kinds):
                     break
         return tuple(kind for kind in kinds if kind in found)
-
-    def explain_claim_rejection(self, node: str, item: Item) -> Rejection | None:
-        """Return why a node with a free slot cannot claim a pending item, or None if it can."""
-        member = self.members.rows[node]
-        return find_rejection(
-            self._tables, build_claimant(self._tables, member, (item.kind,)), item
-        )
 
     def node_mode(self, node: str) -> Literal["active", "draining", "drained"]:
         """Return a node's mode. A draining node is "drained" once it holds no claims."""

@@ -30,7 +30,7 @@ from ringrift.node.health.alerts.ledger import (
     Timestamp,
     clip_text,
 )
-from ringrift.node.health.observed import NO_CONTACT_TIMEOUT_S
+from ringrift.node.membership.liveness import HEALTH_TIMEOUT_S
 from ringrift.wire.fixes import resolve_fixes
 from ringrift.wire.problems import kinds
 from ringrift.wire.problems.model import identify
@@ -43,7 +43,7 @@ MAX_RESOLVE_AFTER_S = 900.0
 """How long a problem must be absent before its end is sent. The delay doubles with each flap."""
 FLAP_WINDOW_MS = 3_600_000
 MAX_FLAPS = 5
-WARM_UP_S = NO_CONTACT_TIMEOUT_S + max(kind.report_after_s for kind in kinds.KINDS.values())
+WARM_UP_S = HEALTH_TIMEOUT_S + max(kind.report_after_s for kind in kinds.KINDS.values())
 """The time that a restarted node needs to detect existing problems again."""
 BATCH_WAIT_S = 3.0
 """The time for related problems to join a notification."""
@@ -237,7 +237,7 @@ class AlertNotifier:
             if seen_at is None and alert.key != CONSENSUS_KEY and now < self._warm_at:
                 continue
             absent_s = now - max(self._ready_since, -math.inf if seen_at is None else seen_at)
-            if absent_s >= min(RESOLVE_AFTER_S * 2**alert.flaps, MAX_RESOLVE_AFTER_S):
+            if absent_s >= compute_backoff_s(alert.flaps + 1, RESOLVE_AFTER_S, MAX_RESOLVE_AFTER_S):
                 # If this node never saw the problem, it does not know when it ended.
                 is_observed = seen_at is not None or alert.key == CONSENSUS_KEY
                 ended_ms = now_ms - round(1000 * absent_s) if is_observed else now_ms
