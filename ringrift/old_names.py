@@ -114,7 +114,8 @@ MODULES: Final = {
     "train.serving.memory": "train.inference.serving.memory",
     "train.serving.server": "train.inference.serving.server",
     "train.targets": "train.data.dataset",
-    "train.template": "train.runner.forkserver",
+    "train.runner.forkserver": "train.forkserver",
+    "train.template": "train.forkserver",
     "train.velocity": "train.stats.velocity",
     "train.warm": "train.runner.precompile",
     "train.weighting": "train.data.sampling",
@@ -521,7 +522,7 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "patches_of": "build_patches",
         "weights_at_points": "transform_weights",
     },
-    "train.runner.forkserver": {
+    "train.forkserver": {
         "HANDED": "PASSED_FD_COUNT",
         "LEASH": "LIVENESS_FD",
         "LINK": "LAUNCHER_FD",

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.cluster import Cluster
-from ringrift.node.sim.pipeline.coverage import PipelineCounts
 from ringrift.node.sim.pipeline.faulty import InflatingWorker
 from ringrift.node.sim.pipeline.fleet import Fleet
 from ringrift.node.sim.pipeline.jobs import HEURISTIC_ELO, Jobs
@@ -28,6 +27,7 @@ from ringrift.node.sim.pipeline.log import Log
 from ringrift.node.sim.pipeline.panels import PanelMembers
 from ringrift.node.sim.pipeline.plan import CONFIG, VOTERS, generate_plan
 from ringrift.node.sim.pipeline.worker import Worker
+from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Trace
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST

@@ -15,7 +15,7 @@ from ringrift.cli.main import exit_on_error
 from ringrift.node.raft.leader import LeaderState
 from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.monitor import CoverageCounts
-from ringrift.node.sim.pipeline.coverage import COMMAND_NAMES
+from ringrift.node.sim.pipeline_coverage import COMMAND_NAMES
 from ringrift.node.sim.runner import run_seed, run_seeds
 from ringrift.node.state.commands import Promote
 from ringrift.node.state.results import Effect, Refused

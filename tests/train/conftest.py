@@ -36,7 +36,7 @@ def forkserver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Start a fork server and yield the directory that contains its socket."""
     directory = tmp_path_factory.mktemp("work")
     process = subprocess.Popen(
-        [sys.executable, "-m", "ringrift.train.runner.forkserver", SOCKET],
+        [sys.executable, "-m", "ringrift.train.forkserver", SOCKET],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         cwd=directory,

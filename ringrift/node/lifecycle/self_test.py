@@ -17,7 +17,7 @@ from ringrift.node.state import formats
 
 JOB_MODULES = (
     "job",
-    "runner.forkserver",
+    "forkserver",
     "runner.precompile",
     "games.selfplay",
     "games.evaluation",

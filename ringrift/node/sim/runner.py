@@ -27,9 +27,9 @@ from ringrift.base.processes import safe_spawning
 from ringrift.node.sim.checkers.history import unwrap_error_group
 from ringrift.node.sim.checkers.monitor import CoverageCounts, find_coverage_gaps, format_coverage
 from ringrift.node.sim.network import Action, EventQueue
-from ringrift.node.sim.pipeline.coverage import PipelineCounts
 from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, generate_plan
 from ringrift.node.sim.pipeline.simulation import run_plan
+from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.process import CoreProcess, DriverProcess
 from ringrift.node.sim.simulation import FAULT_FREE_S, RUN_DURATION_S, SeedResult, Simulation, Tier
 from ringrift.node.sim.trace import Detail

@@ -22,7 +22,7 @@ from ringrift.node.sim.machine import (
     SimulationContext,
 )
 from ringrift.node.sim.network import EventQueue, Network
-from ringrift.node.sim.pipeline.coverage import PipelineCounts
+from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Detail, Trace
 from ringrift.node.sim.workloads import MIN_VOTERS, Operator, Reader, Worker
 from ringrift.wire.raft import Voters

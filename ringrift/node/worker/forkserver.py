@@ -45,7 +45,7 @@ class ForkServerLauncher:
 
     async def _serve(self, reporter: LoopReporter) -> None:
         """Run the fork server until its socket file is removed. Running jobs outlive it."""
-        command = (*PYTHON, "-m", "ringrift.train.runner.forkserver", SOCKET)
+        command = (*PYTHON, "-m", "ringrift.train.forkserver", SOCKET)
         reason = ""
         async with open_helper(command, self._directory) as process, trio.open_nursery() as nursery:
             assert process.stdout is not None

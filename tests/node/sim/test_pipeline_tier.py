@@ -9,9 +9,9 @@ from itertools import count, islice
 
 import pytest
 
-from ringrift.node.sim.pipeline.coverage import COMMAND_NAMES, PipelineCounts
 from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, SCENARIOS, generate_plan
 from ringrift.node.sim.pipeline.simulation import run_plan
+from ringrift.node.sim.pipeline_coverage import COMMAND_NAMES, PipelineCounts
 from ringrift.node.sim.runner import run_seed
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST, PANELS
 from tests.support.node.sim.find_seeds import PAGE

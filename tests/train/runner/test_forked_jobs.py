@@ -162,7 +162,7 @@ def test_launcher_exits_with_same_signal_as_job(forkserver: Path) -> None:
 PRINT_GPUS_SCRIPT = """
 import os, sys
 from ringrift.train import job
-from ringrift.train.runner import forkserver
+from ringrift.train import forkserver
 job.main = lambda: print(repr(os.environ["CUDA_VISIBLE_DEVICES"])) or 0
 forkserver._preload = lambda: None
 sys.exit(forkserver.main(sys.argv[1]))

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.sim.network import EventQueue
-from ringrift.node.sim.pipeline.coverage import PipelineCounts
 from ringrift.node.sim.pipeline.log import Log, Proposer
 from ringrift.node.sim.pipeline.plan import Plan
+from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Trace
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import SINCE

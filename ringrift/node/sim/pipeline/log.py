@@ -8,7 +8,7 @@ from ringrift.node.net.access import authorize_proposal
 from ringrift.node.sim.checkers.history import CLUSTER, Violation
 from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.network import EventQueue
-from ringrift.node.sim.pipeline.coverage import PipelineCounts
+from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Trace
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats

@@ -7,7 +7,6 @@ from ringrift.node.runtime.settings import PromotionSettings, Settings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.pipeline.archivist import Archivist
 from ringrift.node.sim.pipeline.cluster import Cluster
-from ringrift.node.sim.pipeline.coverage import PipelineCounts
 from ringrift.node.sim.pipeline.fleet import Fleet
 from ringrift.node.sim.pipeline.inspection import Inspector
 from ringrift.node.sim.pipeline.jobs import Jobs
@@ -18,6 +17,7 @@ from ringrift.node.sim.pipeline.panels import PanelMembers
 from ringrift.node.sim.pipeline.plan import VOTERS, Plan
 from ringrift.node.sim.pipeline.progress import ProgressChecker
 from ringrift.node.sim.pipeline.safety import SafetyChecker
+from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.simulation import SeedResult, build_seed_result
 from ringrift.node.sim.trace import Detail, Trace
 from ringrift.node.state.formats import NEWEST

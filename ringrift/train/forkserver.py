@@ -1,4 +1,4 @@
-"""Fork server for job processes: `python -m ringrift.train.runner.forkserver SOCKET`.
+"""Fork server for job processes: `python -m ringrift.train.forkserver SOCKET`.
 
 Importing PyTorch and loading kernels takes several CPU seconds. The server does this once and then
 prints `ready`. A launcher (`runner.launch`) connects and passes its standard streams and working
