@@ -1,25 +1,29 @@
-# `make up` starts a node, `make test` runs the tests, and `make check` also runs the linters.
+# `make up` starts a node, `make test` runs the quick tests, and `make check` runs all checks.
 
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 ARGS ?=
+PYTEST = $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist worksteal
 
 # The default PyTorch build needs NVIDIA driver 580. Drivers from 525 on can use the CUDA 12.6 build.
 DRIVER = $(shell nvidia-smi --query-gpu=driver_version --format=csv,noheader 2>/dev/null | sed -n '1s/^\([0-9]*\)\..*/\1/p')
 TORCH ?= $(if $(shell d='$(DRIVER)'; [ "$${d:-0}" -ge 525 ] && [ "$$d" -lt 580 ] && echo old),$(TORCH_CUDA_12))
 TORCH_CUDA_12 = --extra-index-url https://download.pytorch.org/whl/cu126 $(shell grep '^torch==' constraints.txt)+cu126
 
-.PHONY: up test integration check lint generate docs nightly soak wheel clean
+.PHONY: up test test-extended integration check lint generate docs nightly soak wheel clean
 
 # The tests start hundreds of Python processes, which load faster from cached bytecode.
-test: export PYTHONDONTWRITEBYTECODE =
+test test-extended: export PYTHONDONTWRITEBYTECODE =
 
 up: $(VENV)/.runtime  ## install ringrift, start a node and open its dashboard
 	@$(BIN)/ringrift up $(ARGS)
 
-test: $(VENV)/.dev  ## install the development tools and run all tests that do not need root
-	@$(BIN)/python -m pytest -n auto --maxprocesses 8 --dist worksteal $(ARGS)
+test: $(VENV)/.dev  ## install the development tools and run the quick tests
+	@$(PYTEST) -m 'not extended and not slow' $(ARGS)
+
+test-extended: $(VENV)/.dev  ## run the tests that start nodes or take longer
+	@$(PYTEST) -m 'extended and not slow' $(ARGS)
 
 integration: $(VENV)/.dev  ## run the tests that use network namespaces and real servers (Linux, root)
 	@sh tests/integration/install.sh
@@ -63,7 +67,7 @@ wheel: $(VENV)/.dev  ## build dist/*.whl with kernels precompiled for this CPU t
 	@find build -name '*lock' -delete
 	$(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation -w dist .
 
-check: lint test  ## run all checks that a change must pass
+check: lint test test-extended  ## run all checks that a change must pass
 
 $(VENV)/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \

@@ -1,10 +1,14 @@
 """The heuristic benchmark and tuning scripts."""
 
+import pytest
+
 from benchmarks.experiments import heuristic, tune_heuristic
 from ringrift.engine.baselines import RANDOM_NAME, find_baseline
 from ringrift.engine.config import Config
 from ringrift.engine.heuristic import HEURISTIC_NAME
 from ringrift.engine.state import tables_for
+
+pytestmark = pytest.mark.extended
 
 
 def test_benchmark_match_counts_games_and_times_turns() -> None:

@@ -64,6 +64,7 @@ def test_packaged_models_take_less_than_5_mb():
     assert sum(path.stat().st_size for path in DIRECTORY.rglob("*.safetensors")) < 5_000_000
 
 
+@pytest.mark.extended
 def test_continuing_from_a_model_file_equals_training_from_scratch(run, tmp_path, started_jobs):
     assert run("train", FIRST) == 0
     [first] = read_records(tmp_path / "models")
@@ -81,6 +82,7 @@ def test_continuing_from_a_model_file_equals_training_from_scratch(run, tmp_path
     assert results == [first.result, second.result]
 
 
+@pytest.mark.extended
 def test_interrupted_training_resumes_after_its_last_job(run, tmp_path, monkeypatch, started_jobs):
     run_job = jobs.run_job
 
@@ -99,6 +101,7 @@ def test_interrupted_training_resumes_after_its_last_job(run, tmp_path, monkeypa
     assert read_records(tmp_path / "models")[0].games == 3
 
 
+@pytest.mark.extended
 def test_unchanged_conversion_scores_evenly(run, monkeypatch, capsys):
     conversion = Stage(CONFIG, None, Settings())
     monkeypatch.setitem(recipe.MATCH_SIZES, CONFIG, MatchSize(openings=3, simulations=0))

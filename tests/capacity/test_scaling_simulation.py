@@ -8,6 +8,8 @@ from ringrift.capacity.backend import BackendError
 from ringrift.capacity.ledger import Launch
 from tests.support.scaling_simulation import ViolationError, World, simulate
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize("seeds", [range(15), pytest.param(range(1000), marks=pytest.mark.slow)])
 def test_budgets_hold_and_no_instance_leaks(seeds: range) -> None:

@@ -105,6 +105,7 @@ def test_commit_is_unknown_without_git(checkout, monkeypatch):
     assert source_commit(checkout / "ringrift") is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("targets", [["wheel"], ["sdist", "wheel"]], ids="-".join)
 def test_distribution_records_the_commit(checkout, tmp_path, targets):
     directory = checkout

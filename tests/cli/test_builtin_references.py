@@ -112,6 +112,7 @@ def test_python_api_and_server_load_it_without_a_node():
     assert follower.models["hex8_2p"].identity.sha256 == model.sha256
 
 
+@pytest.mark.extended
 def test_wheel_includes_the_models_and_the_anchors(tmp_path):
     root = Path(package.__file__).parents[1]
     build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path]

@@ -69,6 +69,7 @@ def test_parser_accepts_every_listed_command() -> None:
     assert known == {entry.name for entry in COMMANDS}
 
 
+@pytest.mark.extended
 def test_every_command_and_option_has_help() -> None:
     pending = [build_parser()]
     while pending:
@@ -133,6 +134,7 @@ def test_invalid_arguments_exit_2_with_a_short_error(
     assert node.actions == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "subcommand",
     [("status",), ("events",), ("drain",), ("pause", "hex8_2p"), ("import", "a.shard")],
@@ -207,6 +209,7 @@ for line in ("status", "events", "tui --once --screen models"):
 """
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("encoding", ["latin-1", "ascii", "cp1252"])
 def test_output_works_with_non_utf8_encodings(
     node: FakeNode, data: Path, encoding: str, monkeypatch: pytest.MonkeyPatch
@@ -220,6 +223,7 @@ def test_output_works_with_non_utf8_encodings(
     assert "leader anvil" in output and "new_games_available" in output
 
 
+@pytest.mark.extended
 def test_closed_standard_streams_are_tolerated(node: FakeNode, data: Path) -> None:
     for closed in ("<&-", ">&-", "<&- >&- 2>&-"):
         argv = ["sh", "-c", f'exec "$@" {closed}', "sh", *build_command("status", "--data", data)]
@@ -235,6 +239,7 @@ def test_events_print_as_text_or_json(node: FakeNode, data: Path) -> None:
     assert event.name == "MODEL_PROMOTED"
 
 
+@pytest.mark.extended
 def test_events_follow_runs_until_interrupted(node: FakeNode, data: Path) -> None:
     with subprocess.Popen(
         build_command("events", "--follow", "--json", "--limit", "1", "--data", data),
@@ -289,6 +294,7 @@ def test_command_submits_its_action_and_prints_the_result(
     assert node.actions == [request_]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("options", "typed", "submitted"),
     [
@@ -370,6 +376,7 @@ def test_drain_waits_until_finished_or_cancelled(node: FakeNode, data: Path) -> 
         assert expected in done.stdout + done.stderr
 
 
+@pytest.mark.extended
 def test_drain_ignores_status_cached_before_the_request(node: FakeNode, data: Path) -> None:
     view = node.status.nodes[0]
     assert (view.mode, node.status.applied_index) == ("active", 1873)
@@ -403,6 +410,7 @@ def test_ambiguous_node_name_error_lists_ids(node: FakeNode, data: Path) -> None
     assert node.actions == []
 
 
+@pytest.mark.extended
 def test_dashboard_renders_text_and_screenshots(node: FakeNode, data: Path) -> None:
     frame = ringrift("tui", "--once", "--screen", "models", "--data", data).stdout
     assert "★ champion" in frame and "1674 ±74" in frame
@@ -415,6 +423,7 @@ def test_dashboard_renders_text_and_screenshots(node: FakeNode, data: Path) -> N
     assert "hex8_2p" in screenshot.read_text(encoding="utf-8")
 
 
+@pytest.mark.extended
 def test_up_attaches_to_a_running_node_and_leaves_it_running(node: FakeNode, data: Path) -> None:
     with subprocess.Popen(
         build_command("up", "--data", data),
@@ -431,6 +440,7 @@ def test_up_attaches_to_a_running_node_and_leaves_it_running(node: FakeNode, dat
     assert errors == "" and "Stopping" not in rest
 
 
+@pytest.mark.extended
 def test_up_prints_plain_text_on_a_dumb_terminal(node: FakeNode, data: Path) -> None:
     keyboard, terminal = pty.openpty()
     environment = os.environ | {"TERM": "dumb"}
@@ -444,6 +454,7 @@ def test_up_prints_plain_text_on_a_dumb_terminal(node: FakeNode, data: Path) -> 
     assert b"training hex8_2p" in output and b"\x1b" not in output
 
 
+@pytest.mark.extended
 def test_up_exits_cleanly_on_a_closed_pipe(node: FakeNode, data: Path) -> None:
     with subprocess.Popen(
         build_command("up", "--data", data),

@@ -10,6 +10,8 @@ import pytest
 
 from tests.support.cli import ringrift
 
+pytestmark = pytest.mark.extended
+
 COMPLETE_IN_BASH = """
 source "$1"; shift
 COMP_WORDS=("$@") COMP_CWORD=$(($# - 1)) COMP_LINE="$*"; COMP_POINT=${#COMP_LINE}

@@ -70,6 +70,7 @@ async def test_text_screens_have_no_control_characters(socket):
     assert not controls_in(output)
 
 
+@pytest.mark.extended
 @pytest.mark.asyncio
 async def test_dashboard_shows_markup_literally(socket):
     async with aclosing(Connection(socket)) as connection:

@@ -27,6 +27,8 @@ from tests.support.node.process import free_offset
 from tests.support.paths import FAKE_JOB, ROOT
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 TIMEOUT_S = 900.0  # The first run may have to compile kernels.
 
 

@@ -6,6 +6,7 @@ from ringrift.cli.engine import bench
 from ringrift.cli.main import exit_on_error
 
 
+@pytest.mark.extended
 def test_bench_prints_one_line_per_configuration(capsys: pytest.CaptureFixture[str]) -> None:
     bench("hex8_2p", "square8_3p", seconds=0.05)
     lines = capsys.readouterr().out.splitlines()

@@ -5,6 +5,8 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
+
 from ringrift.registry.sources import read_stopped_node
 from ringrift.train.base.model_export import inspect_model_file
 from ringrift.wire.files import ShardQuery
@@ -13,6 +15,8 @@ from tests.support.cli import ringrift as run_cli
 from tests.support.node.process import NodeProcess
 from tests.support.node.process_cluster import SETTINGS, ringrift
 from tests.support.registry import CHAMPION, NODE_DIRECTORY, blob_path
+
+pytestmark = pytest.mark.extended
 
 IDLE_SETTINGS = SETTINGS.replace("[worker]", "[worker]\nkinds = []")
 

@@ -98,6 +98,7 @@ def test_dry_run_changes_nothing(node: FakeNode, reports: list[FleetReport]) -> 
     assert not (Path("queue").read_text() or Path("state").exists() or node.actions or reports)
 
 
+@pytest.mark.extended
 def test_spending_survives_restarts(reports: list[FleetReport], monkeypatch) -> None:
     Path("pool.toml").write_text('join_timeout = "1h"' + POOL)
     assert [action["kind"] for action in scale("--apply", "--once")["actions"]] == ["launch"] * 2
@@ -160,6 +161,7 @@ class ProviderHandler(BaseHTTPRequestHandler):
         pass
 
 
+@pytest.mark.extended
 def test_providers_are_checked_and_published(node: FakeNode, reports, monkeypatch) -> None:
     def interrupt(_: float) -> None:
         raise KeyboardInterrupt

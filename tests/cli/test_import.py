@@ -216,6 +216,7 @@ def write_subset(folder: Path, picks: list[int], first: int = 0, **settings: int
     return write_shard(folder, header, chosen).path
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("together", [True, False])
 def test_games_are_deduplicated_across_runs_with_the_same_id(
     node, data, ledger, tmp_path, together
@@ -259,6 +260,7 @@ def test_games_are_rejected_if_they_cannot_be_checked_for_duplicates(
     assert total_games(ledger) == 2
 
 
+@pytest.mark.extended
 def test_selfplay_run_id_depends_on_settings(node, data, ledger, tmp_path, monkeypatch):
     monkeypatch.setattr("ringrift.train.base.process.limit_cpu_usage", lambda threads: None)
     for name, games, simulations in (("a", 1, 2), ("b", 1, 8), ("c", 2, 2)):
@@ -269,6 +271,7 @@ def test_selfplay_run_id_depends_on_settings(node, data, ledger, tmp_path, monke
     assert total_games(ledger) == 3
 
 
+@pytest.mark.extended
 def test_importing_a_data_directory_can_be_repeated(node, data, ledger, tmp_path):
     old = BlobStore(tmp_path / "blobs")
     for path in (SHARD, MODEL, OPTIMIZER):
@@ -316,6 +319,7 @@ def import_json(*arguments: str | Path, data: Path) -> tuple[int, dict]:
     return done.returncode, msgspec.json.decode(done.stdout)["games"]
 
 
+@pytest.mark.extended
 def test_same_games_in_other_files_and_formats_are_imported_once(
     node, data, ledger, games, tmp_path, replayed
 ):
@@ -413,6 +417,7 @@ def test_lost_games_can_be_imported_again(node, data, ledger, games, tmp_path):
     assert (run_import(path, data=data), total_games(ledger)) == (0, 10)
 
 
+@pytest.mark.extended
 def test_earlier_import_on_another_node_is_downloaded_to_find_duplicates(
     node, data, ledger, games, tmp_path
 ):
@@ -427,6 +432,7 @@ def test_earlier_import_on_another_node_is_downloaded_to_find_duplicates(
     assert (run_import(path, data=data), total_games(ledger)) == (0, 10)
 
 
+@pytest.mark.extended
 def test_archive_shards_of_a_data_directory_are_deduplicated_by_game(
     node, data, ledger, games, tmp_path
 ):

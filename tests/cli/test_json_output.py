@@ -41,6 +41,7 @@ def list_commands_without_json(app: App, path: tuple[str, ...] = ()) -> Iterator
             yield from list_commands_without_json(app[name], (*path, name))
 
 
+@pytest.mark.extended
 def test_every_non_interactive_command_has_json() -> None:
     assert set(list_commands_without_json(build_parser())) == WITHOUT_JSON
 

@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.extended
+
 HEAVY = ("torch", "numba", "numpy", "textual", "httpx", "trio")
 MAIN = "import sys; sys.argv = ['ringrift', {arguments}]; from ringrift.cli.main import main\n"
 

@@ -77,6 +77,7 @@ def test_learn_makes_the_run_directory_absolute(
     assert run.directory == tmp_path / "runs" / "one"
 
 
+@pytest.mark.extended
 def test_learn_stops_gracefully_on_sigterm_and_resumes(tmp_path: Path) -> None:
     command = "from ringrift.cli.main import main; main()"
     arguments = ["learn", "--config", "hex8_2p", "--out", str(tmp_path / "run"), "--json"]

@@ -121,6 +121,7 @@ def test_invalid_endorsement_is_rejected(case: str) -> None:
         verify_promotion(CERTIFICATE, endorsement=forge_endorsements()[case], root=ROOT_PEM)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("field", ["signer", "signature"])
 def test_damaged_endorsement_is_rejected(field: str) -> None:
     genuine = endorse()

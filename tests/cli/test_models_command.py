@@ -109,6 +109,7 @@ def test_invalid_request_exits_2_and_writes_nothing(command: str, data: Path) ->
     assert not list(Path().iterdir())
 
 
+@pytest.mark.extended
 def test_games_are_filtered(data: Path) -> None:
     assert run_json("games list", data)["games"] == GAMES
     assert run_json("games list --model champion", data)["games"] == 17
@@ -117,6 +118,7 @@ def test_games_are_filtered(data: Path) -> None:
     assert "gen3" in run("games list", data).stdout
 
 
+@pytest.mark.extended
 def test_exported_records_are_the_newest_games_and_pass_verification(data: Path) -> None:
     (shard,) = run_json("games list --newest 2", data)["shards"]
     newest = read_shard(blob_path(shard["sha256"]))[1][::-1][:2]
@@ -129,6 +131,7 @@ def test_exported_records_are_the_newest_games_and_pass_verification(data: Path)
     assert ringrift("play", "--load", "out.jsonl.gz", "--moves").returncode == 0
 
 
+@pytest.mark.extended
 def test_unavailable_shard_fails_the_export_unless_it_is_skipped(data: Path) -> None:
     blob_path(run_json("games list", data)["shards"][0]["sha256"], data).unlink()
     assert "--skip-missing" in run("games export out.npz --newest 9", data, 1).stderr
@@ -175,10 +178,12 @@ def list_model_parameters(app: App, path: tuple[str, ...] = ()) -> Iterator[tupl
             yield from list_model_parameters(app[name], (*path, name))
 
 
+@pytest.mark.extended
 def test_every_model_parameter_is_covered_below() -> None:
     assert set(list_model_parameters(build_parser())) == {*ACTIONS, *QUERIES, *LOADERS}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("command", ACTIONS.values())
 def test_actions_accept_every_kind_of_reference(command: str, data: Path) -> None:
     run("models export champion exported.safetensors", data)
@@ -204,6 +209,7 @@ def test_round_robin_pairs_the_latest_champions(data: Path) -> None:
     assert pairs == [(third, second), (third, first), (second, first)]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("command", QUERIES.values())
 def test_queries_accept_every_kind_of_reference(command: str, data: Path) -> None:
     run("models export champion exported.safetensors", data)
@@ -215,6 +221,7 @@ class ChampionLoaded(BaseException):
     """Ends a command as soon as it loads the champion."""
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("command", LOADERS.values(), ids=[" ".join(key) for key in LOADERS])
 def test_loaders_accept_every_kind_of_reference(
     command: str, data: Path, instead: ObjectPatcher
@@ -230,6 +237,7 @@ def test_loaders_accept_every_kind_of_reference(
             run(command.format(reference), data)
 
 
+@pytest.mark.extended
 def test_selfplay_with_an_export_plays_the_same_games_as_the_original(data: Path) -> None:
     run("models export champion exported.safetensors", data)
     shutil.copy(blob_path(CHAMPION), "latest")  # An existing file keeps its meaning.

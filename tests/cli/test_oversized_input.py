@@ -20,6 +20,7 @@ COMMANDS = [
 ]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["huge", "device", "pipe", "bomb", "blank lines", "open record"])
 @pytest.mark.parametrize("command", COMMANDS)
 def test_unsuitable_file_exits_2(tmp_path, monkeypatch, capsys, command, kind):

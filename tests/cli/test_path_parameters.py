@@ -26,6 +26,7 @@ NOT_PATHS = {
 }
 
 
+@pytest.mark.extended
 def test_every_path_like_parameter_completes_paths() -> None:
     path_like = {}
     for command, data in extract_completion_data(build_parser()).items():

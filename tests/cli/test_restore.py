@@ -244,6 +244,7 @@ def test_restore_requires_the_matching_root_key(site: Site) -> None:
     run(0, *command, "--root=~/root.pem")
 
 
+@pytest.mark.extended
 def test_restore_resumes_after_every_failed_sync(site: Site, monkeypatch) -> None:
     add_credentials(site)
     command = ("restore", "nas", "--root", "root.pem", "--at", "127.0.0.1:1", *TARGET)

@@ -20,6 +20,8 @@ from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.job import Progress, SelfplayJob
 from tests.support.replacing import ObjectPatcher
 
+pytestmark = pytest.mark.extended
+
 CARRY = "unfinished-hex8_2p.carry"
 SMALL = {"simulations": 4, "parallel": 3, "seed": 1}
 

@@ -22,6 +22,8 @@ from ringrift.node.state.results import Effect, Refused
 from ringrift.node.state.state import TRANSITIONS
 from tests.support.replacing import ObjectPatcher
 
+pytestmark = pytest.mark.extended
+
 
 def assert_exit_code(*, code: int, **options: object) -> None:
     with pytest.raises(SystemExit) as done, exit_on_error():

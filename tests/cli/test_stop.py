@@ -50,6 +50,7 @@ def sentinel(monkeypatch) -> Mock:
     return process
 
 
+@pytest.mark.extended
 def test_stop_ends_the_node_and_its_sentinel(data: Path) -> None:
     site = NodeProcess(data)
     with site.client, site.running(SENTINEL_MODULE):
@@ -91,6 +92,7 @@ def test_remote_target_is_rejected(data: Path, sentinel: Mock) -> None:
     assert not sentinel.terminate.called
 
 
+@pytest.mark.extended
 def test_timeout_exits_1_without_killing(data: Path, sentinel: Mock) -> None:
     sentinel.is_running = lambda: True
     with fake_node(node_socket_path(data)):

@@ -15,6 +15,8 @@ import pytest
 from ringrift.node.runtime.directory import NodePaths, save_profile_name
 from tests.support.cli import ringrift
 
+pytestmark = pytest.mark.extended
+
 TIMEOUT_S = 240.0
 
 UP = """

@@ -53,6 +53,7 @@ async def capture_error(server: PeerServer, data: Path, url: str | None = None) 
     return caught.value
 
 
+@pytest.mark.extended
 async def test_viewer_can_read_and_operator_can_act(tmp_path: Path) -> None:
     async with run_peer_server(tmp_path) as server:
         await server.propose(

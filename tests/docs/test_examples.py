@@ -62,6 +62,7 @@ def test_invocations_are_found_in_compound_commands():
     assert list(find_invocations(script)) == [["status", "--json"]]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("page", PAGES, ids=format_page_id)
 def test_shell_examples_parse(page):
     transcripts = "".join(find_code_blocks(page, "console")).replace("\\\n", " ")
@@ -97,6 +98,7 @@ def home(node, monkeypatch) -> Iterator[Path]:
         yield home
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("code", collect_examples("python", "py"))
 def test_python_example_runs(code, home, capsys):
     """A comment after a `print` call is its expected output."""

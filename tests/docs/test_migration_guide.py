@@ -32,6 +32,7 @@ def test_variable_table_matches_the_warnings():
     assert re.findall(r"^\| `.*", section, re.MULTILINE) == expected
 
 
+@pytest.mark.extended
 def test_commands_and_flags_exist(capsys: pytest.CaptureFixture[str]):
     parser = build_parser()
     for reference in find_references("ringrift .*"):

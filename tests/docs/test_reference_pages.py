@@ -51,6 +51,7 @@ def test_page_has_no_blank_descriptions_or_raw_docstring_sections(page):
     assert re.findall(pattern, read_reference(page), re.MULTILINE) == []
 
 
+@pytest.mark.extended
 def test_every_command_has_an_example_and_describes_its_flags():
     sections = read_sections("cli.md")
     for name, command in walk_commands(build_parser()):
@@ -64,6 +65,7 @@ def test_every_command_has_an_example_and_describes_its_flags():
                 assert flags <= set(re.findall(r"`([\w-]+)", listed)), name
 
 
+@pytest.mark.extended
 def test_every_route_is_documented():
     source = read_source(PACKAGE / "node")
     declared = re.findall(r'\bApiRoute\(\s*"(\w+)",\s*("[^"]+"|\w+)', source)

@@ -154,7 +154,7 @@ def replace_with_untrained_model(path: Path) -> None:
     save_weights(path.parent, network, info).path.replace(path)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_tutorial_commands_succeed(shell: Shell) -> None:
     steps = STEP.findall(TUTORIAL.read_text(encoding="utf-8"))
     assert [command for command, _ in steps[: len(INSTALL_COMMANDS)]] == INSTALL_COMMANDS

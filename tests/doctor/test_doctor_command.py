@@ -109,6 +109,7 @@ def test_remote_run_skips_machine_checks(site: Site) -> None:
     assert snapshot(site.data) == before
 
 
+@pytest.mark.extended
 def test_operator_fails_over_without_url(site: Site) -> None:
     site.become_operator()
     site.peers["bellows"].stop()
@@ -129,6 +130,7 @@ def test_text_from_a_node_is_displayed_inertly(site: Site) -> None:
     assert "slow disk" in done.stdout and "\x1b" not in done.stdout
 
 
+@pytest.mark.extended
 def test_fix_repairs_reports_and_is_idempotent(site: Site) -> None:
     site.node.stop()  # The socket file remains.
     site.paths.blobs.mkdir()

@@ -619,6 +619,7 @@ def work_item_failed(site: Site) -> None:
     site.add_problem("work_failed", severity="problem", cure="ringrift work retry 57")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("broken", FAULTS, ids=lambda each: each.apply.__name__)
 def test_only_the_responsible_check_reports_a_fault(site: Site, broken: Fault) -> None:
     broken.apply(site)

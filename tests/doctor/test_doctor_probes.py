@@ -120,6 +120,7 @@ def test_script_result_is_its_last_output_line() -> None:
     assert run_script(script, "b", timeout_s=20.0) == {"a": "b"}
 
 
+@pytest.mark.extended
 def test_pytorch_probe_disables_tf32() -> None:
     result = run_script(
         f"{TORCH_SCRIPT}\nassert torch.backends.cudnn.allow_tf32 is False", timeout_s=120.0
@@ -127,6 +128,7 @@ def test_pytorch_probe_disables_tf32() -> None:
     assert result["error"] <= 1e-3
 
 
+@pytest.mark.extended
 def test_golden_games_check_detects_a_modified_hash(tmp_path: Path) -> None:
     record = msgspec.json.decode(engine.GOLDEN.read_text(encoding="utf-8").splitlines()[-1])
     record["steps"][-1]["sh"] = "0" * 16

@@ -55,6 +55,7 @@ def test_corpus_subset_covers_all_configs_move_kinds_endings_and_starts() -> Non
     assert payments == {"line", "territory", "recovery"}
 
 
+@pytest.mark.extended
 def test_recorded_games_replay_without_differences() -> None:
     reports: list[int] = []
     report = verify_file(

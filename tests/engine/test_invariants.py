@@ -19,6 +19,7 @@ from tests.support.engine.fresh_games import check_game
 from tests.support.engine.games import random_game
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda c: c.name)
 def test_positions_stay_consistent_in_random_games(config: Config) -> None:
     small = config.board_spec.cells < 100

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from ringrift.engine import baselines, heuristic, jit, kernels
 from ringrift.engine.config import CONFIGS
 from ringrift.engine.state import tables_for
@@ -16,6 +18,7 @@ GAMES, STEPS = 40, 150
 SUPPORT = ROOT / "tests/support/engine/games.py"
 
 
+@pytest.mark.extended
 def test_compiled_kernels_match_interpreted_kernels() -> None:
     """Without JIT, NumPy checks bounds and overflow, which compiled code does not."""
     command = [sys.executable, "-W", "error", str(SUPPORT), str(GAMES), str(STEPS)]
@@ -34,6 +37,7 @@ def test_every_config_runs_the_same_compiled_code() -> None:
         assert len(entry.signatures) == 1  # pyright: ignore
 
 
+@pytest.mark.extended
 def test_import_does_not_set_numba_cache_dir() -> None:
     """Subprocesses would treat the variable as a user override and recompile."""
     code = "import os, ringrift.engine.jit; print(os.environ.get('NUMBA_CACHE_DIR'))"
@@ -101,12 +105,14 @@ def count_cache_hits(checkout: Path, cache: Path, *precompiled: Path, text: str 
     return int(done.stdout)
 
 
+@pytest.mark.extended
 def test_checkouts_share_the_kernel_cache(tmp_path: Path) -> None:
     assert count_cache_hits(tmp_path / "here", tmp_path) == 0
     assert count_cache_hits(tmp_path / "there", tmp_path) == 1
     assert count_cache_hits(tmp_path / "changed", tmp_path, text=KERNEL + "\n") == 0
 
 
+@pytest.mark.extended
 def test_wheel_kernels_are_not_recompiled(tmp_path: Path) -> None:
     assert count_cache_hits(tmp_path / "built", tmp_path / "build") == 0
     precompiled, own = tmp_path / "build" / "ringrift" / "numba", tmp_path / "own"
@@ -116,6 +122,7 @@ def test_wheel_kernels_are_not_recompiled(tmp_path: Path) -> None:
     assert not [*own.rglob("double*")]
 
 
+@pytest.mark.extended
 def test_damaged_wheel_kernel_is_recompiled_into_the_users_cache(tmp_path: Path) -> None:
     assert count_cache_hits(tmp_path / "built", tmp_path / "build") == 0
     wheel = tmp_path / "build" / "ringrift" / "numba"

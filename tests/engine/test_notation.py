@@ -152,6 +152,7 @@ def test_state_with_a_missing_field_is_rejected() -> None:
         parse_state(MIDGAME.rsplit("|", 1)[0])
 
 
+@pytest.mark.extended
 @settings(max_examples=300)
 @given(data=st.data())
 def test_mutated_state_is_rejected_or_round_trips(data: st.DataObject) -> None:

@@ -21,6 +21,8 @@ from ringrift.engine.moves import RECOVER_LINE, RECOVER_STRIKE, RECOVER_WINDOW, 
 from ringrift.engine.state import OPTION, PART, Row, Tables, tables_for
 from tests.support.engine.games import get_choices, get_scratch, random_game, replay, subset_games
 
+pytestmark = pytest.mark.extended
+
 
 def enumerate_completions(t: Tables, s: Row) -> dict[tuple[int, ...], int]:
     """Map each sequence of policy indices that completes a move to that move."""

@@ -48,6 +48,7 @@ def test_symmetries_form_a_group(config: Config) -> None:
     assert y.exact[0] and y.cell[0].tolist() == list(range(config.board_spec.cells))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", SMALL, ids=lambda c: c.name)
 def test_symmetries_commute_with_random_moves(config: Config) -> None:
     t, y, seen = tables_for(config), symmetries_for(config), Counter[str]()
@@ -69,6 +70,7 @@ def test_symmetries_commute_with_moves_on_large_boards(board: str) -> None:
     assert seen.keys() == {"equal"}
 
 
+@pytest.mark.extended
 def test_symmetries_commute_with_recoveries_and_regions() -> None:
     seen = Counter[str]()
     kinds = Counter[int]()

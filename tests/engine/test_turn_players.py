@@ -117,6 +117,7 @@ def test_multi_move_wins_are_found() -> None:
     assert won >= 2
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS, ids=str)
 def test_players_choose_legal_moves_without_modifying_inputs(config: Config) -> None:
     t = tables_for(config)
@@ -187,6 +188,7 @@ def test_player_swaps_sides_when_behind(kind: type[TurnPlayer | ReplyPlayer], le
     assert (out[choice] == swap) == (lead == 0)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("name", "player", "opponent", "openings", "rate"),
     [
@@ -204,6 +206,7 @@ def test_stronger_baseline_beats_weaker_baseline(
     assert measure_win_rate(name, player, opponent, openings) >= rate
 
 
+@pytest.mark.extended
 def test_compiled_turn_search_matches_interpreted_search() -> None:
     # Hashing and the RNG overflow intentionally, which triggers NumPy warnings.
     done = subprocess.run(

@@ -94,6 +94,7 @@ async def test_run_plays_trains_evaluates_and_promotes(tmp_path: Path) -> None:
             assert (tmp_path / f"models/{event.sha256}.safetensors").is_file()
 
 
+@pytest.mark.extended
 async def test_once_stops_after_one_training_job_and_resumes(tmp_path: Path) -> None:
     first = make_run(tmp_path, once=True)
     await run_to_completion(first)
@@ -107,6 +108,7 @@ async def test_once_stops_after_one_training_job_and_resumes(tmp_path: Path) -> 
     assert len(set(runs)) == len(runs)
 
 
+@pytest.mark.extended
 async def test_time_limit_stops_run_and_saves_games(tmp_path: Path) -> None:
     run = make_run(tmp_path)
     run.limit_s = 1.0
@@ -116,6 +118,7 @@ async def test_time_limit_stops_run_and_saves_games(tmp_path: Path) -> None:
     assert not child_processes()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("behaviour", "message"),
     [
@@ -134,6 +137,7 @@ async def test_repeated_job_failures_stop_run(tmp_path: Path, behaviour: str, me
     )
 
 
+@pytest.mark.extended
 async def test_crashed_match_leaves_candidate_undecided(
     tmp_path: Path,
 ) -> None:
@@ -149,6 +153,7 @@ async def test_crashed_match_leaves_candidate_undecided(
     assert (verdict.decision, "SIGKILL" in verdict.reason) == ("undecided", True)
 
 
+@pytest.mark.extended
 async def test_directory_with_imported_models_is_rejected(tmp_path: Path) -> None:
     await run_to_completion(make_run(tmp_path, once=True))
     await import_model(tmp_path)
@@ -179,6 +184,7 @@ async def import_model(data: Path) -> None:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 async def test_full_disk_stops_run_without_losing_games(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -200,6 +206,7 @@ async def test_full_disk_stops_run_without_losing_games(
     assert resumed.progress.games > known
 
 
+@pytest.mark.extended
 async def test_missing_shards_are_recorded_as_lost(tmp_path: Path) -> None:
     await run_to_completion(make_run(tmp_path, once=True))
     shards = [event for event in read_journal(tmp_path) if isinstance(event, ShardAdded)]
@@ -253,6 +260,7 @@ def start_learn_process(directory: Path, *behaviour: str) -> "subprocess.Popen[b
     return subprocess.Popen([sys.executable, "-c", PARENT, str(directory), *behaviour])
 
 
+@pytest.mark.extended
 def test_ctrl_z_suspends_job_processes(tmp_path: Path) -> None:
     parent = start_learn_process(tmp_path)
     try:
@@ -268,6 +276,7 @@ def test_ctrl_z_suspends_job_processes(tmp_path: Path) -> None:
         parent.wait()
 
 
+@pytest.mark.extended
 def test_sigkill_loses_no_committed_games(tmp_path: Path) -> None:
     acknowledged: list[Event] = []
     for kill in range(3):

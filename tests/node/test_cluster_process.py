@@ -3,6 +3,8 @@
 import os
 import signal
 
+import pytest
+
 from ringrift.wire.actions import ChangeRole, SetNodeMode, TransferLeadership
 from ringrift.wire.views import StatusView
 from tests.support.node.process import games
@@ -12,6 +14,8 @@ from tests.support.node.process_cluster import (
     find_leader,
     is_converged,
 )
+
+pytestmark = pytest.mark.extended
 
 
 def test_cluster_survives_leader_crash_drain_and_log_corruption() -> None:

@@ -16,6 +16,8 @@ from ringrift.wire.views import NodeView, StatusView
 from tests.support.node.process import NodeProcess, wait_for_all
 from tests.support.node.process_cluster import SETTINGS, ringrift
 
+pytestmark = pytest.mark.extended
+
 BEHIND_NAT = SETTINGS + "inbound = false\n"
 PROFILES = {
     "voter": SETTINGS.replace("slots = 2", "kinds = []"),

@@ -172,6 +172,7 @@ async def test_controller_runs_on_wakeup_only_while_leader(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 async def test_repeatedly_rejected_controller_backs_off(
     autojump_clock: MockClock,
 ) -> None:
@@ -259,6 +260,7 @@ async def test_events_are_stored_before_publishing_and_not_republished(
     assert second[0].seq == first[-1].seq + 1
 
 
+@pytest.mark.extended
 async def test_game_rate_is_unknown_without_recent_samples(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

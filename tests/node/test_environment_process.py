@@ -18,6 +18,8 @@ from ringrift.wire.actions import RestartNode, SetTiming
 from tests.support.node.process import NodeProcess
 from tests.support.waiting import DEADLINE_S
 
+pytestmark = pytest.mark.extended
+
 RINGRIFT = str(Path(sys.executable).with_name("ringrift"))
 IDLE = "[node]\ndisk_floor_bytes = 0\n[worker]\nkinds = []\n"
 

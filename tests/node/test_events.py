@@ -36,6 +36,7 @@ LOCAL_EVENTS = {
 """Events that a node emits itself, without a Raft command."""
 
 
+@pytest.mark.extended
 def test_every_command_applies_and_every_event_has_a_source() -> None:
     randomized, scripted = Ledger.bootstrap(), Ledger()
     apply_random_commands(randomized, random.Random(1), 4_000)

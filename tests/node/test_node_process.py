@@ -25,6 +25,8 @@ from tests.support.node.process import NodeProcess, descendants, games, is_gone
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.waiting import DEADLINE_S, wait_until
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def site() -> Iterator[NodeProcess]:

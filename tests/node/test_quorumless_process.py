@@ -3,11 +3,15 @@
 import signal
 import time
 
+import pytest
+
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.wire.views import StatusView
 from tests.support.node.process import NodeProcess, games, is_gone
 from tests.support.node.process_cluster import SETTINGS, Cluster, cluster, is_converged
 from tests.support.waiting import DEADLINE_S, wait_until
+
+pytestmark = pytest.mark.extended
 
 # Disable training, because a node cannot play offline with a model that it has not downloaded.
 SELFPLAY_ONLY = SETTINGS.replace("[worker]", "[worker]\noffline_selfplay_after_s = 1").replace(

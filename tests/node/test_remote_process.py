@@ -17,6 +17,8 @@ from tests.support.node.process import NodeProcess
 from tests.support.node.process_cluster import SETTINGS, ringrift
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 PRIVATE = b"-----BEGIN PRIVATE KEY-----"
 
 

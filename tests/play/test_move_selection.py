@@ -34,6 +34,7 @@ def check_input_methods(session: Session, limit: int) -> None:
             assert session.legal == legal
 
 
+@pytest.mark.extended
 def test_every_move_kind_works_with_every_input_method() -> None:
     """Use the first occurrence of each move kind, starting with the shortest recorded games."""
     covered: set[str] = set()
@@ -48,6 +49,7 @@ def test_every_move_kind_works_with_every_input_method() -> None:
     assert covered >= {"overtaking_capture", "continue_capture_segment", "skip_capture"}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", BOARDS)
 def test_undo_restores_each_position_on_every_board(config: str) -> None:
     """A human cycles through the input methods against random players."""

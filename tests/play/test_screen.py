@@ -147,6 +147,7 @@ def test_line_mode_exits_at_end_of_input() -> None:
     assert "No legal move matches 'nonsense'" in output
 
 
+@pytest.mark.extended
 def test_play_command_runs_with_piped_input() -> None:
     done = subprocess.run(
         [*PROGRAM, "--seats", "random,random", "--seed", "1"],
@@ -198,6 +199,7 @@ class Terminal:
         os.write(self.fd, text.encode())
 
 
+@pytest.mark.extended
 def test_play_command_runs_on_a_terminal(tmp_path: Path) -> None:
     terminal = Terminal("--seed", "1", "--seats", "human,random")
     terminal.expect("Place 1-3 rings")

@@ -33,6 +33,7 @@ def count_differences(path: Path) -> int:
     return verify_file(path, lambda _: None).differences
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["square8_2p", "square19_3p", "hex8_4p", "hexagonal_2p"])
 def test_finished_game_round_trips(config: str, tmp_path: Path) -> None:
     path = tmp_path / "game.jsonl"

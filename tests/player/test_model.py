@@ -35,6 +35,7 @@ def build_constant_model(config: str, wins: list[float]) -> Model:
     return Model(network.eval(), config, "0" * 64)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", [config.name for config in CONFIGS])
 def test_model_finishes_a_game(config):
     model, game = get_model(config), Game.from_text(get_start(config))

@@ -100,6 +100,7 @@ def test_model_failure_is_shown_and_not_retried():
     assert (view.start_thinking(), view.key_timeout) == (None, None)
 
 
+@pytest.mark.extended
 def test_model_file_sets_the_configuration_and_is_saved_with_the_game(run, tmp_path):
     model, saved = save_model(tmp_path / "Models", "square8_3p"), tmp_path / "game.jsonl"
     output = run(f"h\n<\n1\n1\ns {saved}\n", seats=f"human,{model},random", simulations=4, seed=1)

@@ -58,6 +58,7 @@ def connect(source, token=None):
     return httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", [config.name for config in CONFIGS])
 async def test_server_finishes_a_game(config):
     game = Game.from_text(get_start(config))
@@ -217,6 +218,7 @@ def arbitrary_positions(draw):
     return text
 
 
+@pytest.mark.extended
 @settings(max_examples=100)
 @given(arbitrary_positions())
 def test_arbitrary_position_gets_a_legal_move_or_a_client_error(position):
@@ -289,6 +291,7 @@ def test_token_is_validated_without_being_printed(tmp_path, monkeypatch, capsys)
     assert "hunter2" not in capsys.readouterr().err
 
 
+@pytest.mark.extended
 def test_process_follows_a_promotion_and_finishes_requests_on_sigterm():
     with tempfile.TemporaryDirectory(prefix="rr-") as folder, ThreadPoolExecutor(2) as pool:
         data, hashes = Path(folder), []

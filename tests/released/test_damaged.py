@@ -113,7 +113,7 @@ def test_disaster_recovery_repairs_the_state_and_says_so(root: Path, command: st
     assert_repaired(state)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_node_starts_without_a_free_session_and_logs_its_repairs(root: Path) -> None:
     site = NodeProcess(root)
     (root / "compacted").rename(site.data)

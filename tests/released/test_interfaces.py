@@ -6,6 +6,7 @@ import tempfile
 from pathlib import Path
 
 import httpx
+import pytest
 from msgspec import inspect
 
 from ringrift.cli.main import build_parser
@@ -81,6 +82,7 @@ def test_responses_keep_their_released_fields():
             assert has_field(kind, path.replace("[]", ".[]").split(".")), f"{route} {path}"
 
 
+@pytest.mark.extended
 def test_running_node_serves_released_routes_and_metrics():
     def get(route: str) -> httpx.Response:
         server, path = route.split()

@@ -367,6 +367,7 @@ def test_legacy_learn_run_migrates_without_data_loss(tmp_path: Path) -> None:
     assert find_missing_events(state, progress, 0.0) == []
 
 
+@pytest.mark.extended
 def test_node_starts_from_released_data_and_rejects_a_newer_format() -> None:
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
         site = NodeProcess(Path(directory))

@@ -81,6 +81,7 @@ def test_every_command_is_recorded():
     assert tags == set(re.findall(r"^ *\d+ \w{12} (\w+)", recorded, re.MULTILINE))
 
 
+@pytest.mark.extended
 def test_every_string_in_the_state_package_is_pinned():
     stored, executed = trace_scenarios()
     unpinned, exempt = [], set()

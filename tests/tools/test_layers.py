@@ -10,6 +10,8 @@ import pytest
 
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.extended
+
 LAYERS = "packages import only lower layers"
 PLANTED = [
     ("engine/planted.py", "import ringrift.wire", LAYERS),

@@ -233,6 +233,7 @@ def completed_jobs(forkserver, tmp_path_factory):
     return out, played, shards, trained
 
 
+@pytest.mark.extended
 def test_selfplay_job_completes(completed_jobs):
     _, (status, lines, _), shards, _ = completed_jobs
     assert status == 0
@@ -253,6 +254,7 @@ def candidate(completed_jobs) -> Weights:
     return Weights(done.sha256, done.path)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("opponent", ["random-1", "itself"])
 def test_trained_model_can_be_evaluated(forkserver, completed_jobs, opponent):
     weights = candidate(completed_jobs)
@@ -274,6 +276,7 @@ def test_trained_model_can_be_evaluated(forkserver, completed_jobs, opponent):
     assert done.opponent == (weights.sha256 if opponent == "itself" else "random-1")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("how", ["SIGTERM", "end of stdin"])
 def test_stopped_job_saves_its_games(forkserver, how, tmp_path):
     carry = tmp_path / "unfinished"
@@ -299,6 +302,7 @@ def test_stopped_job_saves_its_games(forkserver, how, tmp_path):
     assert end.result.carried == len(read_carry(carry, "hex8_2p")) > 0
 
 
+@pytest.mark.extended
 def test_games_are_saved_when_parent_dies(forkserver, tmp_path):
     with start_job(forkserver) as process:
         send_spec(

@@ -17,6 +17,7 @@ def drain(number):
     return api.SetNodeMode(node=get_node_id(number), mode="draining")
 
 
+@pytest.mark.extended
 async def test_marked_nodes_are_drained_after_one_confirmation(cluster):
     async with run_dashboard(cluster) as ui:
         await ui.type("2/forgx\x7fe\r \x1b/kiln\r d")
@@ -28,6 +29,7 @@ async def test_marked_nodes_are_drained_after_one_confirmation(cluster):
         assert len(ui.client.actions) == 2 and len(ui.app.screen_stack) == 1
 
 
+@pytest.mark.extended
 async def test_palette_runs_typed_and_completed_commands(cluster):
     async with run_dashboard(cluster) as ui:
         await ui.type(":pause hex8_3p\ry:dra\tfor\t\ry:heal\r")
@@ -41,6 +43,7 @@ async def test_palette_runs_typed_and_completed_commands(cluster):
         assert "circuit breaker" in ui.dialog
 
 
+@pytest.mark.extended
 async def test_typed_text_is_visible_in_every_field(cluster):
     async with run_dashboard(cluster) as ui:
         for keys in ("/", ":", ":revoke forge\r", "9e"):
@@ -57,6 +60,7 @@ async def test_revoke_requires_typing_the_name(cluster):
         assert ui.client.actions == [api.RevokeMember(member=get_node_id(4))]
 
 
+@pytest.mark.extended
 async def test_rejected_setting_can_be_corrected(cluster):
     async with run_dashboard(cluster) as ui:
         ui.client.refusals = [RefusedError("Expected a [positive] number", 400)]
@@ -101,6 +105,7 @@ async def test_disconnection_is_shown_and_disables_actions(cluster):
         assert "Disconnected" not in ui.text
 
 
+@pytest.mark.extended
 async def test_keys_typed_while_a_page_loads_do_not_run_as_actions(cluster):
     async with run_dashboard(cluster) as ui:
         await ui.type("3\r/empty\r\x1b\x1bl/queue\r")
@@ -148,6 +153,7 @@ async def test_late_setting_error_does_not_capture_other_keys(cluster):
         assert len(ui.app.screen_stack) == 1 and "too large" in ui.notices
 
 
+@pytest.mark.extended
 async def test_palette_selection_does_not_replace_a_typed_name(cluster):
     async with run_dashboard(cluster) as ui:
         await ui.type(":drain ")

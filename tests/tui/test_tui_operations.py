@@ -13,6 +13,8 @@ from tests.support.node.process import NodeProcess
 from tests.support.node.process_cluster import SETTINGS, ringrift
 from tests.support.tui.terminal import Terminal, run_in_terminal
 
+pytestmark = pytest.mark.extended
+
 VOTER = SETTINGS.replace("slots = 2", "kinds = []")
 WORKER = SETTINGS.replace("slots = 2", "slots = 1").replace(
     "'good', '2'", "'exception training', '1'"

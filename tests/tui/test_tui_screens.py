@@ -68,6 +68,7 @@ CLUSTERS = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", CLUSTERS)
 def test_every_page_fills_the_terminal_exactly(name):
     cluster, visited, characters = CLUSTERS[name](), set(), set()
@@ -83,6 +84,7 @@ def test_every_page_fills_the_terminal_exactly(name):
     assert [error.object for error in errors if replace_with_ascii(error)[0] == "?"] == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("size", SIZES[:6])
 def test_selected_row_is_visible_in_every_table(size):
     screen = PureDashboard(SyntheticCluster(nodes=40, items=400, troubled=True), size=size)

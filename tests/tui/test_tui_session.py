@@ -30,6 +30,7 @@ def visit_tables(screen):
             screen.press("\t")
 
 
+@pytest.mark.extended
 def test_every_table_sorts_filters_and_marks(cluster):
     screen, names = PureDashboard(cluster), set()
     for name in visit_tables(screen):

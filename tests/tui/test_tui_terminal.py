@@ -57,6 +57,7 @@ RELEASED_JSON_FIELDS = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("screen", get_args(ScreenName))
 def test_every_screen_is_available_as_json_and_text(data: str, screen: ScreenName, capsys) -> None:
     tui(target=Target(data=Path(data)), once=True, as_json=True, screen=screen)
@@ -120,14 +121,17 @@ def assert_colours(text: str, colours: str) -> None:
     assert {code[:-1] for code in codes} <= {"3", "4", "9", "10"}
 
 
+@pytest.mark.extended
 def test_16_colour_terminal_receives_only_ansi_colours(data: str) -> None:
     assert_colours(capture_output(data, TERM="xterm"), "01234567")
 
 
+@pytest.mark.extended
 def test_no_colour_mode_uses_only_greys(data: str) -> None:
     assert_colours(capture_output(data, TERM="xterm", NO_COLOR="1"), "07")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_dashboard_exits_if_terminal_closes(is_idle: bool) -> None:
     terminal, inside = pty.openpty()

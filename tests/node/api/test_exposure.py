@@ -145,6 +145,7 @@ def test_invalid_setting_is_rejected(variable: str, value: str) -> None:
         load_settings("laptop", {f"RINGRIFT_HTTP_{variable}": value})
 
 
+@pytest.mark.extended
 @needs_second_address
 def test_node_exposes_only_monitoring_routes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RINGRIFT_HTTP_LISTEN", EXPOSED)

@@ -92,6 +92,7 @@ def test_rollback_undoes_the_promotion_of_a_former_champion(ledger):
     assert caught.value.status == 409
 
 
+@pytest.mark.extended
 @given(st.lists(st.integers(0, 4), min_size=1, max_size=8), st.integers(0, 4))
 def test_rollback_reverses_any_promotion(earlier, last):
     ledger = Ledger.bootstrap(SAFE_OPERATIONS)
@@ -149,6 +150,7 @@ def test_rollback_in_a_partly_upgraded_cluster_warns():
     assert ledger.state.configs.rows[CONFIG].champion == first
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(4))
 def test_random_commands_keep_invariants_across_snapshots(ledger, seed):
     rng = random.Random(seed)

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import TypeVar
 
+import pytest
 import trio
 from trio.testing import MockClock
 
@@ -29,6 +30,7 @@ PROCESS = ProcessInfo("0" * 32, "n", "n", "1", "laptop", 42)
 T = TypeVar("T")
 
 
+@pytest.mark.extended
 async def test_views_follow_the_applied_state(
     autojump_clock: MockClock,
 ) -> None:

@@ -63,6 +63,7 @@ def site(bucket: FaultyS3, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> S
     return Site(tmp_path, environment, verify_bytes=1, to=f"s3://ours/{tmp_path.name}/my backup")
 
 
+@pytest.mark.extended
 def test_s3_backup_can_be_repaired_and_restored(site: Site, tmp_path: Path) -> None:
     sha256 = site.play()
     site.back_up()
@@ -76,6 +77,7 @@ def test_s3_backup_can_be_repaired_and_restored(site: Site, tmp_path: Path) -> N
     assert is_intact(BlobStore(tmp_path / "new/blobs").path(sha256))
 
 
+@pytest.mark.extended
 def test_refused_deletes_are_only_a_warning(site: Site, bucket: FaultyS3) -> None:
     bucket.refused = {"DELETE": "403 Forbidden", "POST": "501 No bulk deletes"}
     for _ in range(8):

@@ -41,6 +41,8 @@ from tests.support.blocking import run_inline
 from tests.support.node.data.backup_site import FILE_BYTES, Site, damage, is_intact
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
+pytestmark = pytest.mark.extended
+
 WINDOW = "pipeline.window_start_rows"
 WIDE, NARROW = "1000000", "16"
 PROFILE = Settings("test")

@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -133,6 +134,7 @@ def test_scan_reports_sole_copies_and_unavailable_files() -> None:
     assert fleet.scan("n", unreachable).unavailable == {}  # A revoked node cannot return.
 
 
+@pytest.mark.extended
 @settings(max_examples=40)
 @given(st.integers(0, 2**32))
 def test_no_file_is_lost_when_nodes_fail_one_at_a_time(seed: int) -> None:

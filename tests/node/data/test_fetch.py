@@ -193,6 +193,7 @@ async def test_resume_attempts_are_limited(
     assert len(server.ranges) == 3
 
 
+@pytest.mark.extended
 async def test_corrupt_download_is_discarded_and_sender_deprioritized(cluster: BlobCluster) -> None:
     me = cluster.add_node("me")
     holder, server = add_scripted_node(cluster, "holder")
@@ -430,6 +431,7 @@ async def test_full_local_disk_fails_fetch_without_retry(
     assert list_incoming(me) == []
 
 
+@pytest.mark.extended
 async def test_download_does_not_block_event_loop(cluster: BlobCluster) -> None:
     me, holder = cluster.add_node("me"), cluster.add_node("holder")
     sha256 = cluster.register_shard(holder, random_content(3, 40_000_000))

@@ -49,6 +49,7 @@ def test_events_round_trip(history: History) -> None:
     )
 
 
+@pytest.mark.extended
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=30)
 @given(restarts=st.lists(st.tuples(st.integers(0, 20), st.integers(0, 20)), max_size=5))
 def test_replay_is_idempotent(tmp_path: Path, restarts: list[tuple[int, int]]) -> None:

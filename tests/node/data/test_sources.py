@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -52,6 +53,7 @@ def register_shard(ledger: Ledger, node: str, number: int = 7) -> str:
     return sha(number)
 
 
+@pytest.mark.extended
 @given(
     st.dictionaries(st.sampled_from(NODES), REACHES),
     st.sets(st.sampled_from(NODES)),

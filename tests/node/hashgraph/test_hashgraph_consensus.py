@@ -93,6 +93,7 @@ def compare_with_oracle(seed: int, graph_type=Graph, consensus_type=Consensus):
 ORACLE_RESULTS = {}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("graphs", [12, pytest.param(400, marks=pytest.mark.slow)])
 def test_rounds_fame_and_order_match_the_oracle(graphs: int) -> None:
     states = []
@@ -142,6 +143,7 @@ def test_planted_bug_is_caught(bug: str, monkeypatch: pytest.MonkeyPatch) -> Non
     )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(22))
 def test_honest_members_agree_and_finish_despite_faults(seed: int) -> None:
     simulation = Simulation(seed, 3 + seed % 11)

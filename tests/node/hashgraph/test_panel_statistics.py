@@ -40,6 +40,7 @@ def certify(evidence, signers=(0, 1, 2), *, approve=True) -> Certificate:
 CERTIFICATE = certify(EVIDENCE)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("mixed", [False, True])
 @pytest.mark.parametrize(("size", "liars"), [(4, 1), (7, 2)])
 @pytest.mark.parametrize(
@@ -65,6 +66,7 @@ def test_liars_neither_force_nor_block_a_promotion(attack, size, liars, mixed) -
         assert sum(bool(result.accused) for result in results) >= 7
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("mixed", [False, True])
 def test_liar_cannot_pass_an_equal_candidate_off_as_a_small_gain(mixed: bool) -> None:
     for seed in range(2):
@@ -181,6 +183,7 @@ def test_no_altered_certificate_is_accepted(at: int, removed: int, inserted: str
 COUNTS = st.sampled_from([0, 1, 20, 1_000_000])
 
 
+@pytest.mark.extended
 @given(
     st.lists(
         st.tuples(st.integers(0, 5), st.lists(COUNTS, min_size=3, max_size=4), COUNTS), max_size=8

@@ -131,6 +131,7 @@ async def fleet(nursery: trio.Nursery, tmp_path: Path) -> Fleet:
     return Fleet(nursery, tmp_path)
 
 
+@pytest.mark.extended
 async def test_start_and_end_are_sent_once_across_an_election(
     fleet: Fleet, autojump_clock: MockClock
 ) -> None:
@@ -146,6 +147,7 @@ async def test_start_and_end_are_sent_once_across_an_election(
     assert "after 2 min" in fleet.messages[1]["text"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("lost", ["ab", "bc"])
 async def test_survivor_reports_quorum_loss_and_recovery(
     fleet: Fleet, autojump_clock: MockClock, lost: str
@@ -182,6 +184,7 @@ async def test_standby_takes_over_from_a_dead_sender(
     assert fleet.senders[-1] == "b"
 
 
+@pytest.mark.extended
 async def test_rolling_restart_sends_nothing(fleet: Fleet, autojump_clock: MockClock) -> None:
     await fleet.start("abc")
     await fleet.see(FULL)
@@ -216,6 +219,7 @@ async def test_corrupt_ledger_file_does_not_stop_alerts(
     assert fleet.received == [STARTED]
 
 
+@pytest.mark.extended
 async def test_partition_is_reported_by_both_sides_and_resolved_once(
     fleet: Fleet, autojump_clock: MockClock
 ) -> None:
@@ -254,6 +258,7 @@ async def test_non_voter_never_sends_and_warns_if_no_voter_does(
     assert fleet.nodes["w"].healthy
 
 
+@pytest.mark.extended
 async def test_brief_problems_are_ignored_and_flapping_is_damped(
     fleet: Fleet, autojump_clock: MockClock
 ) -> None:
@@ -289,6 +294,7 @@ async def test_reworded_problem_is_not_sent_again(fleet: Fleet, autojump_clock: 
     assert fleet.received == [("firing", "no_games")]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("earlier_key", "problem"),
     [
@@ -317,6 +323,7 @@ async def test_alert_of_an_earlier_release_is_resolved_but_not_resent(
     assert fleet.received == [("resolved", "old")]
 
 
+@pytest.mark.extended
 async def test_failed_delivery_backs_off_and_is_reported(
     fleet: Fleet, autojump_clock: MockClock
 ) -> None:
@@ -332,6 +339,7 @@ async def test_failed_delivery_backs_off_and_is_reported(
     assert (fleet.received, node.healthy) == ([ENDED], True)
 
 
+@pytest.mark.extended
 async def test_delay_that_the_server_requests_is_obeyed(fleet, autojump_clock):
     await fleet.start("a")
     fleet.nodes["a"].webhook_fails = True
@@ -366,6 +374,7 @@ async def test_sender_that_cannot_deliver_yields(fleet: Fleet, autojump_clock: M
     assert fleet.nodes["a"].healthy
 
 
+@pytest.mark.extended
 async def test_many_problems_are_batched_and_bounded(
     fleet: Fleet, autojump_clock: MockClock
 ) -> None:

@@ -1,5 +1,6 @@
 """State digests are compared at the same log index, and a majority of voters is authoritative."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -75,6 +76,7 @@ def test_digests_are_dropped_after_a_reboot_or_departure() -> None:
     assert detector.compare({1000: "x"}, NODES, VOTERS).diverged == {}
 
 
+@pytest.mark.extended
 @given(st.data())
 def test_identical_replicas_never_diverge(data: st.DataObject) -> None:
     """Digests may be late, duplicated, or for indexes that this node does not have."""

@@ -123,6 +123,7 @@ def test_only_an_explicit_probe_failure_disables_gpus(program: str, finds: bool)
     assert torch_can_use_gpus(program) is finds
 
 
+@pytest.mark.extended
 def test_cuda_probe_matches_pytorch_gpu_availability() -> None:
     assert torch_can_use_gpus() is torch.cuda.is_available()
 

@@ -8,6 +8,7 @@ import random
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
+import pytest
 from msgspec.structs import replace
 
 from ringrift.node.health.problems import ProblemTracker
@@ -32,6 +33,8 @@ from tests.support.node.state.cluster import (
     training,
     training_outcome,
 )
+
+pytestmark = pytest.mark.extended
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 TITLES = {

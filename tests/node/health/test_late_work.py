@@ -2,6 +2,8 @@
 
 import dataclasses
 
+import pytest
+
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.problems import ProblemTracker, find_problems, merge_by_cause
 from ringrift.node.health.scan import Scan
@@ -148,6 +150,7 @@ class MonitoredLearner(ToyLearner):
         self.checks += 1
 
 
+@pytest.mark.extended
 def test_working_pipeline_reports_no_problems() -> None:
     toy = MonitoredLearner(1)
     toy.run(12.0)

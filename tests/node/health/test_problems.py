@@ -532,6 +532,7 @@ def test_new_games_clear_the_stall_even_while_selfplay_is_blocked() -> None:
     assert [each.kind for each in found] == ["memory_short"]
 
 
+@pytest.mark.extended
 def test_brief_backoff_does_not_clear_the_stall() -> None:
     ledger, tracker = cluster("a", "b"), ProblemTracker()
     for node in ("n", "a", "b"):

@@ -9,6 +9,8 @@ import sys
 from bisect import bisect_left
 from collections import Counter
 
+import pytest
+
 from ringrift.node.health.resilience import MemoryPressure
 from ringrift.node.lifecycle.restarts import RestartTracker, Start
 from ringrift.node.lifecycle.sentinel import PROBE_INTERVAL_S
@@ -19,6 +21,8 @@ from ringrift.node.sim.network import EventQueue
 from ringrift.node.state.work import Kind
 from ringrift.node.worker.admission import choose_kinds, decide_admission
 from ringrift.node.worker.worker import JOB_BACKOFF
+
+pytestmark = pytest.mark.extended
 
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 FAULTS = ("crashes", "early crash", "hangs", "memory", *KINDS)

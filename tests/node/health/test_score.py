@@ -39,6 +39,7 @@ def test_missing_voters_lower_the_quorum_component(
     assert score_components(observed(down, alive=tuple(voters)), *voters)["quorum"] == value
 
 
+@pytest.mark.extended
 @given(st.data(), st.integers(1, 7), st.booleans())
 def test_cluster_score_matches_the_documented_formula(
     data: st.DataObject, count: int, has_leader: bool

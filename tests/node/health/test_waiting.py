@@ -182,6 +182,7 @@ def disturb(fleet: Fleet, rng: random.Random) -> None:
             machine.fail_jobs(circuit, rng.choice((1, 3)), half_open=rng.random() < 0.5)
 
 
+@pytest.mark.extended
 async def test_reasons_agree_with_what_workers_claim(autojump_clock: MockClock) -> None:
     seen = Counter[str]()
     for seed in range(150):

@@ -77,6 +77,7 @@ async def test_gpu_is_withdrawn_while_all_gpus_fail(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 def test_gpu_profile_falls_back_to_cpu_with_warning() -> None:
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
         site = NodeProcess(Path(directory))

@@ -85,6 +85,7 @@ class CrashError(Exception):
     pass
 
 
+@pytest.mark.extended
 def test_conversion_survives_a_crash_at_every_sync(paths, tmp_path, monkeypatch):
     before = inspect_log(paths)
     for crash_at in itertools.count():

@@ -73,6 +73,7 @@ def recover(paths: NodePaths, new: str) -> RejoinToken | None:
     return recover_cluster(source, target, (), new, 1_000)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("crash", CRASHES)
 def test_recovery_is_atomic_at_every_crash_point(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, crash: str

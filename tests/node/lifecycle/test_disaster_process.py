@@ -23,6 +23,8 @@ from ringrift.wire.views import StatusView
 from tests.support.node.process import NodeProcess, games, wait_for_all
 from tests.support.node.process_cluster import SETTINGS
 
+pytestmark = pytest.mark.extended
+
 CONFIG = "hex8_2p"
 
 
@@ -118,7 +120,6 @@ def is_quiescent(statuses: list[StatusView]) -> bool:
     )
 
 
-@pytest.mark.slow
 def test_recovery_from_last_voter_keeps_games_and_members_rejoin() -> None:
     with create_machines(*"123456") as (first, second, third, observer, new, restored):
         root = first.profile.parent / "root.pem"
@@ -228,7 +229,6 @@ def list_blobs(machine: Machine) -> set[str]:
     return BlobStore(machine.data / "blobs").hashes()
 
 
-@pytest.mark.slow
 def test_losing_a_machine_loses_no_files() -> None:
     with create_machines(*"abc") as (first, second, third):
         root = first.profile.parent / "root.pem"

@@ -22,6 +22,8 @@ from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.replacing import ConstantPatcher
 
+pytestmark = pytest.mark.extended
+
 NODES = ("n", "v", "w")
 
 

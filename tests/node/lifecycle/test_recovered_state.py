@@ -36,6 +36,7 @@ def dump_tables(state: ClusterState) -> dict[str, dict[object, object]]:
     return {name: dict(table) for name, table in state.tables().items()}
 
 
+@pytest.mark.extended
 @settings(max_examples=25)
 @given(st.integers(0, 2**32), st.integers(0, 200))
 def test_recovery_preserves_committed_state(seed: int, steps: int) -> None:

@@ -102,6 +102,7 @@ async def collect_restarts(
     return (await run_role_change(identity, ledger, has_leader))[0]
 
 
+@pytest.mark.extended
 async def test_log_replay_does_not_demote_new_voter(
     ledger: Ledger, autojump_clock: MockClock
 ) -> None:
@@ -129,6 +130,7 @@ async def test_promotion_takes_effect_without_leader(
     ]
 
 
+@pytest.mark.extended
 async def test_leaderless_promotion_waits_while_entries_arrive(
     ledger: Ledger, autojump_clock: MockClock
 ) -> None:
@@ -147,6 +149,7 @@ async def test_leaderless_promotion_waits_while_entries_arrive(
     assert await collect_restarts(make_identity("m", votes=False), ledger, apply_next) == []
 
 
+@pytest.mark.extended
 async def test_log_replay_does_not_restore_old_voter_role(
     ledger: Ledger, autojump_clock: MockClock
 ) -> None:
@@ -170,6 +173,7 @@ def test_new_voter_gets_empty_log_and_existing_log_is_kept(tmp_path: Path) -> No
     assert sorted(path.read_bytes() for path in paths.log.iterdir()) == before
 
 
+@pytest.mark.extended
 async def test_damaged_log_is_reported_with_fix(ledger: Ledger, autojump_clock: MockClock) -> None:
     ledger.do(c.ChangeRole(member="n", role="voter", by="n"))
     restarts, record = await run_role_change(

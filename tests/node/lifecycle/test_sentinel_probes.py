@@ -8,9 +8,12 @@ from contextlib import suppress
 from pathlib import Path
 
 import httpx
+import pytest
 
 from tests.support.node.process import NodeProcess
 from tests.support.waiting import DEADLINE_S
+
+pytestmark = pytest.mark.extended
 
 
 def wait_for_reason(client: httpx.Client, reason: str) -> tuple[int, dict[str, float]]:

@@ -36,6 +36,7 @@ def receive_until(manager: socket.socket, expected: str) -> list[str]:
     return lines
 
 
+@pytest.mark.extended
 def test_sentinel_reports_its_lifecycle(directory: Path, manager: socket.socket) -> None:
     site = NodeProcess(directory)
     site.profile.write_text("[worker]\nkinds = []\n")

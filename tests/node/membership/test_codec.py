@@ -54,6 +54,7 @@ MESSAGES = st.one_of(
 )
 
 
+@pytest.mark.extended
 @given(MESSAGES)
 def test_message_round_trips(message: g.GossipMessage) -> None:
     assert FrameReader(CLUSTER).feed(encode_frame(CLUSTER, p.Gossip(message))) == [
@@ -61,6 +62,7 @@ def test_message_round_trips(message: g.GossipMessage) -> None:
     ]
 
 
+@pytest.mark.extended
 @given(MESSAGES, st.data())
 def test_corrupt_frame_decodes_or_raises_frame_error(
     message: g.GossipMessage, data: st.DataObject

@@ -3,6 +3,7 @@
 import random
 from dataclasses import replace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -46,6 +47,7 @@ STATEMENTS = st.lists(
 )
 
 
+@pytest.mark.extended
 @given(STATEMENTS, st.randoms())
 def test_merge_is_commutative_and_idempotent(
     statements: list[MemberUpdate], rng: random.Random
@@ -68,6 +70,7 @@ def test_merge_is_commutative_and_idempotent(
             assert len(state.accusers) <= MAX_ACCUSERS
 
 
+@pytest.mark.extended
 @given(STATEMENTS, st.lists(st.floats(0, 20), max_size=12))
 def test_higher_incarnation_always_wins(statements: list[MemberUpdate], waits: list[float]) -> None:
     harness = GossipHarness(FOUR, "bcd")
@@ -306,6 +309,7 @@ def test_state_sync_updates_both_sides() -> None:
     assert other.member_statuses(1.0)["c"].status == "alive"
 
 
+@pytest.mark.extended
 @given(st.data())
 def test_random_input_keeps_state_bounded_and_sends_only_to_connected_peers(
     data: st.DataObject,

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
+import pytest
 import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
@@ -102,6 +103,7 @@ async def open_cluster() -> AsyncIterator[GossipCluster]:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 async def test_nodes_exchange_liveness_and_soft_state(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
         await trio.sleep(100)
@@ -150,6 +152,7 @@ async def test_revoked_member_is_removed_immediately(autojump_clock: MockClock) 
         )
 
 
+@pytest.mark.extended
 async def test_dropped_messages_are_counted_and_tolerated(
     autojump_clock: MockClock,
 ) -> None:

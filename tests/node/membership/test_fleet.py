@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from ringrift.node.membership.member_state import Peer
 from ringrift.node.sim.network import NetworkConditions
 from tests.support.node.membership.fleet import Fleet
@@ -31,6 +33,7 @@ def test_join_propagates_within_three_seconds() -> None:
         assert set(collect_statuses(fleet, new).values()) == {"alive"}
 
 
+@pytest.mark.extended
 def test_power_loss_and_restart_are_detected() -> None:
     for seed, victim in enumerate(("n0", "n7", "far2")):
         fleet = start_fleet(seed, NAT)
@@ -47,6 +50,7 @@ def test_power_loss_and_restart_are_detected() -> None:
         } == {2}
 
 
+@pytest.mark.extended
 def test_killed_process_is_detected_within_five_seconds() -> None:
     for seed, victim in enumerate(("n0", "n7", "far2")):
         fleet = start_fleet(seed, NAT, lost=0.05)
@@ -69,6 +73,7 @@ def test_paused_node_refutes_its_death() -> None:
     assert node.core.counters.declared == 0
 
 
+@pytest.mark.extended
 def test_local_health_reduces_false_suspicions_tenfold() -> None:
     accused: list[int] = []
     for timing in (TIMING, replace(TIMING, max_health_score=0, pause_threshold=1e9)):
@@ -112,6 +117,7 @@ def test_soft_state_propagates_with_its_age() -> None:
         assert abs(record.published_at - 30.0) < 0.2
 
 
+@pytest.mark.extended
 def test_fleet_simulation_is_deterministic() -> None:
     def simulate(seed: int) -> list[object]:
         fleet = start_fleet(seed, NAT, lost=0.1)

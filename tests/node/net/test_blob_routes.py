@@ -147,6 +147,7 @@ async def test_download_over_the_limit_gets_retry_after(
         await trio.aclose_forcefully(slow[1])
 
 
+@pytest.mark.extended
 async def test_stalled_download_is_disconnected(
     cluster: BlobCluster, bounds: ConstantPatcher
 ) -> None:
@@ -161,6 +162,7 @@ async def test_stalled_download_is_disconnected(
         await trio.aclose_forcefully(slow)
 
 
+@pytest.mark.extended
 async def test_download_fails_if_file_is_truncated(cluster: BlobCluster) -> None:
     owner = cluster.add_node("maker")
     sha256 = put_blob(owner.store, random_content(1, 30_000_000))

@@ -51,6 +51,7 @@ MESSAGES = st.one_of(
 )
 
 
+@pytest.mark.extended
 @settings(max_examples=300)
 @given(messages=st.lists(MESSAGES, max_size=6), cuts=st.lists(st.integers(0, 4000), max_size=12))
 def test_messages_round_trip_with_arbitrary_chunking(
@@ -65,6 +66,7 @@ def test_messages_round_trip_with_arbitrary_chunking(
     assert read == messages
 
 
+@pytest.mark.extended
 def test_fuzzed_frames_decode_or_raise_frame_error() -> None:
     rng = random.Random(1)
     good = [

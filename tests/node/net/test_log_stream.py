@@ -157,6 +157,7 @@ async def test_observer_switches_away_from_stale_source(
         assert node.observer.leader_id == "a"
 
 
+@pytest.mark.extended
 async def test_corrupt_snapshot_is_rejected_and_requested_again(
     autojump_clock: MockClock, entries: list[Entry]
 ) -> None:
@@ -195,6 +196,7 @@ async def test_corrupt_snapshot_is_rejected_and_requested_again(
         assert network.streams["a"]._snapshot is None  # pyright: ignore[reportPrivateUsage]
 
 
+@pytest.mark.extended
 async def test_slow_observer_does_not_delay_others(
     autojump_clock: MockClock, entries: list[Entry]
 ) -> None:
@@ -281,6 +283,7 @@ async def test_outdated_snapshot_is_replaced_during_transfer(
         assert node.observer.state.digest() == source.state.digest()
 
 
+@pytest.mark.extended
 async def test_observers_share_encoded_snapshots_and_frames(
     autojump_clock: MockClock, entries: list[Entry], instead: ObjectPatcher
 ) -> None:
@@ -343,6 +346,7 @@ async def test_source_exceeding_flow_control_window_is_dropped(
         assert node.subscription.source is link
 
 
+@pytest.mark.extended
 @settings(max_examples=25)
 @given(seed=st.integers(0, 2**32))
 def test_observer_converges_despite_random_disconnects(seed: int) -> None:

@@ -167,6 +167,7 @@ async def test_every_node_can_propose_and_replicates_state(
         assert await cluster.routers["gpu-2"].leader_client.renew(((1, 2),)) == ((1, 2),)
 
 
+@pytest.mark.extended
 async def test_observer_proposals_survive_leader_failures(autojump_clock: MockClock) -> None:
     async with run_cluster() as cluster:
         session = cluster.session("gpu-1", 1)

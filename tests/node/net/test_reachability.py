@@ -120,6 +120,7 @@ async def test_circuit_breaker_closes_on_reconnect(
     assert mesh._policy.circuits.failures("link to b") == 0
 
 
+@pytest.mark.extended
 def test_worker_whose_address_reaches_another_node_uploads_its_files(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

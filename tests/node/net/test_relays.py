@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -26,6 +27,7 @@ def make_cluster(voters: int, nodes: int, outbound_only: int) -> Ledger:
     return ledger
 
 
+@pytest.mark.extended
 @given(
     voters=st.integers(0, 5),
     nodes=st.integers(0, 5),

@@ -61,6 +61,7 @@ async def poll(count: int) -> AsyncIterator[FakePeers]:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 async def test_query_rate_is_bounded_in_large_cluster(autojump_clock: MockClock) -> None:
     async with poll(200) as peers:
         await trio.sleep(60)

@@ -75,6 +75,7 @@ async def test_rejection_is_reported(nursery: trio.Nursery, response: bytes, err
     assert len(requests) == 1
 
 
+@pytest.mark.extended
 async def test_connection_failures_are_reported(nursery: trio.Nursery, monkeypatch) -> None:
     with reserve_closed_port() as closed:
         await expect_failure("cannot connect", closed)

@@ -104,6 +104,7 @@ class Cluster:
         return detector.compare(state.marks, NODES, VOTERS)
 
 
+@pytest.mark.extended
 def test_format_is_raised_after_the_last_upgrade_without_divergence() -> None:
     cluster = Cluster()
     for number, node in enumerate(("v", "follower", "n")):

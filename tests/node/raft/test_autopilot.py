@@ -1,5 +1,6 @@
 """The autopilot moves the voter set toward the assigned roles without losing quorum."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -72,6 +73,7 @@ def test_transfer_request_applies_only_in_its_term() -> None:
     assert plan_voter_change(ledger.state, "n", 6, connected) == LeadershipTransfer("v1")
 
 
+@pytest.mark.extended
 @given(
     eligible=st.sets(st.sampled_from((*NAMES, "n")), min_size=1),
     linked=st.sets(st.sampled_from(NAMES)),

@@ -39,6 +39,7 @@ def test_maximum_size_command_fits_in_a_log_record() -> None:
     assert len(next(recover(disk).entries(0)).command) == MAX_COMMAND_BYTES
 
 
+@pytest.mark.extended
 @settings(max_examples=150)
 @given(
     seed=st.integers(0, 2**32),

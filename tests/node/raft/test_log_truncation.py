@@ -38,6 +38,7 @@ def test_append_continues_after_truncation() -> None:
         ]
 
 
+@pytest.mark.extended
 @settings(max_examples=400, deadline=None, derandomize=True)
 @given(
     seed=st.integers(0, 2**32),

@@ -231,6 +231,7 @@ def generate_stream(
         yield make_batch(entries[start : min(start + batch, source_index)])
 
 
+@pytest.mark.extended
 @given(cuts=interrupted_streams())
 def test_observer_tolerates_stream_disconnect_at_any_point(
     cuts: list[tuple[int, int, bool, int, int]],

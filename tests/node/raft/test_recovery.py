@@ -286,6 +286,7 @@ def test_corrupt_snapshot_without_fallback_requires_restore(older: list[int]) ->
     assert "; restore the directory" in expect_recovery_error(other)
 
 
+@pytest.mark.extended
 def test_any_bit_flip_after_clean_shutdown_is_detected() -> None:
     def make_sealed_disk() -> CrashingDisk:
         disk, storage = make_storage(12)

@@ -116,6 +116,7 @@ async def test_restart_keeps_commands_and_starts_new_term(
     assert terms == [2, 3, 4]
 
 
+@pytest.mark.extended
 @settings(max_examples=30)
 @given(seed=st.integers(0, 2**32), boots=st.integers(1, 4))
 def test_acknowledged_commands_survive_random_crashes(seed: int, boots: int) -> None:

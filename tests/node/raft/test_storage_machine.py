@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
@@ -21,6 +22,8 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import Entry, Voters
 from tests.support.crashing_disk import CrashingDisk, PowerCut
 from tests.support.node.state.cluster import CLUSTER_ID
+
+pytestmark = pytest.mark.extended
 
 NODES = ("a", "b", "c")
 SEGMENT_BYTES = (350, 2_500)

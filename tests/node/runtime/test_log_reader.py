@@ -73,6 +73,7 @@ def test_limit_counts_only_lines_of_the_level(tmp_path: Path) -> None:
     assert texts(page) == ['failed item=3 why="a b"', "Traceback", "  frame"]
 
 
+@pytest.mark.extended
 def test_page_size_is_limited(tmp_path: Path) -> None:
     path = tmp_path / "node.jsonl"
     path.write_bytes(record("é " * 5_000) * 200)

@@ -77,6 +77,7 @@ def test_platform_battery_and_size_select_profile(
     assert word in chosen.reason
 
 
+@pytest.mark.extended
 def test_server_profile_requires_enough_free_disk() -> None:
     for gpus in ((), *((GpuInfo(f"NVIDIA {model}"),) for model in (*GPU_PROFILES, "T4"))):
         for free in range(0, 100 * GB, GB):

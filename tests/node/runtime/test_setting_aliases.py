@@ -100,6 +100,7 @@ def get_stored_value(node) -> str:
     return next(each.value for each in node.client.settings().settings if each.name == OLD)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", [OLD, NEW])
 def test_config_commands_and_api_accept_setting_aliases(node, tmp_path, name):
     assert NEW in node.act(ShareSettings(values=((name, "128"),))).text

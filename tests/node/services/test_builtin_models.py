@@ -125,6 +125,7 @@ def test_only_promotion_imports_it_into_an_existing_cluster():
     assert [item.payload.opponent for item in ledger.state.work.pending()] == [packaged]
 
 
+@pytest.mark.extended
 def test_new_node_promotes_the_builtin_models_and_plays_them():
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
         site = NodeProcess(Path(directory))

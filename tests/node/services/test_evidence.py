@@ -311,6 +311,7 @@ def test_file_is_needed_until_its_last_model_is_retired(aged: Cluster) -> None:
         assert sum(file.kind == "evidence" for file in aged.state.needed_files()) == files
 
 
+@pytest.mark.extended
 def test_3600_old_models_take_under_4_mib(cluster: Cluster) -> None:
     rejected = cluster.publish(0.2)
     cluster.evaluate(rejected)

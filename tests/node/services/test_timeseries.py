@@ -64,6 +64,7 @@ def test_gpu_load_is_the_mean_over_gpus_and_unknown_values_are_omitted() -> None
     assert "games_per_s" not in readings
 
 
+@pytest.mark.extended
 async def test_view_covers_24_hours_and_older_data_expires(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

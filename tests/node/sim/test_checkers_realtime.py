@@ -168,11 +168,13 @@ def executions(draw: st.DrawFn) -> list[Op]:
     return history
 
 
+@pytest.mark.extended
 @given(executions())
 def test_linearizable_history_is_never_flagged(history: list[Op]) -> None:
     replay(history)
 
 
+@pytest.mark.extended
 @given(executions(), st.data())
 def test_swapping_results_of_sequential_operations_is_flagged(
     history: list[Op], data: st.DataObject

@@ -139,6 +139,7 @@ def test_divergent_final_state_is_detected() -> None:
         cluster.monitor.check_final_state({"a": cluster.state, "b": cluster.state, "c": divergent})
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(5))
 def test_long_valid_history_is_not_flagged(seed: int) -> None:
     ledger = Ledger.bootstrap()

@@ -26,6 +26,7 @@ for seed, detail in (0, "{}"), (12, "none"):
 """
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("scenario", "consensus", "first_format"),
     [
@@ -45,6 +46,7 @@ def test_cluster_promotes_despite_a_faulty_worker(scenario, consensus, first_for
     assert result.coverage.applied["RaiseFormat"] == NEWEST - 1
 
 
+@pytest.mark.extended
 def test_replay_is_independent_of_hash_seed_and_trace_level() -> None:
     first, second = (
         subprocess.run(

@@ -14,6 +14,8 @@ from ringrift.node.sim.simulation import Tier
 from ringrift.node.sim.trace import Detail
 from tests.support.replacing import ConstantPatcher
 
+pytestmark = pytest.mark.extended
+
 JOBS = 2
 SHORT_S = 20.0
 """A shortened run with ten seconds of faults, which is enough to compare two runs."""

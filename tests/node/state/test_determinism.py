@@ -25,6 +25,7 @@ def ledger() -> Ledger:
     return ledger
 
 
+@pytest.mark.extended
 def test_replay_digest_is_independent_of_hash_seed(ledger: Ledger, tmp_path: Path) -> None:
     disk = RealDisk(tmp_path / "log")
     log = Log(disk, bytes.fromhex(CLUSTER_ID))

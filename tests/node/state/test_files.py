@@ -149,6 +149,7 @@ def test_retired_game_ranges_have_a_size_limit(bounds: ConstantPatcher) -> None:
     assert restore(ledger).digest() == ledger.state.digest()
 
 
+@pytest.mark.extended
 @settings(max_examples=25)
 @given(st.integers(0, 2**32), st.integers(200, 2_000))
 def test_restored_state_deduplicates_retired_games_identically(seed: int, max_bytes: int) -> None:

@@ -35,6 +35,7 @@ def reload(state: ClusterState) -> ClusterState:
     return ClusterState.from_snapshot(loader)
 
 
+@pytest.mark.extended
 def test_fifty_large_nodes_fill_every_slot() -> None:
     ledger = Ledger.bootstrap(LARGE_QUEUES)
     state = ledger.state

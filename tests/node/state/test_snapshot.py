@@ -40,6 +40,7 @@ def restore(chunks: list[bytes], cluster_id: str = CLUSTER_ID) -> ClusterState:
     return ClusterState.from_snapshot(loader)
 
 
+@pytest.mark.extended
 @settings(max_examples=15)
 @given(st.integers(0, 2**32), st.integers(0, 300))
 def test_snapshot_plus_log_tail_matches_a_full_replay(seed: int, cut: int) -> None:
@@ -150,6 +151,7 @@ def with_checksum(body: bytes) -> bytes:
     return zlib.crc32(body).to_bytes(4, "big") + body
 
 
+@pytest.mark.extended
 @settings(max_examples=200)
 @given(st.data())
 def test_corruption_with_valid_checksums_is_detected(data: st.DataObject) -> None:

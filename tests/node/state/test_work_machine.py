@@ -1,6 +1,7 @@
 """Stateful property test of the work queue against the independent model in `work_model`."""
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
@@ -18,6 +19,8 @@ from tests.support.node.state.cluster import (
     shard,
 )
 from tests.support.node.state.work_model import CONFIGS, GPU, NODES, Model
+
+pytestmark = pytest.mark.extended
 
 ATTEMPTS = 3
 ANY = st.integers(0, 10**6)

@@ -81,6 +81,7 @@ def propose_generated_commands(data: st.DataObject) -> None:
     consume(worker.ledger)
 
 
+@pytest.mark.extended
 @given(st.data())
 @settings(GENERATE_ONLY, max_examples=40)
 def test_generated_commands_break_nothing(data: st.DataObject) -> None:
@@ -94,6 +95,7 @@ def test_many_generated_commands_break_nothing(data: st.DataObject) -> None:
     propose_generated_commands(data)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", TEMPLATES)
 def test_repeated_limit_values_break_nothing(name: str) -> None:
     build = TEMPLATES[name]

@@ -60,6 +60,7 @@ async def test_failed_feature_is_disabled_and_reported(feature, how):
         assert gpus == ("a" if feature == "multi_gpu" else "a,b")
 
 
+@pytest.mark.extended
 async def test_hung_stage_fails_and_the_rest_still_run(monkeypatch):
     monkeypatch.setattr(gpu_check, "STAGE_TIMEOUT_S", 3.0)
     devices, _ = await run_self_test("bfloat16", "hang")

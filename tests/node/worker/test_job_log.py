@@ -51,6 +51,7 @@ async def test_overlong_line_does_not_leak_part_of_a_secret(tmp_path: Path) -> N
     assert "ABCDEF" not in first.text and "tail" not in first.text and second.text == "next"
 
 
+@pytest.mark.extended
 async def test_flood_is_bounded_and_keeps_the_end(tmp_path: Path, autojump_clock) -> None:
     log = make_log(tmp_path)
     async with log.writing():

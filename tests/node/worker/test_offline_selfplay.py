@@ -148,6 +148,7 @@ class OfflineNode:
                 nursery.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 async def test_shards_are_registered_when_leader_returns(tmp_path: Path) -> None:
     node = OfflineNode(tmp_path)
     shards = node.ledger.state.shards
@@ -166,6 +167,7 @@ async def test_shards_are_registered_when_leader_returns(tmp_path: Path) -> None
     assert all(node.blobs.verify(row.facts.sha256) for row in shards.rows.values())
 
 
+@pytest.mark.extended
 async def test_selfplay_resumes_if_leader_is_lost_during_submission(tmp_path: Path) -> None:
     node = OfflineNode(tmp_path)
     async with node.running():
@@ -186,6 +188,7 @@ async def test_selfplay_resumes_if_leader_is_lost_during_submission(tmp_path: Pa
         )
 
 
+@pytest.mark.extended
 async def test_selfplay_waits_for_local_model(tmp_path: Path) -> None:
     node = OfflineNode(tmp_path)
     model = node.ledger.publish(int(hashlib.sha256(b"weights").hexdigest(), 16))
@@ -199,6 +202,7 @@ async def test_selfplay_waits_for_local_model(tmp_path: Path) -> None:
         await node.wait_for_status("running offline self-play")
 
 
+@pytest.mark.extended
 async def test_selfplay_waits_for_cluster_state(
     tmp_path: Path,
 ) -> None:

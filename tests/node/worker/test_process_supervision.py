@@ -87,6 +87,7 @@ async def test_permission_error_from_signalling_zombie_is_ignored(
     assert isinstance(result, Finished)
 
 
+@pytest.mark.extended
 async def test_slow_handler_receives_all_output_after_exit(tmp_path: Path) -> None:
     # Uploading a shard delays the handling of later lines.
     output = OutputRecorder()
@@ -127,6 +128,7 @@ async def test_misbehaving_job_fails_with_reason(
     assert message in result.reason
 
 
+@pytest.mark.extended
 async def test_heartbeat_timeout_excludes_suspended_time(tmp_path: Path) -> None:
     class SlowClock(SystemClock):
         def now(self) -> float:

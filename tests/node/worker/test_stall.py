@@ -60,6 +60,7 @@ def test_cpu_usage_distinguishes_blocked_from_runnable(code: str, runnable: bool
     assert measure_cpu_usage(process.pid) == (0.0, False)
 
 
+@pytest.mark.extended
 async def test_job_with_heartbeats_but_no_progress_fails(tmp_path: Path) -> None:
     limits = ProcessLimits(silence_s=20, run_s=60, grace_s=10, stall_s=0.5)
     result, _ = await run(make_process(tmp_path, "stall", limits))
@@ -67,6 +68,7 @@ async def test_job_with_heartbeats_but_no_progress_fails(tmp_path: Path) -> None
     assert "stalled at 0 of 4 games" in result.reason
 
 
+@pytest.mark.extended
 async def test_job_with_advancing_decisions_finishes(tmp_path: Path) -> None:
     limits = ProcessLimits(silence_s=20, run_s=60, grace_s=10, stall_s=1.0)
     result, _ = await run(make_process(tmp_path, "long-games", limits))

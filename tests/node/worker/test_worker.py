@@ -91,6 +91,7 @@ async def test_node_with_more_slots_than_claim_limit_can_claim(
     assert msgspec.convert(MAX_CLAIMED_ITEMS, bounded) == MAX_CLAIMED_ITEMS
 
 
+@pytest.mark.extended
 async def test_training_takes_a_quarter_of_slots_by_preempting_selfplay(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         games = [await node.queue(games=100_000) for _ in range(9)]
@@ -146,6 +147,7 @@ async def test_cancelling_item_stops_its_job(tmp_path: Path) -> None:
         assert node.item(item).state == "cancelled"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("behaviour", "message"),
     [
@@ -189,6 +191,7 @@ async def test_impossible_report_fails_the_attempt_and_keeps_its_games(
         assert totals.decisions < 1_000
 
 
+@pytest.mark.extended
 async def test_killed_job_is_retried(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         item = await node.queue(games=4_000)
@@ -270,6 +273,7 @@ async def test_close_without_leader_leaves_shards_for_next_boot(
             await sleep_until(lambda: not pending & after.unregistered_shards())
 
 
+@pytest.mark.extended
 async def test_close_waits_for_jobs_without_leader(tmp_path: Path, bounds: ConstantPatcher) -> None:
     bounds("ringrift.node.worker.worker", NO_LEADER_TIMEOUT_S=0.0)
     async with open_node(tmp_path) as node:

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 import trio
 
 from ringrift.node.runtime.circuits import BackoffPolicy
@@ -12,6 +13,8 @@ from tests.support.node.state.cluster import training
 from tests.support.node.worker.harness import open_node
 from tests.support.replacing import ConstantPatcher
 from tests.support.waiting import sleep_until
+
+pytestmark = pytest.mark.extended
 
 
 async def test_crashing_jobs_back_off(tmp_path: Path) -> None:

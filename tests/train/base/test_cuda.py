@@ -1,9 +1,12 @@
 """Batch padding for CUDA graphs, with a fake capture function."""
 
+import pytest
 import torch
 from torch import Tensor
 
 from ringrift.train.base.cuda import Forward, GraphedForward, Replay
+
+pytestmark = pytest.mark.extended
 
 
 def test_padded_batches_reuse_graphs_and_match_eager_results() -> None:

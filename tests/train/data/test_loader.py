@@ -54,6 +54,7 @@ def assert_batches_equal(one, other):
                 torch.testing.assert_close(value, getattr(b, field.name), msg=field.name)
 
 
+@pytest.mark.extended
 @given(data=st.data(), width=st.integers(1, 40), sizes=st.lists(st.integers(0, 4), min_size=1))
 def test_records_round_trip_and_detect_any_changed_word(data, width, sizes):
     template = data.draw(arrays(np.uint16, width))
@@ -73,6 +74,7 @@ def test_records_round_trip_and_detect_any_changed_word(data, width, sizes):
     assert not decode_records(words, bounds, order, template, out, 0)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("window_rows", [10**6, 150])
 def test_gathered_samples_equal_the_loaded_window(shards, tmp_path, window_rows):
     window = open_shards(tmp_path, shards, window_rows=window_rows)

@@ -117,6 +117,7 @@ def small_shard() -> tuple[ShardHeader, list[GameRecord]]:
     return header(1), [GameRecord(0, moves, 1, (2, 1), (row,), 3, ("untrained",), 0)]
 
 
+@pytest.mark.extended
 @given(shards())
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_shard_round_trip(tmp_path: Path, shard: tuple[ShardHeader, list[GameRecord]]):

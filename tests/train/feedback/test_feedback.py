@@ -308,6 +308,7 @@ def test_rollback_lists_all_blockers():
 # Shares and budgets
 
 
+@pytest.mark.extended
 @given(st.dictionaries(st.sampled_from(CONFIGS), needs, min_size=1))
 def test_shares_sum_to_one_and_respect_minimums(
     inputs: dict[Config, AllocationInputs],

@@ -96,6 +96,7 @@ def test_zero_simulations_uses_raw_policy():
     assert evaluations_per_decision(2) > 0.75
 
 
+@pytest.mark.extended
 def test_split_match_depends_on_seed_not_run_id():
     whole = run_to_completion(openings=40, seed="match")
     first = run_to_completion(openings=20, seed="match", run_id="2" * 32)
@@ -143,6 +144,7 @@ def test_job_stopped_before_its_first_complete_block_has_no_result(error: float 
     assert finished == Finished(result=None, partial=True)
 
 
+@pytest.mark.extended
 def test_stopped_match_and_its_remainder_equal_the_uninterrupted_match():
     whole = run_to_completion(openings=50, simulations=0)
     finished, _ = run(stop_after=120, openings=50, simulations=0)

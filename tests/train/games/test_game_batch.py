@@ -103,6 +103,7 @@ def check_row(tables, state, legal, row) -> None:
     assert row.visits.sum() == 6
 
 
+@pytest.mark.extended
 def test_partly_chosen_move_is_repeated_after_resume():
     reference, index = next(
         (game, i)
@@ -126,6 +127,7 @@ def test_partly_chosen_move_is_repeated_after_resume():
     assert comparable_fields(game) == comparable_fields(reference)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("share", "turns"), [(0.0, {0}), (1.0, {1, 2, 3, 4, 5, 6})])
 def test_random_openings_last_whole_turns_and_are_not_searched(share, turns):
     games = generate("hex8_2p", games=8, slots=8, random_openings=share, opening_turns=3)
@@ -206,6 +208,7 @@ def test_every_config_can_be_played(config):
     assert batch.decisions > 10
 
 
+@pytest.mark.extended
 def test_games_finish_when_every_move_is_sampled():
     """This includes positions where every visited choice is a proven loss with zero weight."""
     games = generate("hex8_2p", games=40, slots=40, sampled_turns=1000)

@@ -43,6 +43,7 @@ def match(
     return result, reports
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 def test_deterministic_mirror_match_wins_once_per_block(config):
     """All rotations play the same game, so exactly one of them is a win."""
@@ -53,6 +54,7 @@ def test_deterministic_mirror_match_wins_once_per_block(config):
     assert "games are distinct; 90% are required" in str(result.invalid)
 
 
+@pytest.mark.extended
 def test_result_does_not_depend_on_batch_size():
     random = baseline(RANDOM_NAME, tables("hex8_2p"))
     wide, _ = match("hex8_2p", searcher("hex8_2p"), random)
@@ -60,6 +62,7 @@ def test_result_does_not_depend_on_batch_size():
     assert wide == narrow
 
 
+@pytest.mark.extended
 def test_split_match_equals_full_match():
     random = baseline(RANDOM_NAME, tables("hex8_2p"))
     player = searcher("hex8_2p")
@@ -177,6 +180,7 @@ def test_budget_allows_zero_simulations_but_not_one():
         match_budget(1)
 
 
+@pytest.mark.extended
 def test_openings_won_before_the_later_seats_move_do_not_invalidate_a_match():
     t = tables("square8_3p")
     random, games_with_a_move = baseline(RANDOM_NAME, t), {}

@@ -46,6 +46,7 @@ def test_policy_player_picks_highest_logit(config):
     assert small.evaluations == len(batch)
 
 
+@pytest.mark.extended
 def test_rollouts_do_not_depend_on_batching():
     tables, batch = positions("hex8_2p", 4)
     batch = batch[5:45:8]
@@ -66,6 +67,7 @@ def test_rollouts_find_immediate_wins():
     assert won >= 5
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
 def test_rollouts_beat_random_play(config):
     tables = tables_for(Config.parse(config))

@@ -41,6 +41,7 @@ def record(tmp_path_factory) -> GameRecord:
     return play(tmp_path_factory.mktemp("shards"))[0]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
 def test_final_board_scores_and_winner_match_the_engine(tmp_path: Path, config: Config):
     [record] = play(tmp_path, config=config.name)
@@ -77,6 +78,7 @@ def test_final_board_scores_and_winner_match_the_engine(tmp_path: Path, config: 
             assert policies == sorted(policies, reverse=True)
 
 
+@pytest.mark.extended
 def test_recovery_is_listed_among_its_candidates(tmp_path: Path):
     records = play(tmp_path, config="square8_4p", games=60, full_fraction=1.0)
     steps = [step for it in records for step in convert(Config("square8", 4), it).steps]

@@ -75,6 +75,7 @@ def test_progress_reports_games_and_rates(tmp_path: Path):
     assert progress[-1].figures["evaluations_per_s"] > 0
 
 
+@pytest.mark.extended
 def test_stopped_job_writes_finished_games(tmp_path: Path):
     spec = make_job(tmp_path, games=40, parallel_games=8, games_per_shard=40)
     end, lines = run_selfplay_job(spec, steps=420)
@@ -103,6 +104,7 @@ def test_large_games_fill_a_shard_early():
     assert [len(buffer.add(record)) for record in records] == [0, 0, 3, 0, 0, 3, 0]
 
 
+@pytest.mark.extended
 def test_interrupted_runs_play_same_games_as_one_run(tmp_path: Path):
     """Time limits therefore do not bias the distribution of game lengths."""
     carry = str(tmp_path / "unfinished")
@@ -293,6 +295,7 @@ def test_opponent_and_share_must_be_set_together(tmp_path: Path, fields: dict):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.extended
 def test_ongoing_job_writes_slow_games_before_a_shard_is_full(tmp_path: Path):
     job = make_job(tmp_path, games=12, games_per_shard=128, ongoing=True)
     end, lines = run_selfplay_job(job)

@@ -82,6 +82,7 @@ def test_branches_start_at_complete_moves_in_close_positions():
     assert focus.choose_branch_step(rows(0.5, 0.5, part=1), rng) is None
 
 
+@pytest.mark.extended
 def test_unbalanced_openings_are_replaced_deterministically():
     def play_openings(focus, slots):
         return play(make_batch(focus, games=24, slots=slots, random_openings=1))

@@ -112,6 +112,7 @@ def test_inaccurate_bfloat16_falls_back_to_float32():
     assert Evaluator(network).precision == "float32"
 
 
+@pytest.mark.extended
 def test_evaluator_loads_from_seed_or_file(tmp_path: Path):
     untrained = load_evaluator(HEX8, None, seed=3, precision="float32")
     network = initial_network(HEX8, seed=3)

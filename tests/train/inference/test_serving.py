@@ -117,6 +117,7 @@ def test_server_games_match_in_process_games(tmp_path: Path, pipelined: bool) ->
     assert {game.opened: comparable_fields(game) for game in games} == expected
 
 
+@pytest.mark.extended
 def test_clients_can_use_different_models_concurrently(
     tmp_path: Path,
 ) -> None:
@@ -221,6 +222,7 @@ def test_search_slots_must_fit_shared_memory(tmp_path: Path) -> None:
         evaluator.close()
 
 
+@pytest.mark.extended
 def test_gpu_selfplay_uses_server_or_falls_back(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -253,6 +255,7 @@ def test_gpu_selfplay_uses_server_or_falls_back(
     assert len(read_games(lines)) == 1
 
 
+@pytest.mark.extended
 def test_gpu_evaluation_uses_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     job_dir, loaded = tmp_path / "1-1", list[str]()
     job_dir.mkdir()
@@ -290,6 +293,7 @@ def start_server(path: Path) -> subprocess.Popen[bytes]:
         )
 
 
+@pytest.mark.extended
 def test_server_and_clients_handle_each_others_exit(tmp_path: Path) -> None:
     """Two servers have two clients each. One is killed, and the other's stdin is closed."""
     paths = [tmp_path / name for name in ("first", "second")]

@@ -54,6 +54,7 @@ def positions(config, rows):
     return sample_positions(Config.parse(config))[:rows].numpy()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("config", "preset", "lookahead"), CASES)
 @pytest.mark.parametrize("precision", ["float32", "bfloat16"])
 def test_inference_matches_the_cpu(config, preset, lookahead, precision):
@@ -114,6 +115,7 @@ def test_server_uses_features_from_its_clients(tmp_path, monkeypatch, refuse_pin
     assert bool(device.pageable) == refuse_pinning
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("swaps", [8, pytest.param(200, marks=pytest.mark.slow)])
 def test_model_swaps_never_replay_freed_memory_and_keep_few_graphs(tmp_path, swaps):
     networks = [build_network(seed=seed, blocks=0) for seed in range(3)]
@@ -173,6 +175,7 @@ def train(job, stop=lambda: False, **options):
     return train_model(job, TrainingContext(lambda _: None, stop, **options))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("config", "preset", "lookahead"), CASES)
 def test_training_saves_and_resumes(make_shard, tmp_path, config, preset, lookahead):
     job = build_job(make_shard, tmp_path, config, preset, lookahead)
@@ -185,6 +188,7 @@ def test_training_saves_and_resumes(make_shard, tmp_path, config, preset, lookah
     assert not device.pageable
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("ranks", [1, 2])
 def test_training_step_makes_at_most_three_host_syncs(make_shard, tmp_path, ranks):
     job, counts = build_job(make_shard, tmp_path, steps=4), []
@@ -220,6 +224,7 @@ def test_simulation_detects_a_missing_wait():
         assert torch.ones(2, device="cuda").to("cpu", non_blocking=True).isnan().all()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("fault", "stage"),
     [

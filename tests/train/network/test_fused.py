@@ -25,6 +25,7 @@ def test_fused_outputs_match_pytorch(config, changes):
     assert_outputs_match(randomized_network(Config.parse(config), **changes))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "size",
     [

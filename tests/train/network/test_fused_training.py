@@ -95,6 +95,7 @@ def compare_gradients(fused: Learner, plain: Learner) -> None:
     torch.testing.assert_close(*states, rtol=5e-4, atol=5e-5, check_dtype=False)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fine_tune", [False, True])
 @pytest.mark.parametrize(
     ("config", "changes", "size"),

@@ -102,6 +102,7 @@ def group_deep_choices(t, row, scratch):
     return found
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", SMALL + LARGE, ids=lambda config: config.name)
 def test_lookahead_features_match_exhaustive_search(config):
     t, rows = s.tables_for(config), sample_decisions(config)
@@ -255,6 +256,7 @@ def test_features_match_the_pinned_digest(configs, expected):
     assert digest.hexdigest()[:16] == expected
 
 
+@pytest.mark.extended
 def test_features_of_random_games_are_unchanged_in_every_configuration():
     """Released models depend on these values, including those of searches that hit a limit."""
     digest, rng = hashlib.sha256(), random.Random(2)

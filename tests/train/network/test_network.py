@@ -44,6 +44,7 @@ def shapes(outputs: Outputs) -> list[tuple[int, ...] | None]:
 BOARDS = ("square8_4p", "hex8_2p", "square19_3p", "hexagonal_4p")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("name", "preset"),
     [

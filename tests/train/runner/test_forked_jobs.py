@@ -46,7 +46,7 @@ def close_and_wait(process: subprocess.Popen[bytes]) -> int:
     return process.wait(TIMEOUT_S)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_forked_and_spawned_jobs_play_same_games(forkserver: Path) -> None:
     shards = []
     for name, command in (("1-1", ()), ("2-1", SPAWN_COMMAND)):
@@ -105,6 +105,7 @@ def test_job_is_spawned_without_fork_server(tmp_path: Path) -> None:
     assert close_and_wait(process) == 2
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("to_group", [True, False])
 def test_forked_job_stops_gracefully(forkserver: Path, to_group: bool) -> None:
     job_dir = forkserver / f"3-{int(to_group)}"
@@ -139,6 +140,7 @@ def test_forked_job_dies_with_launcher(forkserver: Path, group: bool) -> None:
     assert close_and_wait(process) == -signal.SIGKILL
 
 
+@pytest.mark.extended
 def test_launcher_exits_with_same_signal_as_job(forkserver: Path) -> None:
     process = start_process(forkserver / "5-1", f"../{SOCKET}")
     while not (

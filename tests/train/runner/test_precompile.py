@@ -34,6 +34,7 @@ def progress_counts(lines: list[JobLine]) -> list[tuple[int, int | None]]:
     return [(line.done, line.total) for line in lines if isinstance(line, Progress)]
 
 
+@pytest.mark.extended
 def test_only_first_job_compiles_kernels(cache: Path) -> None:
     lines: list[JobLine] = []
     precompile.compile_kernels(make_context(lines, []), lambda _: None, precompile.ALL)
@@ -45,6 +46,7 @@ def test_only_first_job_compiles_kernels(cache: Path) -> None:
     assert lines == []
 
 
+@pytest.mark.extended
 def test_selfplay_compiles_only_its_own_kernels(cache: Path) -> None:
     precompile.compile_kernels(make_context([], []), lambda _: None, precompile.SELFPLAY)
     assert precompile.is_compiled(precompile.SELFPLAY)
@@ -118,6 +120,7 @@ def test_progress_advances_while_a_group_is_being_compiled(
     assert [(line.done, line.figures) for line in lines[:2]] == [(0, {}), (0, {"kernels": 1})]
 
 
+@pytest.mark.extended
 def test_search_kernels_are_specialized_once() -> None:
     """A second signature would mean that the kernel is compiled twice."""
     code = (
@@ -130,6 +133,7 @@ def test_search_kernels_are_specialized_once() -> None:
     assert done.stdout.split() == ["1"] * 5
 
 
+@pytest.mark.extended
 def test_compilation_works_without_file_locks(cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def unsupported(descriptor: int, how: int) -> None:
         raise OSError(errno.ENOSYS, "Function not implemented")
@@ -165,6 +169,7 @@ def test_kernels_shipped_in_wheel_are_not_recompiled(cache: Path, instead: Objec
     assert precompile.is_compiled(precompile.SELFPLAY) and not lines
 
 
+@pytest.mark.extended
 def test_identical_checkouts_share_the_cache(tmp_path):
     copy = tmp_path / "ringrift"
     shutil.copytree(

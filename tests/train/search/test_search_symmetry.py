@@ -50,6 +50,7 @@ class EquivariantEvaluator:
         return logits.reshape(n, -1).astype(np.float32), values.astype(np.float32)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("config", "seed"), [("hex8_2p", 5), ("square8_2p", 6), ("hexagonal_3p", 7)]
 )

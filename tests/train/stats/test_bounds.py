@@ -43,6 +43,7 @@ def test_histogram_counts_blocks_and_rejects_excess_wins():
         build_histogram([3], 2)
 
 
+@pytest.mark.extended
 @given(histograms)
 def test_interval_contains_score_and_has_positive_width(histogram: tuple[int, ...]):
     score, low, high = confidence_interval(histogram)
@@ -83,6 +84,7 @@ def test_student_t_quantile_matches_reference_tables():
         assert t_critical_95(freedom) == pytest.approx(value, rel=0.01)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("rotations", [2, 3, 4])
 @pytest.mark.parametrize("correlated", [0.0, 0.4, 1.0])
 @pytest.mark.parametrize("blocks", [3, 10, 20, 50])

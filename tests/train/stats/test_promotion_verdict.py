@@ -185,6 +185,7 @@ def test_baseline_names_match_engine():
     assert (RANDOM, HEURISTIC) == (RANDOM_NAME, TURN_NAME)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seats", [2, 3, 4])
 @pytest.mark.parametrize("correlated", [0.0, 0.5, 1.0])
 def test_candidates_equal_to_champion_are_rarely_misclassified(seats: int, correlated: float):

@@ -85,6 +85,7 @@ def job(make_shard: MakeShard, tmp_path: Path) -> TrainingJob:
     )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fine_tune", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_two_rank_training_matches_single_process_after_twenty_steps(
     job: TrainingJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fine_tune: bool

@@ -114,6 +114,7 @@ def continue_from(done: TrainingDone) -> dict[str, Weights]:
     }
 
 
+@pytest.mark.extended
 def test_losses_decrease_across_jobs(job: MakeJob):
     reports: list[Progress] = []
     first = run(job(new_rows=500, learning_rate=0.005), reports)
@@ -148,6 +149,7 @@ def test_samples_drawn_equal_new_samples_times_reuse(job: MakeJob):
     assert done.steps == 4
 
 
+@pytest.mark.extended
 def test_learning_rate_zero_changes_nothing(job: MakeJob):
     """Both the published weights and the optimizer state stay the same."""
     first = run(job(new_rows=50))
@@ -176,6 +178,7 @@ class Killed(BaseException):
     """Simulated SIGKILL."""
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("at", [1, 5, 17])
 def test_killed_job_resumes_to_same_candidate(job: MakeJob, tmp_path: Path, at: int):
     """The fake clock triggers a checkpoint at every step, and the kill comes just before one."""
@@ -217,6 +220,7 @@ def test_killed_job_resumes_to_same_candidate(job: MakeJob, tmp_path: Path, at: 
     assert len(list(checkpoints.iterdir())) == 1
 
 
+@pytest.mark.extended
 def test_stopped_job_resumes_from_checkpoint(job: MakeJob, tmp_path: Path):
     polls: list[bool] = []
 
@@ -233,6 +237,7 @@ def test_stopped_job_resumes_from_checkpoint(job: MakeJob, tmp_path: Path):
     assert len([p for p in reports if p.unit == "rows"]) < resumed.steps
 
 
+@pytest.mark.extended
 def test_job_resumes_from_another_nodes_checkpoint(job: MakeJob, tmp_path: Path):
     polls: list[bool] = []
 
@@ -320,6 +325,7 @@ def test_non_finite_loss_fails_job(job: MakeJob, tmp_path: Path):
     assert not (tmp_path / "out").exists()
 
 
+@pytest.mark.extended
 def test_sustained_loss_spike_fails_job(
     job: MakeJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
@@ -383,6 +389,7 @@ def test_job_without_parent_starts_from_seeded_weights(job: MakeJob):
     assert all(torch.equal(drawn[name], tensor) for name, tensor in network.state_dict().items())
 
 
+@pytest.mark.extended
 def test_job_fails_if_no_full_search_sample_is_drawn(job: MakeJob):
     """A single sample may come from a cheap search, which has no policy target."""
     refused = 0
@@ -448,6 +455,7 @@ def test_model_that_diverges_in_the_last_step_is_not_published(job: MakeJob) -> 
     assert not list(Path(spec.out_dir).glob("*.safetensors"))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fine_tune", [False, True])
 def test_fine_tuning_keeps_normalization_statistics(job: MakeJob, small_parent: Weights, fine_tune):
     done = train_model(job(fine_tune=fine_tune), make_context())

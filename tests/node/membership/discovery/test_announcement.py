@@ -72,6 +72,7 @@ def test_addresses_are_filtered_and_limited() -> None:
     assert result[1] == good[:MAX_ADDRESSES]
 
 
+@pytest.mark.extended
 @given(
     st.dictionaries(
         st.sampled_from([b"node", b"incarnation", b"version", b"x"]) | st.binary(max_size=8),

@@ -85,6 +85,7 @@ def new_id(prefix: str) -> str:
     return f"{prefix}-{secrets.token_hex(4)}"
 
 
+@pytest.mark.extended
 async def test_peers_discover_each_other_on_loopback() -> None:
     before = set(threading.enumerate())
     ours, theirs = secrets.token_hex(16), secrets.token_hex(16)
@@ -109,6 +110,7 @@ async def test_peers_discover_each_other_on_loopback() -> None:
     assert {t for t in threading.enumerate() if "zeroconf" in t.name} <= before
 
 
+@pytest.mark.extended
 async def test_departed_peer_leaves_metrics_but_stays_in_address_book() -> None:
     ours, a, b = secrets.token_hex(16), new_id("a"), new_id("b")
     stays, leaves = Node(a, ours, 11), Node(b, ours, 22)
@@ -123,6 +125,7 @@ async def test_departed_peer_leaves_metrics_but_stays_in_address_book() -> None:
         running.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 async def test_malformed_announcements_are_counted_and_ignored() -> None:
     import zeroconf
 
@@ -151,6 +154,7 @@ async def test_malformed_announcements_are_counted_and_ignored() -> None:
         await trio.to_thread.run_sync(announcer.close)
 
 
+@pytest.mark.extended
 def test_long_name_resolves_and_unknown_name_does_not() -> None:
     me = Announcement(new_id("x" * 55)[:64], secrets.token_hex(16), "0", 7)
     received = threading.Event()
@@ -343,6 +347,7 @@ def connected_namespaces(network: str) -> Iterator[dict[str, str]]:
             subprocess.run((ip, "netns", "delete", name), capture_output=True, check=False)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("network", "listen"), [("10.213.77.", "0.0.0.0"), ("fd77::", "::")])
 async def test_peers_discover_each_other_across_namespaces(network: str, listen: str) -> None:
     script, cluster_id = (

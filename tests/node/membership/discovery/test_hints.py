@@ -128,6 +128,7 @@ def test_failure_of_unknown_address_is_ignored() -> None:
     assert len(book) == 0
 
 
+@pytest.mark.extended
 def test_hint_flood_does_not_evict_trusted_addresses() -> None:
     book = AddressBook()
     book.replace("members", [hint("member", source="members")], 0)
@@ -158,6 +159,7 @@ _steps = st.lists(
 )
 
 
+@pytest.mark.extended
 @given(_steps)
 def test_address_book_matches_reference_model(
     steps: list[tuple[str, list[Hint], float]],

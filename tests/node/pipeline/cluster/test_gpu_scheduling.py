@@ -38,6 +38,8 @@ from tests.support.node.state.cluster import (
     training_outcome,
 )
 
+pytestmark = pytest.mark.extended
+
 KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 CONFIGS = ("hex8_2p", "square8_2p", "square19_2p")
 VOTERS, CPU_NODES = ("n", "v", "w"), tuple(f"cpu-{number}" for number in range(10))

@@ -170,6 +170,7 @@ def test_fallback_counts_as_another_test_against_the_champion() -> None:
     assert cluster.state.panels.rows[following].terms.error == error_budget(3)
 
 
+@pytest.mark.extended
 def test_required_panel_waits_with_its_stages_and_never_falls_back() -> None:
     cluster, model = start(3, 0.62, consensus="required")
     cluster.play_stage(model)
@@ -221,6 +222,7 @@ def test_one_liar_cannot_promote_in_an_uncertified_test(size: int, liar: str) ->
     assert cluster.run(model).decision == "rejected"
 
 
+@pytest.mark.extended
 def test_member_that_hid_wins_is_left_out_of_the_fallback() -> None:
     cluster, model = start(3, 0.8)
     cluster.liars.add("n2")

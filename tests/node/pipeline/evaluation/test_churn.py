@@ -1,6 +1,10 @@
 """A slice of the `promotion_churn` experiment, in which a test lasts as long as a worker stays."""
 
+import pytest
+
 from benchmarks.experiments.promotion_churn import Row, compute_median_s, measure
+
+pytestmark = pytest.mark.extended
 
 
 def test_auto_promotes_about_as_often_and_as_fast_as_off() -> None:

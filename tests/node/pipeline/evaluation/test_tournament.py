@@ -252,11 +252,13 @@ def test_intervals_cover_the_true_ratings_after_30_promotions(players: int) -> N
     assert statistics.fmean(result.covered for result in results) >= 0.9
 
 
+@pytest.mark.extended
 def test_uncorrected_intervals_miss_the_true_ratings() -> None:
     run = Run(Scenario(2, "large"), 0, RESULT_CODES).run()
     assert measure_accuracy(run, rate_before(run)).covered < 0.5
 
 
+@pytest.mark.extended
 def test_spare_time_narrows_the_champions_interval() -> None:
     busy = Run(Scenario(2, "large", selfplay_s=200), 0).run(10)
     spare = Run(Scenario(2, "large", SPARE_S), 0).run(10)

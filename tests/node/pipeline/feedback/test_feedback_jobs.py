@@ -159,6 +159,7 @@ def test_critical_quality_drop_raises_the_temperature() -> None:
     assert start_selfplay(cluster).temperature == 1.5
 
 
+@pytest.mark.extended
 def test_loss_anomalies_raise_the_temperature_until_training_recovers() -> None:
     cluster = FeedbackCluster()
     cluster.train(spikes=8)

@@ -84,6 +84,7 @@ class Slots:
         self.spent[row.config] += SECONDS[row.config]
 
 
+@pytest.mark.extended
 def test_slot_time_follows_the_target_shares() -> None:
     slots, wanted = Slots(make_ledger()), {SMALL: 0.2, LARGE: 0.5, THIRD: 0.3}
     slots.play(16 * 3600, **wanted)
@@ -95,6 +96,7 @@ def test_slot_time_follows_the_target_shares() -> None:
         assert abs(got - share) < 0.12  # Few large-board items fit in an hour.
 
 
+@pytest.mark.extended
 def test_minimum_share_is_served_without_a_later_burst() -> None:
     slots = Slots(make_ledger())
     slots.play(16 * 3600, hex8_2p=MIN_SHARE, hexagonal_4p=0.49, square8_3p=0.49)
@@ -105,6 +107,7 @@ def test_minimum_share_is_served_without_a_later_burst() -> None:
     assert 0.3 < since[SMALL] / since.total() < 0.8
 
 
+@pytest.mark.extended
 def test_failing_configuration_does_not_starve_others() -> None:
     slots, healthy = Slots(make_ledger()), {SMALL: 0.4, LARGE: 0.2, THIRD: 0.4}
     slots.fails = LARGE

@@ -4,6 +4,8 @@ import pytest
 
 from tests.support.node.pipeline.toy_learner import CURVES, STRATEGIES, build_learner
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize(
     "strategy", [strategy for strategy in STRATEGIES if strategy != "equal shares"]

@@ -105,6 +105,7 @@ def test_backpressure_lasts_until_the_low_watermark(
     assert len(run_populator(subject, ledger.state, PIPELINE, 202)) == 1
 
 
+@pytest.mark.extended
 def test_three_thousand_slots_all_get_work() -> None:
     ledger, populator, claimed = (
         Ledger.bootstrap(state_format=4),

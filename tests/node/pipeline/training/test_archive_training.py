@@ -131,6 +131,7 @@ def test_games_without_policy_targets_wait_for_selfplay(ledger):
     assert len(archive.intersection(job.shards)) == PART_SAMPLES // SHARD_SAMPLES
 
 
+@pytest.mark.extended
 def test_selfplay_has_priority_under_the_shard_limit_of_a_job(ledger):
     for number in range(1, MAX_TRAINING_SHARDS - 1):
         ledger.register(number, games=1)
