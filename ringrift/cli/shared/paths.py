@@ -34,7 +34,9 @@ def expand_paths(_app: App, _commands: tuple[str, ...], arguments: ArgumentColle
             if is_always_path and not token.value:
                 raise UserError(f"Invalid {argument.name}: the path is empty")
             try:
-                argument.tokens[number] = token.evolve(value=expand_home(token.value))
+                argument.tokens[number] = token.evolve(  # pyright: ignore[reportUnknownMemberType]
+                    value=expand_home(token.value)
+                )
             except OSError as error:
                 if is_always_path:
                     raise UserError(f"Invalid {argument.name} {error}") from error
