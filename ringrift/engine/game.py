@@ -99,6 +99,8 @@ class Game:
         rings_per_player: int | None = None,
         victory_threshold: int | None = None,
         lps_rounds: int = 3,
+        line_length: int | None = None,
+        territory_threshold: int | None = None,
     ) -> "Game":
         """Start a game from a position in state notation.
 
@@ -108,6 +110,9 @@ class Game:
             victory_threshold: Eliminated rings needed to win. Defaults to `rings_per_player *
                 (players + 1) / 3`, rounded.
             lps_rounds: Consecutive rounds needed for a last-player-standing victory.
+            line_length: Markers needed for a line, from 3 to 8. Defaults to the board's standard.
+            territory_threshold: Collapsed cells needed to win. Defaults to more than
+                1 / `players` of the board.
 
         Returns:
             A game with no undo history and its turn counter at 1.
@@ -120,6 +125,8 @@ class Game:
             rings_per_player=rings_per_player,
             victory_threshold=victory_threshold,
             lps_rounds=lps_rounds,
+            line_length=line_length,
+            territory_threshold=territory_threshold,
         )
         return cls(tables, row)
 

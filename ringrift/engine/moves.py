@@ -53,6 +53,10 @@ SLIDE_WHOLE = 24
 SLIDE_WINDOW = 25
 EXTRACT = 26
 
+KIND_MASK = 31
+"""Selects a code's kind. Outside kernels, this is faster than `move_kind` and works on arrays."""
+RECOVERY_KINDS = range(RECOVER_LINE, RECOVER_STRIKE + 1)
+
 
 @kernel
 def encode(kind: int, a: int = 0, b: int = 0, c: int = 0, d: int = 0) -> int:
@@ -63,7 +67,7 @@ def encode(kind: int, a: int = 0, b: int = 0, c: int = 0, d: int = 0) -> int:
 
 @kernel
 def move_kind(move: int) -> int:
-    return move & 31
+    return move & KIND_MASK
 
 
 @kernel

@@ -107,7 +107,7 @@ def _format_line(t: Tables, names: tuple[str, ...], kind: int, move: int) -> str
 def format_move(t: Tables, s: Row, move: int, scratch: Scratch | None = None) -> str:
     """Format a move that is legal in `s`. Pass `scratch` to avoid an allocation for regions."""
     names = cell_names(get_board_name(t))
-    kind = move & 31
+    kind = move & moves.KIND_MASK
     a, b = (move >> 5) & 1023, (move >> 15) & 1023
     if kind == moves.MOVE:
         return f"move_stack {names[a]} {names[b]}"
@@ -431,6 +431,8 @@ def parse_state(
     rings_per_player: int | None = None,
     victory_threshold: int | None = None,
     lps_rounds: int = 3,
+    line_length: int | None = None,
+    territory_threshold: int | None = None,
 ) -> tuple[Tables, Row]:
     """Parse state notation and return the tables and position.
 
@@ -451,6 +453,8 @@ def parse_state(
         victory_threshold=victory_threshold,
         lps_rounds=lps_rounds,
         rings_in_play=_count_rings_in_play(config, fields),
+        line_length=line_length,
+        territory_threshold=territory_threshold,
     )
     row = empty_row(t)
     row[state.PHASE] = _parse_enum("ph", fields["ph"], state.PHASE_NAMES)

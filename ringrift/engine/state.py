@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.config import Config, EngineError
+from ringrift.engine.config import Board, Config, EngineError
 
 Row = NDArray[np.int16]
 Moves = NDArray[np.int64]
@@ -119,6 +119,9 @@ def new_state(t: "Tables", swap: bool = False) -> Row:
 
 
 MAX_POOL = 10_000
+MIN_LINE_LENGTH = 3
+MAX_LINE_LENGTH = 8
+"""The side of the smallest board."""
 
 # (dx, dy); on hex boards z = -x-y.
 _SQUARE_DIRECTIONS = ((1, 0), (0, 1), (1, 1), (1, -1), (-1, 0), (0, -1), (-1, -1), (-1, 1))
@@ -255,6 +258,17 @@ def _check_overrides(rings: int, threshold: int, lps_rounds: int, pool: int) -> 
         raise EngineError(f"Invalid lps_rounds {lps_rounds}: expected 1 to {MAX_POOL}.")
 
 
+def _check_board_overrides(board: Board, line: int, territory: int) -> None:
+    if not MIN_LINE_LENGTH <= line <= MAX_LINE_LENGTH:
+        raise EngineError(
+            f"Invalid line_length {line}: expected {MIN_LINE_LENGTH} to {MAX_LINE_LENGTH}."
+        )
+    if not 1 <= territory <= board.cells + 1:
+        raise EngineError(
+            f"Invalid territory_threshold {territory}: expected 1 to {board.cells + 1}."
+        )
+
+
 def tables_for(
     config: Config,
     *,
@@ -262,6 +276,8 @@ def tables_for(
     victory_threshold: int | None = None,
     lps_rounds: int = 3,
     rings_in_play: int = 0,
+    line_length: int | None = None,
+    territory_threshold: int | None = None,
 ) -> Tables:
     """Return the cached, read-only tables for a game configuration.
 
@@ -272,21 +288,38 @@ def tables_for(
             R x (2/3 + (n - 1)/3) = R (n + 1) / 3, rounded (never a tie).
         lps_rounds: Consecutive rounds needed for a last-player-standing victory.
         rings_in_play: Minimum ring pool size, for positions with more rings than the rules allow.
+        line_length: Markers needed for a line. Defaults to the board's standard.
+        territory_threshold: Collapsed cells needed to win, besides a majority of all collapsed
+            cells. The default is more than 1/n of the board.
 
     Raises:
         EngineError: An override is out of range.
     """
-    rings = config.board_spec.rings if rings_per_player is None else rings_per_player
+    board = config.board_spec
+    rings = board.rings if rings_per_player is None else rings_per_player
     threshold = round(rings * (config.players + 1) / 3)
     if victory_threshold is not None:
         threshold = victory_threshold
     pool = max(config.players * rings, rings_in_play)
     _check_overrides(rings, threshold, lps_rounds, pool)
-    return _build_tables(config, rings, threshold, lps_rounds, pool)
+    line = board.line_length(config.players) if line_length is None else line_length
+    territory = board.cells // config.players + 1
+    if territory_threshold is not None:
+        territory = territory_threshold
+    _check_board_overrides(board, line, territory)
+    return _build_tables(config, rings, threshold, lps_rounds, pool, line, territory)
 
 
 @lru_cache(maxsize=256)
-def _build_tables(config: Config, rings: int, threshold: int, lps_rounds: int, pool: int) -> Tables:
+def _build_tables(
+    config: Config,
+    rings: int,
+    threshold: int,
+    lps_rounds: int,
+    pool: int,
+    line: int,
+    territory: int,
+) -> Tables:
     board, n = config.board_spec, config.players
     cells = board_cells(config)
     count = len(cells)
@@ -317,9 +350,9 @@ def _build_tables(config: Config, rings: int, threshold: int, lps_rounds: int, p
         planes=SEAT_PLANES * n + PHASE_PLANES + TURN_PLANES,
         rings=rings,
         threshold=threshold,
-        territory=count // n + 1,
+        territory=territory,
         lps_rounds=lps_rounds,
-        line=board.line_length(n),
+        line=line,
         directions=len(directions),
         distances=board.side - 1,
         axes=len(axes),

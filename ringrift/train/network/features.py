@@ -78,11 +78,12 @@ class LookaheadScratch(NamedTuple):
     declined: Integers  # [GAINS]
 
 
-def new_lookahead_scratch(config: Config) -> LookaheadScratch:
-    """Allocate lookahead buffers for a game configuration."""
-    turn = turns.new_turn(config)
+def new_lookahead_scratch(config: Config, rules: Tables | None = None) -> LookaheadScratch:
+    """Allocate lookahead buffers. `rules` replaces the configuration's standard tables."""
+    tables = rules or tables_for(config)
+    turn = turns.new_turn(config, tables)
     gains = np.zeros((KINDS, len(turn.piles), GAINS), np.int64)
-    return LookaheadScratch(tables_for(config), turn, gains, *np.zeros((2, GAINS), np.int64))
+    return LookaheadScratch(tables, turn, gains, *np.zeros((2, GAINS), np.int64))
 
 
 def compute_features(look: LookaheadScratch, planes: Floats) -> tuple[Floats, Floats]:

@@ -18,11 +18,7 @@ from torch import Tensor, nn
 from ringrift.engine.by_address import pin
 from ringrift.engine.jit import kernel
 from ringrift.train.network.architecture import Architecture
-from ringrift.train.network.features import (
-    compute_features,
-    new_lookahead_scratch,
-    write_lookahead_features,
-)
+from ringrift.train.network.features import compute_features, write_lookahead_features
 from ringrift.train.network.folding import FoldedConvolution, FoldedLinear
 from ringrift.train.network.layers import ResidualBlock
 from ringrift.train.network.network import Network, Outputs
@@ -130,9 +126,7 @@ class FusedNetwork:
         patches = build_patches(folded.board.xy.numpy(), folded.board.hexagonal)
         self._layers = layers = pin(_convert_layers(folded, self._tile, patches.shape[1]))
         self._policy = pin(_convert_policy_head(folded, layers.stem.bias.size))
-        self._lookahead = (
-            None if folded.outlook is None else pin(new_lookahead_scratch(folded.outlook.config))
-        )
+        self._lookahead = None if folded.outlook is None else pin(folded.outlook.new_scratch())
         self._sparse_stem = None
         if self._lookahead is not None and a.stem == 1:
             weight = _extract_weights(folded.trunk.stem)[0][0, 0]

@@ -6,7 +6,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from ringrift.engine.config import Config
-from ringrift.engine.state import PLACE_PLANES, tables_for
+from ringrift.engine.state import PLACE_PLANES, Tables, tables_for
 from ringrift.train.network.features import (
     BEST,
     CUT_OFF,
@@ -46,6 +46,7 @@ class Lookahead(nn.Module):
     output from each of those cells.
 
     Attributes:
+        rules: The tables that the features are computed with, or None for the standard rules.
         outputs: Policy outputs per cell: origin, destination, then the non-movement policy planes.
         terms: int64[2, actions] indices of both summands in the flattened [cells + 1, outputs]
             array, whose last row is 0.
@@ -57,6 +58,7 @@ class Lookahead(nn.Module):
         super().__init__()
         t = tables_for(config)
         self.config = config
+        self.rules: Tables | None = None
         grid, moves = t.height * t.width, t.directions * t.distances
         others = np.r_[:PLACE_PLANES, PLACE_PLANES + moves : t.actions // grid]
         self.outputs = 2 + len(others)
@@ -71,6 +73,10 @@ class Lookahead(nn.Module):
                 terms[:, plane, t.grid[lands]] = first[lands], first[cells[lands]] + 1
         self.register_buffer("terms", torch.as_tensor(terms).flatten(1), persistent=False)
 
+    def new_scratch(self) -> LookaheadScratch:
+        """Allocate the buffers for computing this module's features."""
+        return new_lookahead_scratch(self.config, self.rules)
+
     def forward(self, planes: Tensor) -> Tensor:
         """Extend `[B, cells, P]` to `[B, cells, P + features]`. This always runs on the CPU."""
         t = tables_for(self.config)
@@ -81,7 +87,7 @@ class Lookahead(nn.Module):
             )
         rows = planes.detach().float().cpu().contiguous()
         rows = functional.pad(rows, (0, lookahead_size(t.players)))
-        write_lookahead_features(new_lookahead_scratch(self.config), rows.numpy())
+        write_lookahead_features(self.new_scratch(), rows.numpy())
         return rows.to(planes)
 
     def logits(self, said: Tensor, actions: Tensor | None = None) -> Tensor:

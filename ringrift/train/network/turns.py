@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
 from ringrift.engine.jit import int64, kernel
-from ringrift.engine.state import tables_for
+from ringrift.engine.state import Tables, tables_for
 from ringrift.train.network import bitboards
 from ringrift.train.network.areas import (
     Areas,
@@ -146,9 +146,9 @@ class Turn(NamedTuple):
     onward: Integers  # [squares, GAINS] gains of creating a stack that captures immediately
 
 
-def new_turn(config: Config) -> Turn:
-    """Allocate an empty `Turn`."""
-    t = tables_for(config)
+def new_turn(config: Config, rules: Tables | None = None) -> Turn:
+    """Allocate an empty `Turn`. `rules` replaces the configuration's standard tables."""
+    t = rules or tables_for(config)
     squares = bitboards.list_squares(t)
     size = int(squares[-1]) + 1
     interior = int(squares[np.flatnonzero((t.nbr[:, : t.directions] >= 0).all(axis=1))[0]])

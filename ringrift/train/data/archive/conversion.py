@@ -23,6 +23,7 @@ from ringrift.engine.kernels import (
     ranking,
 )
 from ringrift.engine.kernels.encoding import write_actions
+from ringrift.engine.moves import KIND_MASK
 from ringrift.engine.notation import format_move
 from ringrift.engine.state import (
     CAPTURE,
@@ -42,7 +43,7 @@ from ringrift.engine.state import (
     tables_for,
 )
 from ringrift.train.data.archive.errors import RejectedGameError
-from ringrift.train.data.archive.matching import KIND_MASK, MoveMatcher
+from ringrift.train.data.archive.matching import MoveMatcher
 from ringrift.train.data.archive.records import RecordedGame, RecordedMove
 from ringrift.train.data.shards import PackedGame, PackedRows
 

@@ -4,6 +4,7 @@ from typing import Final
 
 from ringrift.engine import moves
 from ringrift.engine.config import Config
+from ringrift.engine.moves import KIND_MASK
 from ringrift.engine.notation import format_move
 from ringrift.engine.state import (
     CHAIN_CAPTURE,
@@ -16,7 +17,6 @@ from ringrift.engine.state import (
 )
 from ringrift.train.data.archive.records import RecordedMove, parse_notation
 
-KIND_MASK: Final = (1 << 5) - 1
 _ONE_FIELD_MASK: Final = (1 << 15) - 1
 _TWO_FIELDS_MASK: Final = (1 << 25) - 1
 _OFF_BOARD: Final = 1023
@@ -25,7 +25,6 @@ _OFF_BOARD: Final = 1023
 _ELIMINATIONS: Final = {"eliminate_rings_from_stack": moves.PAY, "forced_elimination": moves.FORCED}
 _CAPTURES: Final = ("overtaking_capture", "continue_capture_segment")
 _LINES: Final = (moves.LINE, moves.LINE_WHOLE, moves.LINE_WINDOW)
-_RECOVERIES: Final = range(moves.RECOVER_LINE, moves.RECOVER_STRIKE + 1)
 
 
 class MoveMatcher:
@@ -62,7 +61,7 @@ class MoveMatcher:
 
     def _fits(self, move: RecordedMove, state: Row, code: int) -> bool:
         kind = code & KIND_MASK
-        if move.name == "recovery_slide" and kind in _RECOVERIES:
+        if move.name == "recovery_slide" and kind in moves.RECOVERY_KINDS:
             return self._fits_recovery(move, self._describe(state, code))
         if move.name in ("process_line", "choose_line_option") and kind in _LINES:
             cells = self._describe(state, code).cells
