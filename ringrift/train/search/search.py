@@ -1,6 +1,6 @@
 """The `Search` API and the evaluator protocols that it accepts."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Protocol, TypeVar, cast, runtime_checkable
@@ -17,11 +17,13 @@ from ringrift.train.search.policy import considered_visits
 from ringrift.train.search.tree import (
     DONE,
     IDLE,
+    SEARCHING,
     WAITING,
     SearchScratch,
     grow_edge_arrays,
     new_forest,
     new_search_scratch,
+    restrict_root,
 )
 
 # Weight of values relative to priors (see `policy.write_scores`). On hex8_2p with an early model
@@ -222,7 +224,15 @@ class Search:
         return self._forest.status.shape[0]
 
     def begin(
-        self, slot: int, state: Row, budget: Budget, rng: Rng | None, *, salt: int = 0
+        self,
+        slot: int,
+        state: Row,
+        budget: Budget,
+        rng: Rng | None,
+        *,
+        salt: int = 0,
+        temperature: float = 1.0,
+        allowed: Collection[int] | None = None,
     ) -> None:
         """Start searching a position, replacing any search in progress in the slot.
 
@@ -234,6 +244,8 @@ class Search:
             budget: The number of simulations and of root choices to consider.
             rng: Random state for Gumbel noise at the root, or None for no noise.
             salt: Seed for the leaf symmetries. Use the same value throughout a game.
+            temperature: Scale of the noise. Above 1, worse choices are selected more often.
+            allowed: The codes of the only choices to consider at the root, or None for all.
 
         Raises:
             ValueError: The budget is out of range, or the position has fewer than two choices or
@@ -251,10 +263,17 @@ class Search:
                 f"A budget of {budget.simulations} simulations exceeds this search's limit of "
                 f"{f.schedule.shape[1]}."
             )
+        if allowed is not None:
+            self._reusable[slot] = False  # A reused root's priors would cover the other choices.
         legal = self._init_root(slot, state, budget, rng)
         if legal > f.move.shape[1]:
             self._forest = f = grow_edge_arrays(f, legal)
             legal = self._init_root(slot, state, budget, rng)
+        if allowed is not None:
+            legal = restrict_root(f, slot, allowed)
+            self._reusable[slot] = False  # This root lacks edges that another search would need.
+        if temperature != 1.0:
+            f.noise[slot, :legal] *= temperature
         if legal < 2:
             f.status[slot] = IDLE
             raise ValueError("Cannot search a position with fewer than two legal choices.")
@@ -333,6 +352,18 @@ class Search:
             return [task(self._scratches[0], 0, count)]
         bounds = [count * i // len(self._scratches) for i in range(len(self._scratches) + 1)]
         return list(self._pool.map(task, self._scratches, bounds[:-1], bounds[1:]))
+
+    def cut_short(self, slot: int) -> None:
+        """Finish a search early, so that `result` returns its best choice so far.
+
+        Raises:
+            ValueError: The slot's root has not been evaluated, or a leaf is awaiting inference.
+        """
+        f = self._forest
+        if f.status[slot] not in (SEARCHING, DONE) or f.visits[slot, 0] == 0:
+            raise ValueError(f"Slot {slot} has no search that can be cut short.")
+        f.budget[slot] = f.spent[slot]
+        f.status[slot] = DONE
 
     def result(self, slot: int) -> Decision:
         """Collect the result of a finished search and free its slot.

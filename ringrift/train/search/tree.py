@@ -18,6 +18,7 @@ With more players nothing is proven, because one seat's best result does not det
 values.
 """
 
+from collections.abc import Collection
 from typing import NamedTuple
 
 import numpy as np
@@ -168,6 +169,16 @@ def grow_edge_arrays(f: Forest, edges: int) -> Forest:
     padding = ((0, 0), (0, new_capacity - capacity))
     grown = {name: np.pad(getattr(f, name), padding) for name in _EDGE_ARRAYS}
     return f._replace(**grown)
+
+
+def restrict_root(f: Forest, slot: int, allowed: Collection[int]) -> int:
+    """Remove all other edges from a root that has not been evaluated, and return the new count."""
+    kept = np.flatnonzero(np.isin(f.move[slot, : f.choices[slot, 0]], list(allowed)))
+    for name in _EDGE_ARRAYS:
+        edges = getattr(f, name)[slot]
+        edges[: len(kept)] = edges[kept]
+    f.choices[slot, 0] = len(kept)
+    return len(kept)
 
 
 @kernel
