@@ -113,10 +113,16 @@ def load_weights(
     """
     try:
         content = read_artifact(path, sha256)
-        info = convert(_read_metadata(content), WeightsInfo)
-        tensors = load(content)
     except ArtifactError as error:
         raise WeightsError(str(error)) from error
+    return decode_weights(content, path, config)
+
+
+def decode_weights(content: bytes, path: Path, config: Config) -> tuple[WeightsInfo, Network]:
+    """Like `load_weights`, for a file that has been read. `path` only names it in errors."""
+    try:
+        info = convert(_read_metadata(content), WeightsInfo)
+        tensors = load(content)
     except (SafetensorError, ValueError, KeyError, TypeError, RecursionError) as error:
         raise WeightsError(f"{path} is not a ringrift weights file ({error}).") from error
     _check_compatible(path, info, config)

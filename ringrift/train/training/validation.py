@@ -50,7 +50,13 @@ def load_validated_model(path: Path, config: Config, sha256: str) -> tuple[Weigh
         WeightsError: The file is invalid, or self-play could not use the model.
     """
     info, network = load_weights(path, config, sha256)
-    if needs_external_scalars(info.architecture):
+    validate_model(network, path, config)
+    return info, network
+
+
+def validate_model(network: Network, path: Path, config: Config) -> None:
+    """Raise `WeightsError`, naming `path`, unless search can use the model."""
+    if needs_external_scalars(network.architecture):
         raise WeightsError(
             f"{path} needs scalar inputs, which search does not provide. Use a model with "
             "lookahead features or with scalars=0."
@@ -61,7 +67,6 @@ def load_validated_model(path: Path, config: Config, sha256: str) -> tuple[Weigh
         raise WeightsError(
             f"{path} has diverged or is damaged: {error}. Use an earlier model."
         ) from error
-    return info, network
 
 
 def check_model(network: Network, config: Config, *, fused: bool = False) -> None:
