@@ -7,7 +7,7 @@ on one core. It needs Linux and takes about a minute. Exits 1 if a target is mis
 
 1. Latency. Each position is searched with 64 simulations by the match player in this process, and
    by the server from its notation and from its move list. The three are interleaved on the server's
-   core. `wall` includes this client's HTTP code; `CPU` is the server process and is less affected
+   core. `wall` includes this client's HTTP code; `CPU` covers the server and is less affected
    by other load. The target is at most 1.5 times the bare search.
 2. Load. Clients play whole games while the other model is promoted and then rolled back. They fill
    the queue, which is shortened to provoke status 429. Every other failure misses the target.
@@ -32,6 +32,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+import psutil
 import torch
 
 from ringrift import (
@@ -139,15 +140,16 @@ def measure_latency(address: str, server_pid: int, model: Path, positions: int) 
     player = match_player(samples[0][0].tables, evaluator, SIMULATIONS, slots=1)
     player.choose([Position(Game.new(CONFIG.name).row, None, None)])
     connection = http.client.HTTPConnection(address, timeout=TIMEOUT_S)
-    server_clock = (~server_pid << 3) | 2  # the process CPU clock, as from clock_getcpuclockid(3)
+    pids = [server_pid, *(worker.pid for worker in psutil.Process(server_pid).children())]
+    server_clocks = [(~pid << 3) | 2 for pid in pids]  # as from clock_getcpuclockid(3)
     wall, cpu = Counter[str](), Counter[str]()
 
     @contextmanager
-    def measure(name: str, clock: int) -> Iterator[None]:
-        wall_start, cpu_start = time.perf_counter(), time.clock_gettime(clock)
+    def measure(name: str, *clocks: int) -> Iterator[None]:
+        wall_start, cpu_start = time.perf_counter(), sum(map(time.clock_gettime, clocks))
         yield
         wall[name] += time.perf_counter() - wall_start
-        cpu[name] += time.clock_gettime(clock) - cpu_start
+        cpu[name] += sum(map(time.clock_gettime, clocks)) - cpu_start
 
     with closing(connection):
         for game, moves in samples:
@@ -155,7 +157,7 @@ def measure_latency(address: str, server_pid: int, model: Path, positions: int) 
             with measure("bare search", time.CLOCK_THREAD_CPUTIME_ID):
                 player.choose([position])
             for name, body in (("position", {"position": game.state}), ("moves", {"moves": moves})):
-                with measure(f"served, {name}", server_clock):
+                with measure(f"served, {name}", *server_clocks):
                     status, reply, _ = post_move(connection, body)
                 assert status == 200, reply
     length = sum(len(moves) for _, moves in samples) / positions

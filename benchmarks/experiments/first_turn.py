@@ -5,9 +5,8 @@
 
 MODEL is a model file or reference. For each kind of first turn, `--openings` turns are drawn
 independently, and the model plays every seat in `--games` games from each. The model chooses its
-own turn by search without noise, so only the random board symmetries of the search vary it, and
-many draws can be the same turn. The rest of the first two rounds is searched with root noise, so
-that the games from one turn differ.
+own turn with `Model.best_move` and a new seed each time, and many draws can be the same turn.
+The rest of the first two rounds is searched with root noise, so that the games from a turn differ.
 
 The score is seat 1's win rate. Games from one draw are correlated, so the 95% intervals are over
 draws. The interval of the difference combines them (Newcombe 1998, method 10).
@@ -28,6 +27,7 @@ from ringrift.engine.kernels import canonical_hash
 from ringrift.engine.kernels.symmetry import symmetries_for
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.state import TURN, Row, new_state, tables_for
+from ringrift.player.model import Model
 from ringrift.registry import ModelError, ModelRegistry
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, winning_seat
@@ -63,9 +63,14 @@ class FirstTurnGames:
             self._tables, evaluator, slots=SLOTS, simulations=simulations, symmetric=True
         )
 
-    def draw_own_turns(self, count: int) -> list[Row]:
-        states = [new_state(self._tables) for _ in range(count)]
-        self._play(states, "own turn", lambda state: state[TURN] > 1)
+    def draw_own_turns(self, model: Model, count: int) -> list[Row]:
+        states: list[Row] = []
+        for number in range(count):
+            game = model.new_game()
+            seed = derive_seed(self._seed, "own turn", number)
+            while game.seat == 1:
+                game.play(model.best_move(game, simulations=self._budget.simulations, seed=seed))
+            states.append(game.row)
         return states
 
     def draw_random_turns(self, count: int) -> list[Row]:
@@ -154,7 +159,8 @@ def main() -> int:
     games = FirstTurnGames(
         config, Evaluator(network, "float32", "cpu"), options.simulations, options.seed
     )
-    own = games.measure("own", games.draw_own_turns(options.openings), options.games)
+    player = Model(network, config.name, model.sha256)
+    own = games.measure("own", games.draw_own_turns(player, options.openings), options.games)
     uniform = games.measure("random", games.draw_random_turns(options.openings), options.games)
     gain, low, high = (100 * value for value in subtract(own, uniform))
     print(f"own minus random: {gain:+.1f} [{low:+.1f}, {high:+.1f}] percentage points")

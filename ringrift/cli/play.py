@@ -1,7 +1,7 @@
 """`ringrift play`: play or watch a game in the terminal.
 
+ringrift play --level 3
 ringrift play --seats human,heuristic
-ringrift play --seats human,builtin
 ringrift play --seats human,champion --simulations 256
 ringrift play --load games.shard --game 3
 """
@@ -21,6 +21,7 @@ from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.streams import exit_without_cleanup
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_registry
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
+from ringrift.player.levels import MAX_LEVEL, MIN_LEVEL
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
@@ -41,10 +42,23 @@ def play(
             "watch."
         ),
     ] = None,
+    level: Annotated[
+        int | None,
+        number(
+            "Difficulty of models, from 1 (a beginner can win) to 10. Without --seats, you play "
+            "against the built-in model.",
+            MIN_LEVEL,
+            MAX_LEVEL,
+        ),
+    ] = None,
     simulations: Annotated[
-        int,
-        number("Strength of models: search budget per move. 1 is weakest.", 1, MAX_SIMULATIONS),
-    ] = DEFAULT_SIMULATIONS,
+        int | None,
+        number(
+            f"Search budget per move, instead of --level. Default: {DEFAULT_SIMULATIONS}.",
+            1,
+            MAX_SIMULATIONS,
+        ),
+    ] = None,
     seed: Annotated[int | None, Parameter(help="Random seed for computer players.")] = None,
     load: Annotated[
         Path | None, Parameter(help="Resume a saved game, or replay a game from a shard.")
@@ -66,6 +80,9 @@ def play(
         raise UserError(
             "--load cannot be combined with --config or --swap: the saved game sets both."
         )
+    if level is not None and simulations is not None:
+        raise UserError("--level cannot be combined with --simulations: a level sets the budget.")
+    simulations = simulations or DEFAULT_SIMULATIONS
     from ringrift.ops.models import announce_compilation
 
     announce_compilation(Console())
@@ -88,7 +105,7 @@ def play(
         with open_registry(target) as registry:
             saved_in = Path() if load is None else load.parent
             session = create_session(
-                trace, config, swap, seats, seed, simulations, registry, saved_in
+                trace, config, swap, seats, seed, simulations, registry, saved_in, level
             )
     if load is not None and not from_shard:
         session.own_files.add(load.resolve())

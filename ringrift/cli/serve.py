@@ -1,6 +1,7 @@
 """`ringrift serve`: return a model's moves over HTTP.
 
 ringrift serve
+ringrift serve champion builtin --host 0.0.0.0 --port 8001 --allow-unauthenticated
 ringrift serve hex8_2p:champion square8_2p:champion --port 9000
 ringrift serve champion.safetensors --host 0.0.0.0 --token-file serve.token
 """
@@ -15,7 +16,7 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from ringrift.base.bounded import KIB
+from ringrift.base.bounded import GIB, KIB
 from ringrift.base.errors import UserError
 from ringrift.base.text import read_text
 from ringrift.cli.shared.options import MODEL_HELP, ModelName, flag, number
@@ -23,28 +24,45 @@ from ringrift.cli.shared.output import Console, print_json
 from ringrift.cli.shared.streams import exit_without_cleanup
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_registry
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
+from ringrift.serve.messages import DEFAULT_TIME_LIMIT_S, Limits
 
 TOKEN_VARIABLE = "RINGRIFT_SERVE_TOKEN"
 MIN_TOKEN_LENGTH = 16
 DEFAULT_MAX_SIMULATIONS = 1024
+MAX_TIME_LIMIT_S = 3600.0
+DEFAULT_MAX_WORKERS = 16
+"""The web game has at most this many move requests in flight."""
+WORKER_MEMORY_BYTES = GIB
+"""A worker with all twelve built-in models needs less than this."""
 
 
 def serve(
     *models: Annotated[
         ModelName,
-        Parameter(help=f"Models, one per game configuration: {MODEL_HELP}. Default: champion."),
+        Parameter(
+            help=f"Models, one per game configuration: {MODEL_HELP}. A plain champion covers every "
+            "configuration that has one, and builtin covers the rest. Default: champion."
+        ),
     ],
     config: Annotated[
         str | None, Parameter(help="Game configuration, if the model does not determine it.")
     ] = None,
     host: Annotated[
-        str, Parameter(help="IP address to listen on. Any but 127.0.0.1 requires a token.")
+        str,
+        Parameter(
+            help="IP address to listen on. Any but 127.0.0.1 requires a token or "
+            "--allow-unauthenticated."
+        ),
     ] = "127.0.0.1",
     port: Annotated[int, number("Port to listen on; 0 selects a free port.", 0, 65_535)] = 8780,
     token_file: Annotated[
         Path | None,
         Parameter(help=f"File with the bearer token for clients. Default: ${TOKEN_VARIABLE}."),
     ] = None,
+    allow_unauthenticated: Annotated[
+        bool,
+        flag("Serve other machines without a token, as the web game needs. Use a private network."),
+    ] = False,
     simulations: Annotated[
         int, number("Default search budget per move.", 1, MAX_SIMULATIONS)
     ] = DEFAULT_SIMULATIONS,
@@ -60,40 +78,54 @@ def serve(
     max_queue: Annotated[
         int, number("Requests that may wait; further requests get status 429.", 0, 1024)
     ] = 64,
+    time_limit: Annotated[
+        float,
+        Parameter(help="Seconds in which a move is answered, including its wait for a worker."),
+    ] = DEFAULT_TIME_LIMIT_S,
+    workers: Annotated[
+        int | None,
+        number(
+            f"Processes that search. Default: one per core, up to {DEFAULT_MAX_WORKERS}.", 1, 256
+        ),
+    ] = None,
     target: Target = LOCAL_NODE,
     as_json: Annotated[
         bool, flag("When ready, print the URL and models as JSON.", "--json")
     ] = False,
 ) -> None:
-    """Serve a model's moves over HTTP for game servers.
+    """Serve a model's moves over HTTP, for the RingRift web game and other game servers.
 
     Follows promotions and rollbacks without a restart, and keeps serving while the node is down.
-    Listens on loopback unless --host is set, which requires a token. Ctrl-C or SIGTERM finishes
-    accepted requests first.
+    Listens on loopback unless --host is set. Ctrl-C or SIGTERM finishes accepted requests first.
     """
     max_simulations = max_simulations or max(simulations, DEFAULT_MAX_SIMULATIONS)
     if simulations > max_simulations:
         raise UserError(f"--simulations {simulations} exceeds --max-simulations {max_simulations}.")
+    if not 0 < time_limit <= MAX_TIME_LIMIT_S:
+        raise UserError(
+            f"Invalid --time-limit {time_limit:g}: expected above 0 and at most "
+            f"{MAX_TIME_LIMIT_S:g} seconds."
+        )
     token = read_token(token_file)
-    host = check_host(host, has_token=token is not None)
-
-    from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
-
-    limit_cpu_usage(threads=1, niceness=0)  # Search evaluates one position at a time.
-    retain_freed_memory()
+    if token is not None and allow_unauthenticated:
+        raise UserError(
+            f"--allow-unauthenticated cannot be combined with the token in "
+            f"{token_file or TOKEN_VARIABLE}. Remove one of them."
+        )
+    host = check_host(host, may_expose=token is not None or allow_unauthenticated)
 
     import trio
 
     from ringrift.node.runtime.limits import raise_open_file_limit
     from ringrift.node.runtime.reporting import logging_to
-    from ringrift.ops.models import announce_compilation, load_resolved_model
+    from ringrift.ops.models import announce_compilation
     from ringrift.serve.follower import ModelFollower
-    from ringrift.serve.messages import Limits
     from ringrift.serve.run import run_server
 
     raise_open_file_limit()  # It determines the connection limit.
+    workers = workers or choose_worker_count()
     with open_registry(target) as registry:
-        follower = ModelFollower(registry, models or ("champion",), config, load_resolved_model)
+        follower = ModelFollower(registry, models or ("champion",), config)
         listener = _listen(host, port)
         url = f"http://{f'[{host}]' if ':' in host else host}:{listener.getsockname()[1]}"
 
@@ -101,16 +133,24 @@ def serve(
             if as_json:
                 print_json({"url": url, "models": follower.describe()})
             else:
-                print(f"Serving {', '.join(follower.models)} at {url}. Try:")
+                print(f"Serving {', '.join(follower.configs)} at {url}. Try:")
                 header = "" if token is None else ' -H "Authorization: Bearer $TOKEN"'
-                print(f"""  curl{header} {url}/move -d '{{"config": "{min(follower.models)}"}}'""")
+                print(f"""  curl{header} {url}/move -d '{{"config": "{min(follower.configs)}"}}'""")
             sys.stdout.flush()
 
         announce_compilation(Console())
-        limits = Limits(simulations, max_simulations, max_queue)
+        limits = Limits(simulations, max_simulations, max_queue, time_limit_s=time_limit)
         with listener, logging_to(None, "info"):
-            trio.run(run_server, listener, follower, limits, token, report_ready)
+            trio.run(run_server, listener, follower, limits, workers, token, report_ready)
         exit_without_cleanup(0)
+
+
+def choose_worker_count() -> int:
+    """Return one worker per core, as far as the memory allows."""
+    from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
+
+    affordable = detect_usable_memory().total_bytes // WORKER_MEMORY_BYTES
+    return max(1, min(detect_usable_cores(), affordable, DEFAULT_MAX_WORKERS))
 
 
 def read_token(file: Path | None) -> str | None:
@@ -132,17 +172,18 @@ def read_token(file: Path | None) -> str | None:
     return token
 
 
-def check_host(host: str, *, has_token: bool) -> str:
-    """Return the IP address to listen on. Any but loopback requires a token."""
+def check_host(host: str, *, may_expose: bool) -> str:
+    """Return the IP address to listen on, which must be loopback unless `may_expose`."""
     try:
         address = str(ipaddress.ip_address("127.0.0.1" if host == "localhost" else host))
     except ValueError:
         raise UserError(
             f"Invalid --host {host!r}: expected an IP address, such as 127.0.0.1 or 0.0.0.0."
         ) from None
-    if address != "127.0.0.1" and not has_token:
+    if address != "127.0.0.1" and not may_expose:
         raise UserError(
-            f"--host {host} requires a token. Pass --token-file FILE or set {TOKEN_VARIABLE}."
+            f"--host {host} requires a token. Pass --token-file FILE or set {TOKEN_VARIABLE}. "
+            "The web game sends none, so it needs --allow-unauthenticated and a private network."
         )
     return address
 

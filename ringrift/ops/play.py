@@ -9,13 +9,22 @@ from typing import TYPE_CHECKING
 from ringrift import builtin
 from ringrift.base.bounded import open_bounded
 from ringrift.base.errors import as_user_error
-from ringrift.engine.config import CONFIGS, EngineError
+from ringrift.engine.config import CONFIGS, Config, EngineError
 from ringrift.engine.game import Game
 from ringrift.engine.trace import Trace, new_start
 from ringrift.ops import Reporter
 from ringrift.ops.models import load_resolved_model
 from ringrift.play.advisors import Advice
-from ringrift.play.session import BUILT_IN_PLAYERS, RECORDED, Session, parse_seats, split_seats
+from ringrift.play.session import (
+    BUILT_IN_PLAYERS,
+    HUMAN,
+    RECORDED,
+    Session,
+    parse_seats,
+    split_seats,
+)
+from ringrift.player.levels import Level
+from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
 from ringrift.registry import (
     ModelError,
@@ -76,18 +85,23 @@ def create_session(
     simulations: int,
     registry: ModelRegistry,
     saved_in: Path,
+    level: int | None = None,
 ) -> Session:
     """Resolve the players, and start a new game unless `trace` is given. Raises EngineError.
 
     Model paths in `trace` start at the directory `saved_in`, and those in `seats` at the working
     directory. Earlier releases saved paths as typed, so a model that is not in `saved_in` is
-    looked up in the working directory too.
+    looked up in the working directory too. With a `level` and no seats, one person plays against
+    the built-in model.
     """
     directory = saved_in if seats is None else Path()
     if trace is not None:
         config = trace.start.game().config
         seats = trace.seats if seats is None else seats
         seed = trace.seed if seed is None else seed
+    if seats is None and level is not None:
+        count = 2 if config is None else Config.parse(config.lower()).players
+        seats = ",".join((HUMAN, *[builtin.NAME] * (count - 1)))
     names = () if seats is None else split_seats(seats, is_model_reference)
     if RECORDED in names and (trace is None or set(names) != {RECORDED}):
         raise EngineError(f"The player {RECORDED} requires --load FILE and must be in every seat.")
@@ -96,6 +110,8 @@ def create_session(
         for name in names
         if name not in BUILT_IN_PLAYERS
     }
+    if level is not None and not references:
+        raise EngineError("--level needs a model among the players, as in --seats human,builtin.")
     unique = list(dict.fromkeys(references.values()))
     models = resolve_models(unique, config, len(names), registry) if references else {}
     if trace is None:
@@ -109,7 +125,7 @@ def create_session(
         check_position(start, model.config)
     advisors = {name: ModelAdvisor(model) for name, model in models.items()}
     seed = secrets.randbits(31) if seed is None else seed
-    return Session(trace.start, trace.moves, players, seed, advisors, simulations)
+    return Session(trace.start, trace.moves, players, seed, advisors, simulations, level)
 
 
 def resolve_models(
@@ -166,10 +182,10 @@ class ModelAdvisor:
     def is_loaded(self) -> bool:
         return self._model is not None
 
-    def advise(self, game: Game, simulations: int, seed: int | None) -> Advice:
+    def advise(self, game: Game, strength: Level, seed: int | None) -> Advice:
         try:
             self._model = self._model or load_resolved_model(self._resolved)
         except ModelError as error:
             raise EngineError(str(error)) from error
-        analysis = self._model.analyze(game, simulations=simulations, seed=seed)
+        analysis = self._model.search(game, strength, seed, Deadline())
         return Advice(analysis.moves[0].move, analysis.win_probabilities)

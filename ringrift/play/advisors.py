@@ -10,12 +10,13 @@ from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
 from ringrift.engine.game import Game
+from ringrift.player.levels import Level
 
 T = TypeVar("T")
 
 SIMULATION_LEVELS = (1, 4, 16, 64, 256, 1024, 4096)
-"""The search budgets that the strength keys step through."""
-HINT_SIMULATIONS = 128
+"""The search budgets that the strength keys step through, unless a difficulty level is set."""
+HINT_STRENGTH = Level(simulations=128, temperature=1.0)
 """The budget for hints and estimates on a human's turn, regardless of the opponent's strength."""
 
 
@@ -40,8 +41,8 @@ class Advisor(Protocol):
         """Whether `advise` can search without first loading the model and its kernels."""
         ...
 
-    def advise(self, game: Game, simulations: int, seed: int | None) -> Advice:
-        """Return the best move. Raise EngineError if the model is unusable."""
+    def advise(self, game: Game, strength: Level, seed: int | None) -> Advice:
+        """Return the model's move. Raise EngineError if the model is unusable."""
         ...
 
 
@@ -51,7 +52,7 @@ class Question:
 
     player: str
     state: str
-    simulations: int
+    strength: Level
     seed: int | None
 
 

@@ -375,7 +375,7 @@ class View:
             return []
         if self._task is not None and not any(model.is_loaded for model in session.models.values()):
             return wrap_paragraph("Loading the model (a few minutes on first use)…", columns, DIM)
-        lines: list[Line] = [[(f"strength (< >) {session.simulations} simulations", DIM)]]
+        lines: list[Line] = [[(f"strength (< >) {session.strength_text}", DIM)]]
         if session.estimate is not None:
             shares = (
                 (f" {SEAT_SYMBOLS[seat]}{share:>4.0%}", seat_style(seat + 1))

@@ -19,12 +19,13 @@ from ringrift.engine.kernels import legal_moves, new_scratch
 from ringrift.engine.rng import seed_rng
 from ringrift.engine.trace import Start, build_record, save_record
 from ringrift.play.advisors import (
-    HINT_SIMULATIONS,
+    HINT_STRENGTH,
     SIMULATION_LEVELS,
     Advice,
     Advisor,
     Question,
 )
+from ringrift.player.levels import LEVELS, MAX_LEVEL, MIN_LEVEL, Level
 from ringrift.registry.references import rebase_reference
 
 # For each move that has cells: its short label, and the indices of the words that the user selects
@@ -244,6 +245,7 @@ class Session:
         seed: Random seed for computer players.
         models: The models among the players. The first also gives hints and win estimates.
         simulations: The models' search budget per move.
+        level: The models' difficulty level, which replaces `simulations`.
     """
 
     def __init__(
@@ -254,12 +256,14 @@ class Session:
         seed: int,
         models: Mapping[str, Advisor] | None = None,
         simulations: int = 64,
+        level: int | None = None,
     ) -> None:
         self.start = start
         self.seats = seats
         self.seed = seed
         self.models = dict(models or {})
         self.simulations = simulations
+        self.level = level
         self.is_async = False
         self.shows_estimate = True
         self._estimate: tuple[float, ...] | None = None
@@ -312,6 +316,17 @@ class Session:
     def players(self) -> tuple[str, ...]:
         """The display name of each seat's player."""
         return tuple(self.player_label(seat + 1) for seat in range(len(self.seats)))
+
+    @property
+    def strength(self) -> Level:
+        """The search budget and temperature of the models' moves."""
+        return Level(self.simulations, 1.0) if self.level is None else LEVELS[self.level]
+
+    @property
+    def strength_text(self) -> str:
+        if self.level is None:
+            return f"{self.simulations} simulations"
+        return f"level {self.level} of {MAX_LEVEL}"
 
     @property
     def help_lines(self) -> tuple[str, ...]:
@@ -368,10 +383,10 @@ class Session:
         player = self.player(self.game.seat)
         seed = self.seed * 1_000_003 + len(self.played)
         if player != HUMAN:
-            return Question(player, self.game.state, self.simulations, seed + _STEP_SALT)
+            return Question(player, self.game.state, self.strength, seed + _STEP_SALT)
         if self.models:
-            return Question(next(iter(self.models)), self.game.state, HINT_SIMULATIONS, None)
-        return Question("heuristic", self.game.state, HINT_SIMULATIONS, seed + _HINT_SALT)
+            return Question(next(iter(self.models)), self.game.state, HINT_STRENGTH, None)
+        return Question("heuristic", self.game.state, HINT_STRENGTH, seed + _HINT_SALT)
 
     @property
     def pending_question(self) -> Question | None:
@@ -391,7 +406,7 @@ class Session:
             EngineError: The model is unusable.
         """
         if question.player in self.models:
-            return self.models[question.player].advise(game, question.simulations, question.seed)
+            return self.models[question.player].advise(game, question.strength, question.seed)
         return Advice(choose_baseline_move(question.player, game, question.seed or 0))
 
     def record_answer(self, question: Question, advice: Advice) -> None:
@@ -464,6 +479,9 @@ class Session:
         return [f"Hint: {self.think().move}"]
 
     def _change_strength(self, *, stronger: bool) -> list[str]:
+        if self.level is not None:
+            self.level = min(max(self.level + (1 if stronger else -1), MIN_LEVEL), MAX_LEVEL)
+            return [f"Difficulty: {self.strength_text}"]
         current = self.simulations
         if stronger:
             self.simulations = min((n for n in SIMULATION_LEVELS if n > current), default=current)

@@ -37,8 +37,10 @@ class Analysis:
         win_probabilities: Each seat's probability of winning after the best move, starting with
             seat 1. They sum to 1, and are exact if the game is over.
         forced: Whether there is exactly one legal move.
+        timed_out: Whether the time limit ended the search before it had used its budget.
     """
 
     moves: tuple[RankedMove, ...]
     win_probabilities: tuple[float, ...]
     forced: bool
+    timed_out: bool = False

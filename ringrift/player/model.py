@@ -1,24 +1,30 @@
 """Load a trained model and get moves from it."""
 
+import copy
+import math
 import os
+import secrets
 import threading
+from collections.abc import Collection, Sequence
 
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.game import Game
-from ringrift.engine.kernels import INCOMPLETE, choose, list_choices, new_scratch, position_hash
-from ringrift.engine.notation import format_move
-from ringrift.engine.rng import Rng, seed_rng
-from ringrift.engine.state import SEAT, SWAP, WINNER, Row, tables_for
-from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS, Analysis, RankedMove
-from ringrift.player.pie_rule import SWAP_MOVE, add_swap, analyze_first_turn
+from ringrift.engine.kernels import new_scratch, position_hash
+from ringrift.engine.notation import format_legal_moves, illegal_move_error
+from ringrift.engine.rng import seed_rng
+from ringrift.engine.state import Tables
+from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS, Analysis
+from ringrift.player.analyzer import Analyzer
+from ringrift.player.levels import Level, get_level
+from ringrift.player.options import Deadline, SearchOptions
 from ringrift.player.positions import check_position
-from ringrift.player.search import PositionSearch, RankedChoice, WinEvaluator
 from ringrift.registry import ModelReferenceError, ModelRegistry, ResolvedModel
-from ringrift.train.data.replay import Referee
-from ringrift.train.games.openings import make_value_function
 from ringrift.train.network import Network
 from ringrift.train.network.weights import WeightsError
 from ringrift.train.training.validation import load_validated_model
+
+MAX_RULE_SETS = 4
+"""The search trees that a model keeps: for the standard rules, and the web game's two callers."""
 
 
 class Model:
@@ -43,12 +49,8 @@ class Model:
         self, network: Network, config: str, sha256: str, generation: int | None = None
     ) -> None:
         self.config, self.sha256, self.generation = config, sha256, generation
-        self._tables = tables_for(Config.parse(config))
-        self._evaluator = WinEvaluator(network)
-        self._evaluate = make_value_function(self._tables, self._evaluator)
-        self._search = PositionSearch(self._tables, self._evaluator, DEFAULT_SIMULATIONS)
-        self._referee = Referee(self._tables)
-        self._scratch = new_scratch(self._tables)
+        self._network = copy.deepcopy(network)
+        self._analyzers: dict[tuple[int, ...], Analyzer] = {}
         self._lock = threading.Lock()
 
     def new_game(self, *, swap: bool = False) -> Game:
@@ -59,13 +61,25 @@ class Model:
         """
         return Game.new(self.config, swap=swap)
 
-    def best_move(self, game: Game, *, simulations: int = 64, seed: int | None = None) -> str:
+    def best_move(
+        self,
+        game: Game,
+        *,
+        simulations: int | None = None,
+        seed: int | None = None,
+        level: int | None = None,
+        time_limit_s: float | None = None,
+        moves: Collection[str] | None = None,
+    ) -> str:
         """Return the best move for the seat to act. A forced move needs no search.
 
         Args:
             game: The game, which is not modified.
             simulations: The search budget, as for `analyze`.
             seed: Random seed, as for `analyze`.
+            level: The difficulty level, as for `analyze`.
+            time_limit_s: The time limit, as for `analyze`.
+            moves: The moves to choose from, as for `analyze`.
 
         Returns:
             One of the moves in `game.legal()`.
@@ -73,110 +87,119 @@ class Model:
         Raises:
             EngineError: The game is over, or `analyze` would reject the arguments.
         """
-        self._check_arguments(game, simulations)
+        _select_level(simulations, level)
+        check_position(game, self.config)
         legal = game.legal()
         if not legal:
             raise EngineError("Cannot choose a move: the game is over.")
-        if len(legal) == 1:
+        if len(legal) == 1 and moves is None:
             return legal[0]
-        return self.analyze(game, simulations=simulations, seed=seed).moves[0].move
+        analysis = self.analyze(
+            game,
+            simulations=simulations,
+            seed=seed,
+            level=level,
+            time_limit_s=time_limit_s,
+            moves=moves,
+        )
+        return analysis.moves[0].move
 
-    def analyze(self, game: Game, *, simulations: int = 64, seed: int | None = None) -> Analysis:
+    def analyze(
+        self,
+        game: Game,
+        *,
+        simulations: int | None = None,
+        seed: int | None = None,
+        level: int | None = None,
+        time_limit_s: float | None = None,
+        moves: Collection[str] | None = None,
+    ) -> Analysis:
         """Rank the most promising moves and estimate each seat's probability of winning.
 
         A forced move is evaluated at the next decision. Recovery slides are searched in parts,
         which can take several times the budget; each slide is listed with its best options.
 
-        Under the pie rule, seat 2 swaps if seat 1 is more likely to win, and seat 1 chooses the
-        most even first turn. To find that turn, it evaluates up to 16 turns per simulation (1,024
-        at most) and searches the best four with the whole budget each.
+        For the first turn of a two-player game, it evaluates up to 16 whole turns per simulation
+        (1,024 at most) and searches the best four with the whole budget each. Under the pie rule,
+        the best first turn is the most even one, and seat 2 swaps if seat 1 is more likely to win.
 
         Args:
-            game: The game, which is not modified.
+            game: The game, which is not modified. Search follows its line length and territory
+                threshold, although models are trained with the standard ones.
             simulations: The search budget, from 1 to 8192. More is stronger and slower, and 1
-                plays the policy's first choice.
+                plays the policy's first choice. The default is 64.
             seed: Random seed that varies the choice among similarly good moves, as in self-play.
-                The same position, budget and seed give the same result. None adds no randomness.
+                The same position, budget and seed give the same result. None adds no randomness,
+                unless `level` is set.
+            level: A difficulty from 1 (a beginner can win) to 10, instead of `simulations`. The
+                lower levels also make mistakes. Without a seed, each call draws new ones.
+            time_limit_s: Seconds after which to return the best move found so far.
+            moves: The legal moves to choose from. The default is all.
 
         Returns:
             The moves, best first, and the win probabilities.
 
         Raises:
-            EngineError: The game has another configuration, custom rules or impossible ring counts,
-                or `simulations` is out of range.
+            EngineError: The game has another configuration, other custom rules or impossible ring
+                counts, or an argument is invalid.
         """
-        self._check_arguments(game, simulations)
-        row = game.row
-        precedes_swap = bool(row[SWAP]) and row[SEAT] == 0
-        can_swap = bool(row[SWAP]) and SWAP_MOVE in game.legal()
-        row[SWAP] = 0  # `Search` rejects the flag.
-        rng = None if seed is None else seed_rng(seed ^ int(position_hash(self._tables, row)))
-        with self._lock:
-            if simulations > self._search.capacity:
-                self._search = PositionSearch(self._tables, self._evaluator, simulations)
-            if precedes_swap:
-                return analyze_first_turn(
-                    self._referee,
-                    game.row,
-                    simulations,
-                    rng,
-                    evaluate=self._evaluate,
-                    search=self._estimate_seat_1_wins,
-                )
-            analysis = self._analyze_row(row, simulations, rng)
-            if can_swap:
-                return add_swap(analysis, self._estimate_seat_1_wins(row, simulations))
-            return analysis
-
-    def _check_arguments(self, game: Game, simulations: int) -> None:
-        if not 1 <= simulations <= MAX_SIMULATIONS:
-            raise EngineError(
-                f"Invalid simulations {simulations}: expected 1 to {MAX_SIMULATIONS}."
-            )
+        strength = _select_level(simulations, level)
+        if time_limit_s is not None and not 0 <= time_limit_s < math.inf:
+            raise EngineError(f"Invalid time_limit_s {time_limit_s}: expected 0 or more seconds.")
         check_position(game, self.config)
+        if level is not None and seed is None:
+            seed = secrets.randbits(63)
+        codes = None if moves is None else _encode_moves(game, moves)
+        return self.search(game, strength, seed, Deadline(time_limit_s), codes)
 
-    def _estimate_seat_1_wins(self, row: Row, simulations: int) -> float:
-        decision = row.copy()
-        choices, _ = self._referee.apply_forced_moves(decision)
-        if len(choices) == 0:
-            return float(decision[WINNER] == 0)
-        return self._search.estimate(decision, simulations)
+    def search(
+        self,
+        game: Game,
+        strength: Level,
+        seed: int | None,
+        deadline: Deadline,
+        codes: Sequence[int] | None = None,
+    ) -> Analysis:
+        """Like `analyze`, but with move codes, and without checking the position or its rules."""
+        t, row = game.tables, game.row
+        rng = None if seed is None else seed_rng(seed ^ int(position_hash(t, row)))
+        options = SearchOptions(strength.simulations, rng, strength.temperature, deadline)
+        with self._lock:
+            return self._get_analyzer(t).analyze(row, options, codes)
 
-    def _analyze_row(self, row: Row, simulations: int, rng: Rng | None) -> Analysis:
-        t, scratch = self._tables, self._scratch
-        decision = row.copy()
-        choices, forced = self._referee.apply_forced_moves(decision)
-        if len(choices) == 0:
-            ranked = list[RankedChoice]()
-            wins = tuple(float(seat == decision[WINNER]) for seat in range(t.players))
-        else:
-            ranked = self._search.rank(decision, simulations, rng)
-            wins = ranked[0].wins
-        seat = int(row[SEAT])
-        if forced:
-            visits = sum(choice.visits for choice in ranked)
-            move = RankedMove(format_move(t, row, forced[0], scratch), wins[seat], visits)
-            return Analysis((move,), wins, forced=True)
-        moves: list[RankedMove] = []
-        for choice in ranked:
-            budget = simulations if choice is ranked[0] else choice.visits
-            code = self._complete_move(row, choice.code, budget, rng)
-            text = format_move(t, row, code, scratch)
-            moves.append(RankedMove(text, choice.wins[seat], choice.visits))
-        return Analysis(tuple(moves), wins, forced=False)
-
-    def _complete_move(self, row: Row, choice: int, simulations: int, rng: Rng | None) -> int:
-        """Return the whole move that starts with `choice`, searching for its remaining parts."""
-        t, scratch, partial = self._tables, self._scratch, row.copy()
-        while (move := choose(t, partial, choice, scratch)) == INCOMPLETE:
-            if list_choices(t, partial, scratch.moves, scratch) == 1:
-                choice = int(scratch.moves[0])
-            else:
-                choice = self._search.rank(partial, simulations, rng)[0].code
-        return move
+    def _get_analyzer(self, t: Tables) -> Analyzer:
+        rules = (t.rings, t.threshold, t.lps_rounds, t.pool, t.line, t.territory)
+        analyzer = self._analyzers.pop(rules, None) or Analyzer(self._network, t)
+        self._analyzers[rules] = analyzer  # The least recently used rules come first.
+        if len(self._analyzers) > MAX_RULE_SETS:
+            del self._analyzers[next(iter(self._analyzers))]
+        return analyzer
 
     def __repr__(self) -> str:
         return f"<Model {self.config} {self.sha256[:12]}>"
+
+
+def _select_level(simulations: int | None, level: int | None) -> Level:
+    if level is not None:
+        if simulations is not None:
+            raise EngineError("Cannot combine level with simulations: a level sets the budget.")
+        return get_level(level)
+    simulations = DEFAULT_SIMULATIONS if simulations is None else simulations
+    if not 1 <= simulations <= MAX_SIMULATIONS:
+        raise EngineError(f"Invalid simulations {simulations}: expected 1 to {MAX_SIMULATIONS}.")
+    return Level(simulations, temperature=1.0)
+
+
+def _encode_moves(game: Game, moves: Collection[str]) -> list[int]:
+    """Return the codes of legal moves, in the engine's order."""
+    legal = format_legal_moves(game.tables, game.row, new_scratch(game.tables))
+    if not moves or isinstance(moves, str):
+        raise EngineError("Invalid moves: expected a collection of at least one legal move.")
+    for move in moves:
+        if move not in legal:
+            raise illegal_move_error(game.row, move)
+    wanted = set(moves)
+    return [code for text, code in legal.items() if text in wanted]
 
 
 def load_model(

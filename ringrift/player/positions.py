@@ -1,6 +1,7 @@
-"""Check that a position can occur under the standard rules, which models are trained for.
+"""Check that a position can occur with the standard rings and elimination threshold.
 
-`parse_state` guarantees a consistent board and a legal move, but accepts any ring counts.
+Only the line length and the territory threshold may differ from the rules that models are trained
+for. `parse_state` guarantees a consistent board and a legal move, but accepts any ring counts.
 """
 
 from ringrift.engine.config import Config, EngineError

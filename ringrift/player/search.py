@@ -4,15 +4,16 @@ Search maximizes utility, which equals the win probability only with two players
 includes the final rank, so the win head's outputs are averaged over the same tree separately.
 """
 
-from dataclasses import dataclass
+from collections.abc import Collection
+from dataclasses import dataclass, replace
 from typing import cast
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
 
-from ringrift.engine.rng import Rng
 from ringrift.engine.state import WINNER, Row, Tables
+from ringrift.player.options import SearchOptions
 from ringrift.train.games.player import match_budget
 from ringrift.train.network import Network
 from ringrift.train.network.folding import fold_batch_norm
@@ -26,12 +27,18 @@ Floats = NDArray[np.float32]
 class WinEvaluator:
     """A float32 CPU evaluator that keeps the win head's output, which `Evaluator` discards.
 
+    Args:
+        network: The network, which is copied.
+        tables: The rules that the lookahead features are computed with.
+
     Attributes:
         wins: The win probabilities [B, players] of the latest batch, starting with the mover.
     """
 
-    def __init__(self, network: Network) -> None:
+    def __init__(self, network: Network, tables: Tables) -> None:
         self._network = fold_batch_norm(network)
+        if self._network.outlook is not None:
+            self._network.outlook.rules = tables
         self._fused = FusedNetwork(self._network) if can_fuse(network.architecture) else None
         players = network.architecture.players
         self._rank_values = np.linspace(1 - WIN_SHARE, 0, players, dtype=np.float32)
@@ -71,6 +78,11 @@ class RankedChoice:
     wins: tuple[float, ...]
 
 
+def plan_budget(simulations: int) -> Budget:
+    """Return the budget of evaluation matches, or for 1 simulation only the policy's choice."""
+    return (match_budget(simulations) if simulations > 1 else None) or Budget(1, 1)
+
+
 class PositionSearch(Search):
     """The search used in evaluation matches, for one position at a time.
 
@@ -84,14 +96,17 @@ class PositionSearch(Search):
         self._win_evaluator = evaluator
         self._wins = np.zeros(self._forest.own.shape[1:])  # by node, starting with its mover
 
-    def rank(self, row: Row, simulations: int, rng: Rng | None) -> list[RankedChoice]:
-        """Search a position with at least two choices and return the searched ones, best first."""
-        decision = self._run(row, simulations, rng)
+    def rank(
+        self, row: Row, options: SearchOptions, choices: Collection[int]
+    ) -> list[RankedChoice]:
+        """Search at least two of a position's choices and return the searched ones, best first."""
+        decision = self._run(row, options, choices)
         visits, winner = decision.visits, decision.winner
         others = [edge for edge in np.flatnonzero(visits).tolist() if edge != winner]
         others.sort(key=lambda edge: (-visits[edge], -decision.policy[edge]))
         edges = [winner, *others]
-        # If every searched choice is a proven loss, the winner is unvisited and uses the root.
+        # The winner is unvisited, and uses the root's values, if there was no time to search or
+        # every searched choice is a proven loss.
         nodes = np.maximum(self._forest.child[0, edges], 0)
         totals = self._sum_wins()[nodes]
         wins = (totals / totals.sum(axis=1, keepdims=True)).clip(0, 1).tolist()
@@ -100,20 +115,22 @@ class PositionSearch(Search):
             for edge, each in zip(edges, wins, strict=True)
         ]
 
-    def estimate(self, row: Row, simulations: int) -> float:
+    def estimate(self, row: Row, options: SearchOptions) -> float:
         """Return seat 1's win probability in a two-player position with at least two choices.
 
         This is the value of the root. The mean below the best choice, which `rank` reports,
         includes the mover's exploratory blunders, and with a small budget can reverse a clear lead.
         """
-        return float(self._run(row, simulations, None).root_value[0].clip(0, 1))
+        return float(self._run(row, replace(options, rng=None), None).root_value[0].clip(0, 1))
 
-    def _run(self, row: Row, simulations: int, rng: Rng | None) -> Decision:
-        budget = match_budget(simulations) if simulations > 1 else None
+    def _run(self, row: Row, options: SearchOptions, choices: Collection[int] | None) -> Decision:
         self._reusable[0] = False  # Reuse would renumber the nodes of `_wins`.
-        self.begin(0, row, budget or Budget(1, 1), rng)
+        budget = plan_budget(options.simulations)
+        self.begin(0, row, budget, options.rng, temperature=options.temperature, allowed=choices)
         while not self.step():
-            pass
+            if options.deadline.has_passed():
+                self.cut_short(0)
+                break
         return self.result(0)
 
     def _apply_evaluations(self, group: int, slots: NDArray[np.int64]) -> None:

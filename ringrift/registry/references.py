@@ -114,7 +114,7 @@ def select_model(reference: ModelReference, models: Sequence[ModelView]) -> Mode
         ModelReferenceError: No model matches, or several do.
     """
     eligible = [model for model in models if reference.config in (None, model.config)]
-    matches = _list_matches(reference, eligible)
+    matches = list_matches(reference, eligible)
     if len(matches) == 1:
         return matches[0]
     if not matches:
@@ -126,7 +126,8 @@ def select_model(reference: ModelReference, models: Sequence[ModelView]) -> Mode
     raise ModelReferenceError(f"Ambiguous model {_format_model(reference)}; use one of {choices}.")
 
 
-def _list_matches(reference: ModelReference, models: Sequence[ModelView]) -> list[ModelView]:
+def list_matches(reference: ModelReference, models: Sequence[ModelView]) -> list[ModelView]:
+    """Return the models that match a reference other than a file, ignoring its configuration."""
     match reference.kind:
         case "champion":
             return [model for model in models if model.status == "champion"]
@@ -146,7 +147,7 @@ def _explain_no_match(
 ) -> str:
     owner = reference.config or "This cluster"
     if reference.kind == "hash":
-        if others := _list_matches(reference, models):
+        if others := list_matches(reference, models):
             return f"Model {reference.value} is for {others[0].config}, not {reference.config}."
         hint = "`ringrift models list` lists the models"
         if reference.value.isdigit():

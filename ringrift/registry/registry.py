@@ -12,7 +12,13 @@ from ringrift import builtin
 from ringrift.base.errors import UserError
 from ringrift.base.paths import expand_home
 from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
-from ringrift.registry.references import SYNTAX, ModelReference, parse_reference, select_model
+from ringrift.registry.references import (
+    SYNTAX,
+    ModelReference,
+    list_matches,
+    parse_reference,
+    select_model,
+)
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import ModelFile, inspect_model_file
 from ringrift.wire.files import ShardQuery, ShardsView
@@ -163,6 +169,14 @@ class ModelRegistry:
             f"{parsed.value} (model {sha256[:8]}) is not in this cluster. Add it with "
             "`ringrift import`."
         )
+
+    def find_all(
+        self, reference: ModelReference, *, live_only: bool = False
+    ) -> dict[str, ModelView]:
+        """Look up `champion` or `latest` in each game configuration that has such a model."""
+        models = self._source.list_models(_build_query(reference), live_only=live_only).models
+        eligible = [model for model in models if reference.config in (None, model.config)]
+        return {model.config: model for model in list_matches(reference, eligible)}
 
     def resolve(
         self, reference: str | os.PathLike[str] | ModelReference, config: str | None = None

@@ -1,124 +1,195 @@
-"""Load the served models, and replace them after promotions and rollbacks."""
+"""Select a model for each game configuration, and replace it after promotions and rollbacks."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import structlog
 
+from ringrift.engine.config import CONFIGS
 from ringrift.registry import (
     ModelError,
-    ModelReference,
     ModelReferenceError,
     ModelRegistry,
     ResolvedModel,
     parse_reference,
 )
 from ringrift.serve.messages import ModelIdentity, ModelStatus
-from ringrift.serve.moves import ServedModel
-
-if TYPE_CHECKING:
-    from ringrift.player.model import Model
+from ringrift.wire.views import ModelView
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("serve")
 
 _MOVING_KINDS = ("champion", "latest")
 
+Load = Callable[[ResolvedModel], None]
+"""Makes a model the one that answers requests, or raises `ModelError`."""
+
 
 @dataclass(slots=True)
 class _Subscription:
-    """A reference that is pinned to one game configuration."""
+    """The model of one game configuration.
+
+    Attributes:
+        text: The reference that selected `model`.
+        follows: The `champion` or `latest` reference that replaces the model, as it was written.
+        error: Why the latest update failed.
+        unusable: The hash and error of the last model that failed to load.
+    """
 
     text: str
-    reference: ModelReference
-    first: ResolvedModel
+    model: ResolvedModel
+    follows: str | None = None
     error: str | None = None
-    unusable: tuple[str, str] | None = None  # the hash and error of the last model that failed
+    unusable: tuple[str, str] | None = None
 
 
 class ModelFollower:
-    """Keeps one loaded model per game configuration.
+    """Keeps one model per game configuration.
 
-    `load_all` and `refresh` block, and must be called from one thread at a time. Other threads may
-    read `models` at any time, because an update replaces the whole mapping.
+    A plain `champion` or `latest` covers each configuration that has such a model, and a plain
+    `builtin` covers all the others until they have one. Any other reference takes precedence.
+
+    `load_all` and `refresh` block, and must be called from one thread at a time.
 
     Args:
         registry: The source of models.
         references: The models to serve. They are resolved and downloaded immediately.
         config: The game configuration of all references, if specified separately.
-        load: Loads a model file, or raises `ModelError`.
 
     Raises:
         ModelError: A reference cannot be resolved, or two are for the same configuration.
     """
 
     def __init__(
-        self,
-        registry: ModelRegistry,
-        references: Sequence[str],
-        config: str | None,
-        load: Callable[[ResolvedModel], "Model"],
+        self, registry: ModelRegistry, references: Sequence[str], config: str | None
     ) -> None:
-        self._registry, self._load = registry, load
+        self._registry = registry
         self._subscriptions: dict[str, _Subscription] = {}
-        self.models: Mapping[str, ServedModel] = {}
+        self._is_loaded = False
+        parsed = {text: parse_reference(text) for text in references}
+        plain = [text for text, each in parsed.items() if each.config is None]
+        moving = [text for text in plain if parsed[text].kind in _MOVING_KINDS]
+        fallback = next((text for text in plain if parsed[text].kind == "builtin"), None)
+        if len(moving) > 1:
+            raise ModelReferenceError(
+                f"Cannot serve both {moving[0]} and {moving[1]} for every game configuration. "
+                f"Name one configuration, as in hex8_2p:{moving[1]}."
+            )
         for text in references:
-            first = registry.resolve(text, config)
-            if other := self._subscriptions.get(first.config):
-                raise ModelReferenceError(
-                    f"{other.text} and {text} are both for {first.config}: expected one model per "
-                    "game configuration. Start a second server on another port."
-                )
-            pinned = parse_reference(text, first.config)
-            self._subscriptions[first.config] = _Subscription(text, pinned, first)
+            if text not in (*moving, fallback):
+                self._subscribe(text, config)
+        follows = moving[0] if moving else None
+        if fallback is not None:
+            self._subscribe_rest(fallback, follows, config)
+        elif follows is not None:
+            views = registry.find_all(parse_reference(follows, config))
+            if not views:
+                registry.find(follows, config)  # This explains why there is none.
+            for name in sorted(views.keys() - self._subscriptions.keys()):
+                self._subscribe(follows, name)
+
+    @property
+    def configs(self) -> tuple[str, ...]:
+        """The game configurations that are served."""
+        return tuple(self._subscriptions)
 
     def describe(self) -> tuple[ModelStatus, ...]:
-        """Return each reference's current model and error."""
-        identities = {config: served.identity for config, served in self.models.items()}
+        """Return each game configuration's current model and error."""
         return tuple(
-            ModelStatus(subscription.text, identities.get(config), subscription.error)
-            for config, subscription in self._subscriptions.items()
+            ModelStatus(each.text, identify(each.model) if self._is_loaded else None, each.error)
+            for each in self._subscriptions.values()
         )
 
-    def load_all(self) -> None:
+    def load_all(self, load: Load) -> None:
         """Load the initial models. Raises `ModelError`."""
-        self.models = {
-            config: self._load_served(each.first) for config, each in self._subscriptions.items()
-        }
+        for subscription in self._subscriptions.values():
+            load(subscription.model)
+            log.info("loaded model", model=subscription.model.label)
+        self._is_loaded = True
 
-    def refresh(self) -> None:
+    def refresh(self, load: Load) -> None:
         """Switch to any new champions. After a failure, the previous model remains in use."""
+        listings: dict[str, dict[str, ModelView] | ModelError] = {}
+        changed: dict[str | None, list[str]] = {}
         for config, subscription in self._subscriptions.items():
-            if subscription.reference.kind not in _MOVING_KINDS:
+            if subscription.follows is None:
                 continue
-            error = None
-            try:
-                self._update(config, subscription)
-            except ModelError as failure:
-                error = str(failure)
-            if error is not None and error != subscription.error:
-                log.warning("cannot update; keeping the current model", config=config, reason=error)
-            elif error is None and subscription.error is not None:
-                log.info("updates resumed", config=config)
+            kind = parse_reference(subscription.follows).kind
+            if kind not in listings:
+                listings[kind] = self._list_live_models(kind)
+            error = self._update(subscription, listings[kind], load)
+            if error != subscription.error:
+                changed.setdefault(error, []).append(config)
             subscription.error = error
+        for error, configs in changed.items():
+            if error is None:
+                log.info("updates resumed", configs=configs)
+            else:
+                log.warning(
+                    "cannot update; keeping the current model", configs=configs, reason=error
+                )
 
-    def _update(self, config: str, subscription: _Subscription) -> None:
-        # A stopped node's data directory can be older than its last response.
-        sha256 = self._registry.find(subscription.reference, live_only=True).sha256
-        if sha256 == self.models[config].identity.sha256:
-            return
-        if subscription.unusable is not None and subscription.unusable[0] == sha256:
-            raise ModelReferenceError(subscription.unusable[1])
-        resolved = self._registry.resolve(sha256, config)
+    def _subscribe(self, text: str, config: str | None) -> None:
+        model = self._registry.resolve(text, config)
+        if other := self._subscriptions.get(model.config):
+            raise ModelReferenceError(
+                f"{other.text} and {text} are both for {model.config}: expected one model per "
+                "game configuration. Start a second server on another port."
+            )
+        is_moving = parse_reference(text).kind in _MOVING_KINDS
+        self._subscriptions[model.config] = _Subscription(text, model, text if is_moving else None)
+
+    def _subscribe_rest(self, fallback: str, follows: str | None, config: str | None) -> None:
+        """Serve each remaining configuration, with `fallback` until `follows` has a model."""
+        views: dict[str, ModelView] = {}
+        if follows is not None:
+            with suppress(ModelError):  # The first refresh reports it.
+                views = self._registry.find_all(parse_reference(follows, config))
+        only = parse_reference(fallback, config).config
+        for name in (each.name for each in CONFIGS):
+            if name not in self._subscriptions and only in (None, name):
+                self._subscribe(follows if follows and name in views else fallback, name)
+                self._subscriptions[name].follows = follows
+
+    def _list_live_models(self, kind: str) -> dict[str, ModelView] | ModelError:
         try:
-            self.models = {**self.models, config: self._load_served(resolved)}
-        except ModelReferenceError as error:
-            # A file that the node deleted in the meantime may be obtained again.
-            subscription.unusable = (sha256, str(error)) if resolved.path.exists() else None
-            raise
+            # A stopped node's data directory can be older than its last response.
+            return self._registry.find_all(parse_reference(kind), live_only=True)
+        except ModelError as error:
+            return error
 
-    def _load_served(self, resolved: ResolvedModel) -> ServedModel:
-        model = self._load(resolved)
-        log.info("loaded model", model=resolved.label)
-        identity = ModelIdentity(resolved.config, resolved.sha256, resolved.generation)
-        return ServedModel(model, identity)
+    def _update(
+        self, subscription: _Subscription, listing: dict[str, ModelView] | ModelError, load: Load
+    ) -> str | None:
+        """Switch to the listed model if it is new. Return the error if that fails."""
+        current, follows = subscription.model, subscription.follows
+        assert follows is not None
+        if isinstance(listing, ModelError):
+            return str(listing)
+        if (listed := listing.get(current.config)) is None:
+            is_waiting = subscription.text != follows
+            return (
+                None if is_waiting else f"The cluster no longer has a model that matches {follows}."
+            )
+        if listed.sha256 == current.sha256:
+            return None
+        if subscription.unusable is not None and subscription.unusable[0] == listed.sha256:
+            return subscription.unusable[1]
+        try:
+            model = self._registry.resolve(listed.sha256, current.config)
+        except ModelError as error:
+            return str(error)
+        try:
+            load(model)
+        except ModelError as error:
+            # A file that the node deleted in the meantime may be obtained again.
+            subscription.unusable = (model.sha256, str(error)) if model.path.exists() else None
+            return str(error)
+        log.info("loaded model", model=model.label)
+        subscription.text = follows
+        subscription.model = model
+        return None
+
+
+def identify(model: ResolvedModel) -> ModelIdentity:
+    return ModelIdentity(model.config, model.sha256, model.generation)

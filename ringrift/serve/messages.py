@@ -4,6 +4,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+MAX_BODY_BYTES = 16 << 20
+"""The web game sends its whole history, which takes 1.2 MB after 540 moves."""
+DEFAULT_TIME_LIMIT_S = 3.0
 MAX_MOVES = 20_000
 MAX_POSITION_LENGTH = 16_384
 """A position on the largest board takes less than 7,000 characters."""
@@ -49,6 +52,7 @@ class MoveResponse(Struct, frozen=True, kw_only=True):
     winner: int | None
     simulations: int
     model: ModelIdentity
+    timed_out: bool
 
 
 class ModelStatus(Struct, frozen=True):
@@ -65,7 +69,8 @@ class Limits(Struct, frozen=True):
     simulations: int
     max_simulations: int
     max_queue: int
-    max_body_bytes: int = 1 << 20
+    max_body_bytes: int = MAX_BODY_BYTES
+    time_limit_s: float = DEFAULT_TIME_LIMIT_S
 
 
 class ServerStatus(Struct, frozen=True):
@@ -74,3 +79,4 @@ class ServerStatus(Struct, frozen=True):
     models: tuple[ModelStatus, ...]
     queued: int
     limits: Limits
+    workers: int

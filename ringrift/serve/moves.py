@@ -1,25 +1,18 @@
 """Validate a move request and compute its response."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.game import Game
 from ringrift.node.net.access import RequestError
+from ringrift.player.levels import Level
+from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
 from ringrift.serve.messages import Limits, ModelIdentity, MoveRequest, MoveResponse, MoveView
 
 if TYPE_CHECKING:
     from ringrift.player.model import Model
-
-
-@dataclass(frozen=True, slots=True)
-class ServedModel:
-    """A loaded model and its identity."""
-
-    model: "Model"
-    identity: ModelIdentity
 
 
 def select_simulations(request: MoveRequest, limits: Limits) -> int:
@@ -35,7 +28,7 @@ def select_simulations(request: MoveRequest, limits: Limits) -> int:
 
 
 def compute_move(
-    request: MoveRequest, simulations: int, models: Mapping[str, ServedModel]
+    request: MoveRequest, simulations: int, models: Mapping[str, "Model"], deadline: Deadline
 ) -> MoveResponse:
     """Search the requested position with the model for its configuration. This blocks.
 
@@ -44,8 +37,9 @@ def compute_move(
     """
     game = _start_game(request, models)
     _play_moves(game, request.moves)
-    served, seat = models[game.config], game.seat
-    analysis = served.model.analyze(game, simulations=simulations, seed=request.seed)
+    model = models[game.config]
+    seat = game.seat
+    analysis = model.search(game, Level(simulations, temperature=1.0), request.seed, deadline)
     move = analysis.moves[0].move if analysis.moves else None
     if move is not None:
         game.play(move)
@@ -60,11 +54,12 @@ def compute_move(
         next_seat=game.seat or None,
         winner=None if result is None else result.winner,
         simulations=simulations,
-        model=served.identity,
+        model=ModelIdentity(model.config, model.sha256, model.generation),
+        timed_out=analysis.timed_out,
     )
 
 
-def _start_game(request: MoveRequest, models: Mapping[str, ServedModel]) -> Game:
+def _start_game(request: MoveRequest, models: Mapping[str, "Model"]) -> Game:
     if request.config is not None:
         _require_model(request.config, models)
     elif request.position is None and len(models) > 1:
@@ -88,7 +83,7 @@ def _start_game(request: MoveRequest, models: Mapping[str, ServedModel]) -> Game
     return game
 
 
-def _require_model(config: str, models: Mapping[str, ServedModel]) -> None:
+def _require_model(config: str, models: Mapping[str, "Model"]) -> None:
     if config not in models:
         raise RequestError(
             422,

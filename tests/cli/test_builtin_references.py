@@ -102,14 +102,29 @@ def test_play_runs_a_game(instead):
     assert "Seat 1 (builtin) won" in done.stdout
 
 
+def test_level_selects_the_builtin_opponent_and_steps_through_the_levels(instead):
+    instead(read_input_lines, lambda file: iter((">", "r")))
+    done = ringrift("play", "--level", "2", "--config", "square8_3p")
+    assert done.returncode == 0, done.stderr
+    assert "level 3 of 10" in done.stdout
+
+
+@pytest.mark.parametrize("other", [("--simulations", "4"), ("--seats", "human,heuristic")])
+def test_level_needs_a_model_and_no_other_budget(other):
+    done = ringrift("play", "--level", "2", *other)
+    assert done.returncode == 2
+    assert "--level" in done.stderr
+
+
 def test_python_api_and_server_load_it_without_a_node():
     model = package.load_model("builtin", data="no-node")
     game = model.new_game()
     assert model.best_move(game, simulations=2) in game.legal()
-    follower = ModelFollower(open_offline_registry(), ["builtin"], None, lambda resolved: model)
-    follower.load_all()
-    follower.refresh()
-    assert follower.models["hex8_2p"].identity.sha256 == model.sha256
+    follower, loaded = ModelFollower(open_offline_registry(), ["builtin"], None), []
+    follower.load_all(loaded.append)
+    follower.refresh(loaded.append)
+    assert [each.config for each in loaded] == [config.name for config in CONFIGS]
+    assert model.sha256 in [each.sha256 for each in loaded]
 
 
 @pytest.mark.extended

@@ -73,6 +73,8 @@ def test_rule_overrides_are_applied() -> None:
         ({"rings_per_player": 0}, "rings_per_player"),
         ({"victory_threshold": 0}, "victory_threshold"),
         ({"lps_rounds": 0}, "lps_rounds"),
+        ({"line_length": 2}, "line_length"),
+        ({"territory_threshold": 0}, "territory_threshold"),
     ],
 )
 def test_out_of_range_overrides_are_rejected(override: dict[str, int], field: str) -> None:

@@ -55,7 +55,8 @@ def test_best_move_matches_the_evaluation_search(config):
         network.value.ranks.weight.data.normal_(0, 0.1, generator=torch.Generator().manual_seed(1))
     model, evaluator = Model(network, config, ""), Evaluator(network, "float32", "cpu")
     player = match_player(games[0].tables, evaluator, 16, slots=1)
-    for game in [game for game in games if len(game.legal()) > 1][:3]:
+    # The first turn of a two-player game is chosen by comparing whole turns.
+    for game in [game for game in games if len(game.legal()) > 1 and game.turn > 1][:3]:
         (code,) = player.choose([Position(game.row, None, None)])
         assert model.best_move(game, simulations=16) == format_move(game.tables, game.row, code)
 
@@ -84,7 +85,7 @@ def test_multiplayer_probabilities_are_wins_in_seat_order():
 def test_multiplayer_probabilities_agree_with_the_search_values():
     model = get_model("hex8_3p")  # Its rank head is uniform, and no game ends within the search.
     best = model.analyze(model.new_game(), simulations=32).moves[0]
-    forest = model._search._forest
+    forest = model._get_analyzer(model.new_game().tables)._search._forest
     children = [n for n in forest.child[0, : forest.choices[0, 0]] if n >= 0]
     values = [forest.total[0, n, 0] / forest.visits[0, n] for n in children]
     assert best.visits > 4

@@ -29,7 +29,8 @@ class SlowAdvisor:
     def __init__(self):
         self.release, self.budgets = threading.Event(), []
 
-    def advise(self, game, simulations, seed):
+    def advise(self, game, strength, seed):
+        simulations = strength.simulations
         assert self.release.wait(60)
         if self.error:
             raise self.error

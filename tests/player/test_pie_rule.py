@@ -7,10 +7,11 @@ import pytest
 
 from ringrift import Game
 from ringrift.engine.state import ELIM, SWAP
-from ringrift.player.pie_rule import MAX_TURNS, SEARCHED_TURNS, analyze_first_turn
+from ringrift.player.first_turn import MAX_TURNS, SEARCHED_TURNS, analyze_first_turn
+from ringrift.player.options import Deadline, SearchOptions
 from ringrift.player.search import PositionSearch, RankedChoice
-from ringrift.serve.messages import ModelIdentity, MoveRequest
-from ringrift.serve.moves import ServedModel, compute_move
+from ringrift.serve.messages import MoveRequest
+from ringrift.serve.moves import compute_move
 from ringrift.train.data.replay import Referee
 from tests.support.player import RECOVERY, get_model, play_randomly
 
@@ -30,16 +31,17 @@ class HashValues:
         self.evaluated += values
         return np.array([(1 - value, value) for value in values])
 
-    def search(self, row, simulations):
+    def search(self, row, options):
         self.searches += 1
         return self.value(row)
 
     def analyze(self, game, simulations):
+        referee = Referee(game.tables)
         return analyze_first_turn(
-            Referee(game.tables),
+            referee,
             game.row,
-            simulations,
-            None,
+            referee.legal_moves(game.row).tolist(),
+            SearchOptions(simulations),
             evaluate=self.evaluate,
             search=self.search,
         )
@@ -63,6 +65,12 @@ def test_seat_1_chooses_the_most_even_of_all_first_turns(low, high):
     even = min(values.evaluated, key=lambda value: abs(value - 0.5))
     assert analysis.win_probabilities == (even, 1 - even)
     assert analysis.moves[0].win_probability == min(even, 1 - even)
+
+
+def test_seat_1_chooses_the_strongest_first_turn_without_the_pie_rule():
+    values = HashValues(0.1, 0.9)
+    analysis = values.analyze(Game.new("hex8_2p"), 64)
+    assert analysis.moves[0].win_probability == max(values.evaluated)
 
 
 @pytest.mark.parametrize(("simulations", "turns"), [(1, 16), (8192, MAX_TURNS)])
@@ -111,11 +119,10 @@ def test_any_position_with_the_swap_flag_gets_a_legal_move():
 
 
 def test_move_server_plays_both_first_turns():
-    model = get_model("hex8_2p")
-    models = {"hex8_2p": ServedModel(model, ModelIdentity("hex8_2p", model.sha256, 1))}
-    response = compute_move(MoveRequest(swap=True), 2, models)
+    models = {"hex8_2p": get_model("hex8_2p")}
+    response = compute_move(MoveRequest(swap=True), 2, models, Deadline())
     while response.seat == 1:
         assert response.ranked_moves[0].win_probability == min(response.win_probabilities)
-        response = compute_move(MoveRequest(position=response.next_position), 2, models)
+        response = compute_move(MoveRequest(position=response.next_position), 2, models, Deadline())
     assert "swap_sides" in [each.move for each in response.ranked_moves]
     assert "swap=0" in response.next_position

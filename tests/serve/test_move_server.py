@@ -8,10 +8,10 @@ import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
 
 import httpx
+import psutil
 import pytest
 import trio
 import trio.testing
@@ -27,42 +27,24 @@ from ringrift.engine.config import CONFIGS, Config
 from ringrift.engine.notation import cell_names
 from ringrift.engine.state import PEND_NAMES, PHASE_NAMES
 from ringrift.node.net.access import RequestError
-from ringrift.registry import ModelReferenceError, ModelUnavailableError, ResolvedModel
-from ringrift.serve.app import build_app
-from ringrift.serve.follower import ModelFollower
-from ringrift.serve.messages import Limits, ModelIdentity, MoveRequest
-from ringrift.serve.moves import ServedModel, compute_move
-from ringrift.serve.queue import QueueFullError, SearchQueue
+from ringrift.player.options import Deadline
+from ringrift.serve.messages import MoveRequest
+from ringrift.serve.moves import compute_move
 from tests.support import dashboard
+from tests.support.cli import ringrift
 from tests.support.fake_node import fake_node
 from tests.support.player import RECOVERY, get_model, get_start, save_model
+from tests.support.serve import LIMITS, connect
 from tests.support.waiting import wait_until
 
-LIMITS = Limits(simulations=2, max_simulations=16, max_queue=1, max_body_bytes=20_000)
 TOKEN = "0123456789abcdef"
-
-
-class FixedModels:
-    def __init__(self, *configs):
-        self.models = {
-            config: ServedModel(get_model(config), ModelIdentity(config, "ab" * 32, 1))
-            for config in configs
-        }
-
-    def describe(self):
-        return ()
-
-
-def connect(source, token=None):
-    transport = httpx.ASGITransport(build_app(source, LIMITS, token))
-    return httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1")
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("config", [config.name for config in CONFIGS])
 async def test_server_finishes_a_game(config):
     game = Game.from_text(get_start(config))
-    async with connect(FixedModels(config, "hex8_2p")) as client:
+    async with connect(config, "hex8_2p") as client:
         while game.result is None:
             reply = (await client.post("/move", json={"position": game.state, "seed": 1})).json()
             assert (reply["seat"], reply["model"]["config"]) == (game.seat, config)
@@ -78,7 +60,7 @@ async def test_move_list_and_position_give_the_same_response():
     for _ in range(9):
         moves.append(game.legal()[-1])
         game.play(moves[-1])
-    async with connect(FixedModels("hex8_2p")) as client:
+    async with connect("hex8_2p") as client:
         by_moves = await client.post("/move", json={"moves": moves})
         by_position = await client.post("/move", json={"position": game.state})
     assert by_moves.status_code == 200
@@ -100,18 +82,18 @@ async def test_move_list_and_position_give_the_same_response():
         ({"simulations": 0}, 422, "invalid_simulations", "16"),
         ({"movse": []}, 400, None, "movse"),
         ({"moves": "a"}, 400, None, "moves"),
-        ({"moves": ["a" * 20_000]}, 413, None, "20000"),
+        ({"moves": ["a" * LIMITS.max_body_bytes]}, 413, None, str(LIMITS.max_body_bytes)),
     ],
 )
 async def test_invalid_request_is_named(body, status, code, named):
-    async with connect(FixedModels("hex8_2p", "square8_2p")) as client:
+    async with connect("hex8_2p", "square8_2p") as client:
         response = await client.post("/move", json=body)
     assert (response.status_code, response.json().get("code")) == (status, code)
     assert named in response.json()["error"]
 
 
 async def test_token_protects_everything_but_the_probes():
-    async with connect(FixedModels("hex8_2p"), TOKEN) as client:
+    async with connect("hex8_2p", token=TOKEN) as client:
         for header in (b"", b"Bearer ", b"Bearer \xff", f"Basic {TOKEN}", f"Bearer {TOKEN}0"):
             response = await client.post("/move", json={}, headers={"Authorization": header})
             assert response.status_code == 401
@@ -122,13 +104,13 @@ async def test_token_protects_everything_but_the_probes():
 
 
 async def test_web_pages_cannot_use_a_server_without_a_token():
-    async with connect(FixedModels("hex8_2p")) as client:
+    async with connect("hex8_2p") as client:
         for headers in ({"Host": "games.example"}, {"Origin": "https://games.example"}):
             assert (await client.post("/move", json={}, headers=headers)).status_code == 403
 
 
 async def test_server_is_not_ready_while_loading():
-    async with connect(FixedModels()) as client:
+    async with connect() as client:
         statuses = [(await client.get(path)).status_code for path in ("/live", "/ready", "/move")]
         response = await client.post("/move", json={})
     assert statuses == [200, 503, 405]
@@ -136,37 +118,30 @@ async def test_server_is_not_ready_while_loading():
 
 
 async def test_full_queue_returns_429():
-    source, responses = FixedModels("hex8_2p"), []
-    async with connect(source) as client, trio.open_nursery() as nursery:
+    gate, responses = threading.Lock(), []
+    async with connect("hex8_2p", gate=gate) as client, trio.open_nursery() as nursery:
 
         async def post():
             responses.append(await client.post("/move", json={}))
 
-        with source.models["hex8_2p"].model._lock:
+        with gate:
             for _ in range(3):
                 nursery.start_soon(post)
             while not responses:
                 await trio.sleep(0.001)
+            await trio.testing.wait_all_tasks_blocked()
             assert (await client.get("/status")).json()["queued"] == 1
+            assert (await client.get("/health")).json()["reason"] == "queue_full"
     assert [response.status_code for response in responses] == [429, 200, 200]
-    assert (responses[0].json()["code"], responses[0].headers["retry-after"]) == ("queue_full", "1")
+    assert responses[0].json()["code"] == "queue_full"
+    assert int(responses[0].headers["retry-after"]) >= 1
 
 
-async def test_abandoned_request_leaves_the_queue_without_a_search():
-    queue, release, gone = SearchQueue(1), threading.Event(), trio.Event()
-    async with trio.open_nursery() as nursery:
-        for function, abandoned in ((release.wait, trio.sleep_forever), (pytest.fail, gone.wait)):
-            nursery.start_soon(queue.run, function, abandoned)
-            await trio.testing.wait_all_tasks_blocked()
-        try:
-            with pytest.raises(QueueFullError):
-                await queue.run(pytest.fail, trio.sleep_forever)
-            gone.set()
-            await trio.testing.wait_all_tasks_blocked()
-            assert queue.waiting == 0
-        finally:
-            release.set()
-    assert await queue.run(lambda: 1, trio.sleep_forever) == 1
+async def test_exposed_server_accepts_any_host_name_but_no_web_page():
+    async with connect("hex8_2p", is_exposed=True) as client:
+        by_name = await client.post("/move", json={}, headers={"Host": "ai-service:8001"})
+        by_page = await client.post("/move", json={}, headers={"Origin": "https://games.example"})
+    assert (by_name.status_code, by_page.status_code) == (200, 403)
 
 
 @st.composite
@@ -222,9 +197,9 @@ def arbitrary_positions(draw):
 @settings(max_examples=100)
 @given(arbitrary_positions())
 def test_arbitrary_position_gets_a_legal_move_or_a_client_error(position):
-    models = FixedModels("hex8_2p", "square8_3p", "hex8_4p").models
+    models = {config: get_model(config) for config in ("hex8_2p", "square8_3p", "hex8_4p")}
     try:
-        response = compute_move(MoveRequest(position=position), 8, models)
+        response = compute_move(MoveRequest(position=position), 8, models, Deadline())
     except RequestError as error:
         assert error.status == 422
         return
@@ -232,53 +207,20 @@ def test_arbitrary_position_gets_a_legal_move_or_a_client_error(position):
     assert sum(response.win_probabilities) == pytest.approx(1)
 
 
-@dataclass
-class FakeRegistry:
-    """Resolves every reference to `champion`, or raises it if it is an error."""
-
-    champion: object = "a"
-
-    def find(self, reference, *, live_only):
-        assert live_only
-        return self.resolve(reference, None)
-
-    def resolve(self, reference, config):
-        if isinstance(self.champion, Exception):
-            raise self.champion
-        return ResolvedModel(Path(__file__), self.champion, "hex8_2p", None, None)
-
-
-def test_follower_keeps_the_last_usable_model():
-    registry, loaded = FakeRegistry(), []
-
-    def load(resolved):
-        loaded.append(resolved.sha256)
-        if resolved.sha256 == "damaged":
-            raise ModelReferenceError("damaged")
-
-    follower = ModelFollower(registry, ["champion"], None, load)
-    follower.load_all()
-    for champion, served, has_error in (
-        ("b", "b", False),
-        (ModelUnavailableError("not running"), "b", True),
-        (ModelReferenceError("no models yet"), "b", True),
-        ("damaged", "b", True),
-        ("damaged", "b", True),
-        ("a", "a", False),
-    ):
-        registry.champion = champion
-        follower.refresh()
-        (status,) = follower.describe()
-        assert (status.model.sha256, status.error is not None) == (served, has_error)
-    assert loaded == ["a", "b", "damaged", "a"]
-    with pytest.raises(ModelReferenceError, match="both for hex8_2p"):
-        ModelFollower(registry, ["champion", "latest"], None, load)
-
-
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "192.0.2.1", "games.example"])
 def test_other_addresses_require_a_token(host):
     with pytest.raises(SystemExit, match="2"), exit_on_error():
-        check_host(host, has_token=False)
+        check_host(host, may_expose=False)
+
+
+@pytest.mark.parametrize(
+    "options", [("--time-limit", "0"), ("--time-limit", "nan"), ("--allow-unauthenticated",)]
+)
+def test_contradictory_or_invalid_options_are_refused(options, monkeypatch):
+    monkeypatch.setenv(TOKEN_VARIABLE, TOKEN)
+    done = ringrift("serve", "builtin", *options)
+    assert done.returncode == 2
+    assert options[0] in done.stderr
 
 
 def test_token_is_validated_without_being_printed(tmp_path, monkeypatch, capsys):
@@ -292,7 +234,7 @@ def test_token_is_validated_without_being_printed(tmp_path, monkeypatch, capsys)
 
 
 @pytest.mark.extended
-def test_process_follows_a_promotion_and_finishes_requests_on_sigterm():
+def test_process_follows_a_promotion_survives_a_crash_and_finishes_requests_on_sigterm():
     with tempfile.TemporaryDirectory(prefix="rr-") as folder, ThreadPoolExecutor(2) as pool:
         data, hashes = Path(folder), []
         for seed in (1, 2):
@@ -307,7 +249,7 @@ def test_process_follows_a_promotion_and_finishes_requests_on_sigterm():
             node.raw["/models"] = (200, msgspec_json.encode(view))
 
         command = [sys.executable, "-c", "from ringrift.cli.main import main; main()", "serve"]
-        command += ["--data", folder, "--port", "0", "--json"]
+        command += ["--data", folder, "--port", "0", "--json", "--workers", "1"]
         with fake_node(data / "node.sock") as node:
             promote(hashes[0])
             with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
@@ -326,6 +268,10 @@ def check_promotion_and_shutdown(client, pool, process, promote, hashes):
     assert get_answering_model() == hashes[0]
     promote(hashes[1])
     wait_until(lambda: get_answering_model() == hashes[1])
+    (worker,) = psutil.Process(process.pid).children()
+    worker.kill()
+    wait_until(lambda: not worker.is_running())
+    wait_until(lambda: client.get("/health").status_code == 200, 120)
     accepted = [pool.submit(get_answering_model, 1024) for _ in range(2)]
     while not client.get("/status").json()["queued"] and not all(f.done() for f in accepted):
         time.sleep(0.01)

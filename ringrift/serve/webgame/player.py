@@ -1,0 +1,161 @@
+"""Answer the web game's requests with the served models. These functions block."""
+
+import datetime as dt
+import secrets
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from ringrift.engine.config import EngineError, quote_truncated
+from ringrift.engine.game import Game
+from ringrift.engine.kernels import fill_region, new_scratch, next_choice_for_move
+from ringrift.engine.kernels.movement import has_move_or_capture
+from ringrift.engine.moves import REGION, SKIP_PLACEMENT
+from ringrift.player.levels import Level, get_level
+from ringrift.player.options import Deadline
+from ringrift.serve.webgame.messages import (
+    EvaluationRequest,
+    GameState,
+    MoveReply,
+    MoveRequest,
+    PositionEvaluation,
+    Score,
+    SeatEvaluation,
+)
+from ringrift.serve.webgame.moves import MoveWriter
+from ringrift.serve.webgame.positions import WebPosition, get_config_name, read_position
+from ringrift.serve.webgame.referee import WebReferee
+
+if TYPE_CHECKING:
+    from ringrift.player.model import Model
+
+EVALUATION_STRENGTH = Level(simulations=64, temperature=1.0)
+_FORCED_STRENGTH = Level(simulations=1, temperature=1.0)
+
+
+class UnplayableError(Exception):
+    """A well-formed request that no model can answer. `code` labels the null-move metric."""
+
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+def choose_move(
+    request: MoveRequest, models: Mapping[str, "Model"], deadline: Deadline
+) -> MoveReply:
+    """Return a move that the caller accepts. Raises `UnplayableError`."""
+    started = time.perf_counter()
+    state = request.game_state
+    model, position = _prepare(state, models)
+    if request.player_number != state.current_player:
+        raise UnplayableError(
+            "invalid_position",
+            f"Seat {request.player_number} asked for a move, but seat {state.current_player} is "
+            "to act.",
+        )
+    playable = WebReferee(position).list_playable()
+    if not playable and position.game.phase == "movement":
+        # The server lists recoveries by the standard line length, even where its lines are longer.
+        position = _apply_standard_line_length(position)
+        playable = WebReferee(position).list_playable()
+    game = position.game
+    if not playable and game.phase != "ring_placement":
+        raise UnplayableError(
+            "no_move", f"The game offers none of the legal moves in {game.phase}."
+        )
+    strength = get_level(request.difficulty) if len(playable) > 1 else _FORCED_STRENGTH
+    seed = secrets.randbits(63) if request.seed is None else request.seed
+    analysis = model.search(game, strength, seed, deadline, playable or None)
+    # The game treats a seat that could only place several rings as unable to place.
+    move = analysis.moves[0].move if playable else "no_placement_action"
+    return MoveReply(
+        move=MoveWriter(position).write(move),
+        evaluation=analysis.moves[0].win_probability,
+        thinking_time_ms=round(1000 * (time.perf_counter() - started)),
+        difficulty=request.difficulty,
+    )
+
+
+def evaluate_position(
+    request: EvaluationRequest, models: Mapping[str, "Model"], deadline: Deadline
+) -> PositionEvaluation:
+    """Return each seat's probability of winning. Raises `UnplayableError`."""
+    wins = _estimate_wins(request.game_state, models, deadline)
+    per_player = {seat: SeatEvaluation(share) for seat, share in enumerate(wins, 1)}
+    return describe_evaluation(request.game_state, per_player)
+
+
+def describe_evaluation(
+    state: GameState, per_player: dict[int, SeatEvaluation]
+) -> PositionEvaluation:
+    return PositionEvaluation(
+        per_player=per_player,
+        move_number=len(state.move_history),
+        board_type=state.board_type,
+        game_id=state.id,
+        generated_at=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"),
+    )
+
+
+def score_position(
+    request: EvaluationRequest, models: Mapping[str, "Model"], deadline: Deadline
+) -> Score:
+    """Return one seat's probability of winning. Raises `UnplayableError`."""
+    wins = _estimate_wins(request.game_state, models, deadline)
+    seat = request.player_number or request.game_state.current_player
+    if not 1 <= seat <= len(wins):
+        raise UnplayableError("invalid_position", f"The game has no seat {seat}.")
+    return Score(wins[seat - 1], {"win_probability": wins[seat - 1]})
+
+
+def warm_up(model: "Model") -> None:
+    """Load or compile the kernels that requests need, so that the first request is not slow."""
+    game = model.new_game()
+    row, t = game.row, game.tables
+    model.search(game, Level(simulations=2, temperature=1.0), 0, Deadline())
+    # Only rare positions need these three.
+    has_move_or_capture(t, row, 0)
+    next_choice_for_move(t, row, SKIP_PLACEMENT)
+    fill_region(t, row, REGION, new_scratch(t))
+    game.play(game.legal()[0])
+    playable = WebReferee(
+        WebPosition(game, is_sandbox=False, follows_payment=False)
+    ).list_playable()
+    model.search(Game.from_text(game.state), _FORCED_STRENGTH, 0, Deadline(), playable)
+
+
+def _estimate_wins(
+    state: GameState, models: Mapping[str, "Model"], deadline: Deadline
+) -> tuple[float, ...]:
+    if state.winner is not None:
+        return tuple(float(seat == state.winner) for seat in range(1, len(state.players) + 1))
+    model, position = _prepare(state, models)
+    return model.search(position.game, EVALUATION_STRENGTH, None, deadline).win_probabilities
+
+
+def _prepare(state: GameState, models: Mapping[str, "Model"]) -> tuple["Model", WebPosition]:
+    config = get_config_name(state)
+    if config not in models:
+        raise UnplayableError(
+            "unknown_config",
+            f"This server has no model for {quote_truncated(config)}. Add `builtin` to its models.",
+        )
+    if state.winner is not None or state.current_phase == "game_over":
+        raise UnplayableError("game_over", "The game is over.")
+    try:
+        return models[config], read_position(state)
+    except EngineError as error:
+        raise UnplayableError("invalid_position", str(error)) from error
+
+
+def _apply_standard_line_length(position: WebPosition) -> WebPosition:
+    t = position.game.tables
+    game = Game.from_text(
+        position.game.state,
+        victory_threshold=t.threshold,
+        lps_rounds=t.lps_rounds,
+        territory_threshold=t.territory,
+    )
+    return replace(position, game=game)

@@ -1,0 +1,152 @@
+"""Positions survive the web game's format, and every reply is legal."""
+
+import msgspec
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from ringrift import Game
+from ringrift.engine.config import CONFIGS
+from ringrift.player.options import Deadline
+from ringrift.serve.webgame.messages import MoveRequest
+from ringrift.serve.webgame.moves import MoveWriter
+from ringrift.serve.webgame.player import UnplayableError, choose_move
+from ringrift.serve.webgame.positions import read_position
+from ringrift.serve.webgame.referee import WebReferee
+from tests.support.player import RECOVERY, get_model
+from tests.support.webgame import WebGame, new_game, play_randomly, read_fields, to_notation
+
+MAX_MOVES = 1500
+LARGE_BOARD_STRIDE = 17
+"""Large boards have long games, so only some of their placements and moves are checked."""
+
+
+def decode(web, **options):
+    return msgspec.convert(web.build_request(**options), MoveRequest)
+
+
+def ask(web, **options):
+    models = {web.game.config: get_model(web.game.config)}
+    reply = choose_move(decode(web, **options), models, Deadline())
+    return msgspec.json.decode(msgspec.json.encode(reply.move))
+
+
+def list_playable(web):
+    position = read_position(decode(web).game_state)
+    codes = set(WebReferee(position).list_playable())
+    return [text for text, code in position.game._get_legal_moves().items() if code in codes]
+
+
+def compose(board="square8", **fields):
+    """Return a two-player position with the given fields of the state notation."""
+    start = read_fields(Game.new(f"{board}_2p")) | fields
+    return Game.from_text("|".join(["RR1", board, *(f"{k}={v}" for k, v in start.items())]))
+
+
+def check_position(web):
+    position = read_position(decode(web).game_state)
+    expected, found = read_fields(web.game), read_fields(position.game)
+    if expected["pend"] == "line" and found["pend"] == "-":
+        return  # The game pays once, after its last line, and never for an overlength one.
+    assert found | {"lps": ""} == expected | {"lps": ""}
+    legal = position.game.legal()
+    if not legal[0].startswith("choose_line_option") and "process_line" not in legal[-1]:
+        try:
+            move = to_notation(ask(web))
+        except UnplayableError as error:
+            # The server never asks a seat whose only recoveries form no line.
+            assert (error.code, legal[-1], web.is_sandbox) == ("no_move", "skip_recovery", False)
+            return
+        is_pass = move in ("skip_placement", "no_placement_action")
+        assert (
+            move in legal
+            or (is_pass and web.game.phase == "ring_placement")
+            or (
+                move.startswith("recovery_slide line") and web.game.config in ("hex8_3p", "hex8_4p")
+            )
+        )
+
+
+def mark_large_boards(config):
+    marks = [pytest.mark.extended] if config.board_spec.cells > 64 else []
+    return pytest.param(config.name, marks=marks)
+
+
+@pytest.mark.parametrize("config", map(mark_large_boards, CONFIGS))
+@pytest.mark.parametrize("web_rules", [True, False])
+@settings(max_examples=2, deadline=None)
+@given(seed=st.integers(0, 2**32), is_sandbox=st.booleans(), swap=st.booleans())
+def test_random_games_convert_both_ways_and_get_legal_replies(
+    config, web_rules, seed, is_sandbox, swap
+):
+    swap = swap and config.endswith("2p")
+    web = WebGame(new_game(config, web_rules=web_rules, swap=swap), is_sandbox, swap)
+    stride = LARGE_BOARD_STRIDE if web.game.tables.cells > 64 else 1
+    for number, _ in enumerate(play_randomly(web, seed, MAX_MOVES)):
+        is_common = web.game.legal()[0].startswith(("place", "move", "no_", "overtaking"))
+        if number % stride == 0 or not is_common:
+            check_position(web)
+
+
+@pytest.mark.parametrize(
+    ("config", "line", "territory"),
+    [("hex8_2p", 4, 31), ("hex8_3p", 4, 31), ("square8_4p", 3, 33), ("square19_3p", 4, 181)],
+)
+def test_position_has_the_callers_rules(config, line, territory):
+    request = WebGame(Game.new(config)).build_request()
+    del request["game_state"]["territoryVictoryThreshold"]
+    t = read_position(msgspec.convert(request, MoveRequest).game_state).game.tables
+    assert (t.line, t.territory) == (line, territory)
+
+
+def test_sandbox_places_one_ring_without_a_count():
+    for seed in range(5):
+        move = ask(WebGame(Game.new("square8_2p"), is_sandbox=True), difficulty=7, seed=seed)
+        assert move.keys() == {"type", "player", "to"}
+        assert move["to"].keys() == {"x", "y"}
+
+
+def test_seat_2_may_swap_sides_once():
+    web = WebGame(Game.new("hex8_2p", swap=True), swap=True)
+    while web.game.seat == 1:
+        web.play(web.game.legal()[0])
+    assert "swap_sides" in list_playable(web)
+    web.play("swap_sides")
+    assert "swap_sides" not in list_playable(web)
+
+
+@pytest.mark.parametrize("is_sandbox", [True, False])
+def test_moves_that_form_an_overlength_line_are_avoided(is_sandbox):
+    markers = "0,0:1;1,0:1;3,0:1;4,0:1"
+    game = compose(ph="movement", hand="16,17", S="2,0:1;7,4:1;6,7:2", M=markers)
+    playable = list_playable(WebGame(game, is_sandbox))
+    assert 0 < len(playable) < len(game.legal())
+    for move in game.legal():
+        after = game.copy()
+        after.play(move)
+        if after.phase == "line_processing":
+            assert (move in playable) != after.legal()[0].startswith("choose_line_option")
+
+
+def test_recovery_is_avoided_where_it_stalls():
+    assert list_playable(WebGame(Game.from_text(RECOVERY), is_sandbox=True)) == ["skip_recovery"]
+    on_server = list_playable(WebGame(Game.from_text(RECOVERY)))
+    assert on_server and all(move.startswith("recovery_slide line") for move in on_server)
+    text = RECOVERY.replace("ph=movement", "ph=ring_placement").replace("hand=0,", "hand=1,")
+    placing = WebGame(Game.from_text(text), is_sandbox=True)
+    assert "skip_placement" in placing.game.legal()
+    assert "skip_placement" not in list_playable(placing)
+
+
+def test_lines_and_regions_are_written_in_the_sandboxs_order():
+    def write(game, text):
+        position = read_position(decode(WebGame(game, is_sandbox=True)).game_state)
+        return MoveWriter(position).write(text)
+
+    line = write(Game.new("hex8_2p"), "process_line 0,-1,1;0,0,0;0,1,-1;0,2,-2")
+    assert [cell.y for cell in line.formed_lines[0].positions] == [2, 1, 0, -1]
+    assert line.to == line.formed_lines[0].positions[0]
+    game = compose(hand="17,17", S="5,5:1;7,7:2", M="0,2:2;1,2:2;2,0:2;2,1:2")
+    (region,) = write(game, "choose_territory_option 0,0;0,1;1,0;1,1").disconnected_regions
+    assert [(cell.x, cell.y) for cell in region.spaces] == [(0, 0), (0, 1), (1, 0), (1, 1)]
+    assert region.controlling_player == 2
