@@ -40,7 +40,7 @@ from ringrift.node.state.work import Item, Payload, SelfplayWork
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.job_log import JobLog, format_fields
 from ringrift.node.worker.kinds import get_handler, list_input_files
-from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext
+from ringrift.node.worker.kinds.base import INVALID_RESULT, BuildContext, JobError, ResultContext
 from ringrift.node.worker.model_switch import ModelSwitch
 from ringrift.node.worker.process import JobProcess, ProcessLimits
 from ringrift.node.worker.workspace import (
@@ -489,4 +489,4 @@ def _require_valid(command: RegisterShard | CompleteWork, violation: Violation |
     try:
         encode_command(command)
     except CommandError as error:
-        raise JobError(f"job returned an invalid result: {error}") from error
+        raise JobError(f"{INVALID_RESULT}: {error}") from error

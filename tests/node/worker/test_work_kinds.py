@@ -7,6 +7,7 @@ from typing import get_args
 import msgspec
 import pytest
 
+from ringrift.node.health.repairs import suggest_repair
 from ringrift.node.state.features import Features
 from ringrift.node.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS
 from ringrift.node.state.work import (
@@ -292,7 +293,7 @@ def test_valid_results_become_outcomes() -> None:
         (SELFPLAY, SelfplayDone(8, 80, 1.0), 4, "4 registered"),
         (SELFPLAY, SelfplayDone(4, 80, 1.0), 4, "8 requested"),
         (SELFPLAY, None, 0, "no result, expected SelfplayDone"),
-        (SELFPLAY, match_result(), 8, "returned EvaluationDone"),
+        (SELFPLAY, match_result(), 8, "got EvaluationDone"),
         (TRAINING, training_result(rows=0), 0, "no samples"),
         (TRAINING, training_result(parameters_changed=False), 0, "changed no parameter"),
         (EVALUATION, match_result(opponent="heuristic-1"), 0, "expected random-1"),
@@ -308,5 +309,6 @@ def test_invalid_results_are_rejected(
     message: str,
 ) -> None:
     job = build_job(item(payload))
-    with pytest.raises(JobError, match=message):
+    with pytest.raises(JobError, match=message) as raised:
         validate(job, result, registered)
+    assert "worker.command" in suggest_repair(str(raised.value), "worker", ()).text

@@ -17,6 +17,10 @@ JobT = TypeVar("JobT", bound=JobSpec)
 ResultT = TypeVar("ResultT")
 
 
+INVALID_RESULT = "job returned an invalid result"
+"""The start of every such error. Other nodes recognize it, and suggest the matching repair."""
+
+
 class JobError(ValueError):
     """A job cannot run on this node, or returned an invalid result."""
 
@@ -130,8 +134,11 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
         """Check the type of a result, then pass it to `build_outcome`."""
         if not isinstance(result, self.result_type):
             actual = "no result" if result is None else type(result).__name__
-            raise JobError(f"job returned {actual}, expected {self.result_type.__name__}")
-        return self.build_outcome(job, result, context)
+            raise JobError(f"{INVALID_RESULT}: got {actual}, expected {self.result_type.__name__}")
+        try:
+            return self.build_outcome(job, result, context)
+        except JobError as error:
+            raise JobError(f"{INVALID_RESULT}: {error}") from error
 
     def accepts_partial_result(self, result: object, features: Features, /) -> bool:
         """Return whether the result of a stopped job should be submitted."""
