@@ -78,7 +78,7 @@ class Analyzer:
         ranked = tuple(
             RankedMove(
                 format_move(self._tables, row, move.code, self._scratch),
-                move.wins[row[SEAT]],
+                move.wins[int(row[SEAT])],
                 move.visits,
             )
             for move in searched

@@ -160,7 +160,18 @@ class Model:
         deadline: Deadline,
         codes: Sequence[int] | None = None,
     ) -> Analysis:
-        """Like `analyze`, but with move codes, and without checking the position or its rules."""
+        """Like `analyze`, but with move codes, and without checking the position or its rules.
+
+        Args:
+            game: The game, which is not modified.
+            strength: The search budget and temperature.
+            seed: Random seed, or None for no randomness.
+            deadline: Ends the search early.
+            codes: The engine's codes of the legal moves to choose from. The default is all.
+
+        Returns:
+            The moves, best first, and the win probabilities.
+        """
         t, row = game.tables, game.row
         rng = None if seed is None else seed_rng(seed ^ int(position_hash(t, row)))
         options = SearchOptions(strength.simulations, rng, strength.temperature, deadline)

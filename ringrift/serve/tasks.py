@@ -6,6 +6,7 @@ import msgspec
 from msgspec import Struct
 
 from ringrift.serve.messages import ModelIdentity
+from ringrift.wire.decoding import msgpack_decoder
 
 LENGTH_BYTES = 4
 
@@ -50,8 +51,8 @@ class Reply(Struct, frozen=True):
 
 Task = LoadModel | AnswerRequest
 
-TASK_DECODER = msgspec.msgpack.Decoder(Task)
-REPLY_DECODER = msgspec.msgpack.Decoder(Reply)
+TASK_DECODER = msgpack_decoder(Task)
+REPLY_DECODER = msgpack_decoder(Reply)
 
 
 def encode_frame(message: Task | Reply) -> bytes:

@@ -8,12 +8,11 @@ import signal
 import sys
 from contextlib import suppress
 
-import msgspec
-
 from ringrift.node.runtime.reporting import logging_to
 from ringrift.serve.messages import Limits
 from ringrift.serve.tasks import LENGTH_BYTES, TASK_DECODER, encode_frame
 from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
+from ringrift.wire.decoding import json_decoder
 
 
 def main(limits: Limits) -> None:
@@ -36,5 +35,5 @@ def main(limits: Limits) -> None:
 
 
 if __name__ == "__main__":
-    main(msgspec.json.decode(sys.argv[1], type=Limits))
+    main(json_decoder(Limits).decode(sys.argv[1]))
     os._exit(0)  # The server is gone, so there is nothing to flush.

@@ -118,7 +118,7 @@ def test_seat_2_may_swap_sides_once():
 @pytest.mark.parametrize("is_sandbox", [True, False])
 def test_moves_that_form_an_overlength_line_are_avoided(is_sandbox):
     markers = "0,0:1;1,0:1;3,0:1;4,0:1"
-    game = compose(ph="movement", hand="16,17", S="2,0:1;7,4:1;6,7:2", M=markers)
+    game = compose(ph="movement", hand="16,17", S="2,0:1;6,7:2;7,4:1", M=markers)
     playable = list_playable(WebGame(game, is_sandbox))
     assert 0 < len(playable) < len(game.legal())
     for move in game.legal():
