@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from ringrift.base.format import format_size, plural
@@ -9,12 +10,18 @@ from ringrift.doctor.check import Finding, failed, not_applicable, ok, warning
 from ringrift.doctor.context import Context
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.gpu_features import FALLBACKS, GpuCheckReport, list_disabled_features
+from ringrift.wire.gpu_check import Stage
 from ringrift.wire.presets import PARAMETERS
 
 NO_GPU = "the machine has no NVIDIA GPU"
 SHARED_MEMORY = Path("/dev/shm")
 MIN_SHARED_MEMORY_BYTES = 1_000_000_000
 _HEX8_CELLS = 61
+_DIAGNOSTIC_FIXES: dict[Stage, str] = {
+    "precision": "unset NVIDIA_TF32_OVERRIDE if it is set; otherwise inference stays slower",
+    "graph_memory": "stop other programs that use the GPU, or set RINGRIFT_GPU_GRAPHS=false",
+    "sharing": "run `sudo nvidia-smi -c DEFAULT`, or request GPUs in the default compute mode",
+}
 
 
 def list_visible_gpus() -> list[str]:
@@ -27,7 +34,7 @@ def list_visible_gpus() -> list[str]:
 
 
 def check_self_test(context: Context) -> Finding:
-    """Run the self-test that a node runs at startup."""
+    """Run the self-test that a node runs at startup, and the diagnostic stages."""
     gpus = list_visible_gpus()
     if not gpus:
         return not_applicable(NO_GPU)
@@ -36,7 +43,7 @@ def check_self_test(context: Context) -> Finding:
     from ringrift.node.runtime.gpu_check import check_gpus
 
     disabled = list_disabled_features(context.require_settings().gpu)
-    return describe_report(gpus, trio.run(check_gpus, gpus, disabled))
+    return describe_report(gpus, trio.run(partial(check_gpus, gpus, disabled, diagnose=True)))
 
 
 def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:
@@ -53,14 +60,15 @@ def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:
             fix="apply the `torch` check's fix if it has one; otherwise replace the GPU, or omit "
             "it from CUDA_VISIBLE_DEVICES",
         )
+    fixes = [_DIAGNOSTIC_FIXES[stage] for stage in report.warnings]
     if report.fallbacks:
         fallback = " and ".join(FALLBACKS[feature] for feature in report.fallbacks)
         variables = " ".join(f"RINGRIFT_GPU_{name.upper()}=false" for name in report.fallbacks)
-        return warning(
-            value,
-            cause="; ".join(f"{feature}: {error}" for feature, error in report.fallbacks.items()),
-            fix=f"a node uses {fallback}; to accept that, set {variables}",
-        )
+        fixes.append(f"a node uses {fallback}; to accept that, set {variables}")
+    if fixes:
+        errors = [*report.warnings.items(), *report.fallbacks.items()]
+        cause = "; ".join(f"{stage}: {error}" for stage, error in errors)
+        return warning(value, cause=cause, fix="; ".join(fixes))
     return ok(value)
 
 

@@ -2,7 +2,7 @@
 
 The process prints one `StageResult` per stage. It exits after the first failure, because a CUDA
 error can leave the device unusable for the rest of the process, and when its stdin closes. Inputs
-are random, so no game kernel has to be compiled.
+are random, so no game kernel has to be compiled, except for the diagnostic stage `precision`.
 """
 
 import copy
@@ -21,6 +21,8 @@ from torch import Tensor
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
+from ringrift.train import gpu_diagnostics
+from ringrift.train.base.cuda import capture_graph
 from ringrift.train.base.process import limit_cpu_usage
 from ringrift.train.data.batches import Batch, PolicyTargets
 from ringrift.train.inference.evaluator import Evaluator, has_native_bfloat16
@@ -36,9 +38,10 @@ _CONFIGS: Final = (Config("hex8", 2), Config("square8", 3))
 """Hexagonal and square boards use different convolutions."""
 _MAX_OUTPUT_ERROR: Final[dict[Precision, float]] = {"float32": 0.02, "bfloat16": 0.15}
 _MAX_GRADIENT_ERROR: Final[dict[Precision, float]] = {"float32": 0.1, "bfloat16": 0.5}
-"""Relative errors. The float32 limits allow for TF32 convolutions, which have 10-bit mantissas."""
+"""Relative errors. The float32 limits allow for TF32, which has a 10-bit mantissa."""
 _SAMPLES, _CHOICES = 16, 8
 _MODEL_SWAPS = 2
+_STREAM_POOL_SIZE = 32
 _SPEED_BATCH_SIZES: Final = (8, 64, 512, 2048)
 _MAX_SPEED_BATCH_S = 0.05
 _CPU: Final = ProcessGroup(0, 1, torch.device("cpu"))
@@ -153,6 +156,24 @@ def _check_graphs() -> None:
         gc.collect()
         torch.cuda.empty_cache()
         _compare_outputs(*current, config, "float32", _SAMPLES - 1)
+    _check_graph_workspace()
+
+
+def _check_graph_workspace() -> None:
+    """Replay graphs after others were destroyed, until PyTorch has reused each of its streams."""
+    # cuBLAS uses its workspace to split a long inner dimension.
+    inputs = torch.ones(16, 8192, device="cuda")
+
+    def multiply(matrix: Tensor) -> tuple[Tensor, Tensor]:
+        return matrix @ matrix.T, matrix
+
+    expected = multiply(inputs.cpu())[0]
+    for _ in range(_STREAM_POOL_SIZE + 2):
+        replay = capture_graph(multiply, inputs)
+        capture_graph(multiply, inputs)
+        torch.cuda.empty_cache()
+        _compare("the products", replay()[0].cpu(), expected, _MAX_OUTPUT_ERROR["float32"])
+        torch.cuda.Stream()  # An odd number of streams per round reaches every stream of the pool.
 
 
 def _check_multi_gpu() -> None:
@@ -191,6 +212,9 @@ _CHECKS: Final[dict[Stage, Callable[[], None]]] = {
     "bfloat16": _check_bfloat16,
     "graphs": _check_graphs,
     "multi_gpu": _check_multi_gpu,
+    "precision": gpu_diagnostics.check_precision,
+    "graph_memory": gpu_diagnostics.check_graph_memory,
+    "sharing": gpu_diagnostics.check_sharing,
 }
 
 

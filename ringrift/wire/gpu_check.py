@@ -4,9 +4,21 @@ from typing import Final, Literal
 
 import msgspec
 
-Stage = Literal["inference", "training", "bfloat16", "graphs", "speed", "multi_gpu"]
+Stage = Literal[
+    "inference",
+    "training",
+    "bfloat16",
+    "graphs",
+    "speed",
+    "multi_gpu",
+    "precision",
+    "graph_memory",
+    "sharing",
+]
 REQUIRED_STAGES: Final[tuple[Stage, ...]] = ("inference", "training")
 """A GPU that fails one of these stages is not used."""
+DIAGNOSTIC_STAGES: Final[tuple[Stage, ...]] = ("precision", "graph_memory", "sharing")
+"""Only `ringrift doctor` runs these stages, and their failure disables nothing."""
 
 
 class StageResult(msgspec.Struct, frozen=True):

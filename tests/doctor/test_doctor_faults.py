@@ -75,7 +75,7 @@ def torch_computes_incorrectly(site: Site) -> None:
 
 
 def report_gpus(report: GpuCheckReport):
-    async def check_gpus(*_: object) -> GpuCheckReport:
+    async def check_gpus(*_: object, **__: object) -> GpuCheckReport:
         return report
 
     return check_gpus

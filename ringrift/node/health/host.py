@@ -29,6 +29,7 @@ MAX_GPU_NAME_CHARS = 64
 TEMPERATURE_GPU = 0
 THRESHOLD_SLOWDOWN = 1
 """NVML sensor and threshold identifiers."""
+COMPUTE_MODE_EXCLUSIVE_PROCESS = 3
 MAX_OPEN_FILES_FRACTION = 0.8
 """Fraction of the open-file limit at which to warn, before connections start to fail."""
 MIN_GPU_FREE_BYTES = 1_000_000_000
@@ -49,6 +50,7 @@ class GpuReading:
         throttle_c: The temperature at which the GPU starts to throttle.
         number: The device index. MIG instances share the index of their GPU.
         id: The UUID of the GPU or MIG instance.
+        is_exclusive: Whether its compute mode admits only one process.
     """
 
     name: str
@@ -59,6 +61,7 @@ class GpuReading:
     throttle_c: int | None = None
     number: int = 0
     id: str = ""
+    is_exclusive: bool = False
 
     @property
     def usage(self) -> Gpu | None:
@@ -144,6 +147,7 @@ def _read_device(library: Any, handle: Any, number: int) -> GpuReading:
     threshold = try_query(
         lambda: library.nvmlDeviceGetTemperatureThreshold(handle, THRESHOLD_SLOWDOWN)
     )
+    mode = try_query(lambda: library.nvmlDeviceGetComputeMode(handle))
     return GpuReading(
         name=name[:MAX_GPU_NAME_CHARS] or "unnamed",
         busy_percent=None if load is None else float(load.gpu),
@@ -153,6 +157,7 @@ def _read_device(library: Any, handle: Any, number: int) -> GpuReading:
         throttle_c=None if threshold is None else int(threshold),
         number=number,
         id=_decode(try_query(lambda: library.nvmlDeviceGetUUID(handle)) or ""),
+        is_exclusive=mode == COMPUTE_MODE_EXCLUSIVE_PROCESS,
     )
 
 
@@ -194,6 +199,8 @@ def diagnose_host(
     if gpu and not readings:
         return kinds.GPU_MISSING.build("no NVIDIA GPU detected, but its profile sets node.gpu")
     for device in readings:
+        if device.is_exclusive:
+            return kinds.GPU_EXCLUSIVE.build(f"{device.name} is in exclusive-process mode")
         temperature = device.temperature_c
         threshold = device.throttle_c
         if temperature is not None and threshold is not None and temperature >= threshold:
@@ -289,7 +296,9 @@ class HostMonitor:
         while True:
             sampled_at = self._clock.now()
             cpu, memory, disk_free, readings, problem = await self._blocking(self._measure)
-            if unavailable := self._check_gpus(readings):
+            unavailable = self._check_gpus(readings)
+            # Exclusive-process mode is the cause of the unavailable GPU, and has another fix.
+            if unavailable and (problem is None or problem.kind != kinds.GPU_EXCLUSIVE.code):
                 problem = kinds.GPU_UNAVAILABLE.build(unavailable)
             self._pressure = self._pressure.with_sample(memory)
             self.memory_emergency = (

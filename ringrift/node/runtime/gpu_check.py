@@ -18,7 +18,7 @@ from ringrift.node.runtime.gpu_features import GpuCheckReport, summarize_results
 from ringrift.node.runtime.reporting import signal_name
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE, build_rank_environment
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.gpu_check import REQUIRED_STAGES, Stage, StageResult
+from ringrift.wire.gpu_check import DIAGNOSTIC_STAGES, REQUIRED_STAGES, Stage, StageResult
 from ringrift.wire.job import GpuFeature
 from ringrift.wire.redaction import REDACTOR
 
@@ -29,14 +29,23 @@ _MAX_ERROR_CHARS: Final = 200
 
 
 async def check_gpus(
-    gpus: Sequence[str], disabled: Collection[GpuFeature] = (), command: Sequence[str] = COMMAND
+    gpus: Sequence[str],
+    disabled: Collection[GpuFeature] = (),
+    command: Sequence[str] = COMMAND,
+    *,
+    diagnose: bool = False,
 ) -> GpuCheckReport:
-    """Test each GPU, and then all usable GPUs together. `disabled` features are not tested."""
+    """Test each GPU, and then all usable GPUs together.
+
+    `disabled` features are not tested. `diagnose` adds the diagnostic stages.
+    """
     optional: tuple[Stage, ...] = ("bfloat16", "graphs", "speed")
     stages: list[Stage] = [
         *REQUIRED_STAGES,
         *(stage for stage in optional if stage not in disabled),
     ]
+    if diagnose:
+        stages += [s for s in DIAGNOSTIC_STAGES if s != "graph_memory" or "graphs" not in disabled]
     results: dict[str, list[StageResult]] = {gpu: [] for gpu in gpus}
 
     async def check(gpu: str) -> None:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final, get_args
 
 from ringrift.node.runtime.settings import GpuSettings
-from ringrift.wire.gpu_check import REQUIRED_STAGES, StageResult
+from ringrift.wire.gpu_check import DIAGNOSTIC_STAGES, REQUIRED_STAGES, Stage, StageResult
 from ringrift.wire.job import GpuFeature
 
 FEATURES: Final[tuple[GpuFeature, ...]] = get_args(GpuFeature)
@@ -25,11 +25,13 @@ class GpuCheckReport:
         unusable: The error of each GPU that must not be used.
         fallbacks: The error of each feature that failed on a usable GPU.
         flops: The measured speed of each usable GPU.
+        warnings: The error of each diagnostic stage that failed on a usable GPU.
     """
 
     unusable: Mapping[str, str] = field(default_factory=dict[str, str])
     fallbacks: Mapping[GpuFeature, str] = field(default_factory=dict[GpuFeature, str])
     flops: Mapping[str, float] = field(default_factory=dict[str, float])
+    warnings: Mapping[Stage, str] = field(default_factory=dict[Stage, str])
 
 
 def list_disabled_features(settings: GpuSettings) -> tuple[GpuFeature, ...]:
@@ -41,12 +43,14 @@ def list_disabled_features(settings: GpuSettings) -> tuple[GpuFeature, ...]:
 def summarize_results(results: Mapping[str, Sequence[StageResult]]) -> GpuCheckReport:
     """Combine each GPU's stage results."""
     unusable, fallbacks, flops = dict[str, str](), dict[GpuFeature, str](), dict[str, float]()
+    warnings = dict[Stage, str]()
     for gpu, stages in results.items():
         errors = {result.stage: result.error for result in stages if result.error}
         if required := [stage for stage in REQUIRED_STAGES if stage in errors]:
             unusable[gpu] = f"{required[0]} failed: {errors[required[0]]}"
             continue
         fallbacks |= {feature: errors[feature] for feature in FEATURES if feature in errors}
+        warnings |= {stage: errors[stage] for stage in DIAGNOSTIC_STAGES if stage in errors}
         if speeds := [result.flops for result in stages if result.flops]:
             flops[gpu] = speeds[0]
-    return GpuCheckReport(unusable, fallbacks, flops)
+    return GpuCheckReport(unusable, fallbacks, flops, warnings)

@@ -19,7 +19,7 @@ from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE, GpuAllocator
 from ringrift.node.worker.helpers import open_helper, wait_for_exit
-from ringrift.train.inference.serving import socket_name
+from ringrift.train.inference.serving import INFO_PREFIX, socket_name
 
 COMMAND: Final = (*PYTHON, "-m", "ringrift.train.inference.serving", "cuda")
 """The server's command line. The listening socket's file descriptor and the disabled GPU features
@@ -80,8 +80,12 @@ class InferenceServerLauncher:
             variables={VISIBLE_DEVICES_VARIABLE: self._gpu},
         ) as process:
             reporter.report({"pid": process.pid}, "serving inference for self-play")
-            reason = await wait_for_exit(process, lambda line: log.warning(line, card=self._gpu))
+            reason = await wait_for_exit(process, self._log_line)
         if process.returncode:
             if -process.returncode not in (signal.SIGKILL, signal.SIGTERM):
                 self._devices.record_fallback("graphs", f"the inference server crashed: {reason}")
             raise InferenceServerExitError(reason)
+
+    def _log_line(self, line: str) -> None:
+        write = log.info if line.startswith(INFO_PREFIX) else log.warning
+        write(line.removeprefix(INFO_PREFIX), card=self._gpu)

@@ -5,7 +5,8 @@ needs only one launch but has a fixed shape, so batches are padded to the next c
 
 All graphs share one memory pool. Destroying any graph releases the cuBLAS workspace that the others
 still use (pytorch/pytorch#193402), so the pool must never be returned to the driver. Sharing is
-safe because graphs replay one at a time and their outputs are copied immediately.
+safe because graphs replay one at a time and their outputs are copied immediately. The pool cannot
+merge its blocks, so each model captures its largest graph first, and the others reuse that memory.
 
 This module has run only on a simulated CUDA device. `train.gpu_check` tests it on real hardware.
 """
@@ -23,11 +24,17 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 GRAPH_BATCH_SIZES = (64, 128, 256, 512, 768, 1024, 1536, 2048)
-"""Batch sizes for which CUDA graphs are captured. Larger batches run in eager mode.
+"""Batch sizes for which CUDA graphs are captured. Larger batches are split.
 
 For batches of more than 64 positions, padding makes up at most half of the padded batch.
 """
+MAX_GRAPH_MEMORY_FRACTION = 1 / 8
+"""The share of a GPU's memory that one batch may allocate.
+
+The pool reserves more than it allocates and never shrinks, and training runs on the same GPU.
+"""
 _WARMUP_RUNS = 3
+_OUT_OF_MEMORY_PATTERNS = ("out of memory", "_ALLOC_FAILED", "can't allocate memory")
 _LOG = logging.getLogger(__name__)
 
 Forward = Callable[[Tensor], tuple[Tensor, Tensor]]
@@ -46,6 +53,21 @@ def is_gpu_usable() -> bool:
     return True
 
 
+def is_out_of_memory(error: RuntimeError) -> bool:
+    """Detect an out-of-memory error. MPS, cuDNN and the CPU have no exception type for it."""
+    return isinstance(error, torch.OutOfMemoryError) or any(
+        pattern in str(error) for pattern in _OUT_OF_MEMORY_PATTERNS
+    )
+
+
+def enable_tf32() -> None:
+    """Use tensor cores for float32 matrix products on GPUs, in the whole process.
+
+    PyTorch does so by default only for convolutions, but hexagonal convolutions are products.
+    """
+    torch.backends.cuda.matmul.allow_tf32 = True
+
+
 def upload(tensor: Tensor, device: torch.device) -> Tensor:
     """Move a tensor to a device. A copy to a GPU goes through pinned memory and does not block."""
     if device.type != "cuda" or tensor.device.type == "cuda":
@@ -54,10 +76,21 @@ def upload(tensor: Tensor, device: torch.device) -> Tensor:
 
 
 @cache
+def _create_streams() -> tuple[torch.cuda.Stream, torch.cuda.Stream]:
+    """Return the process's warm-up stream and capture stream.
+
+    PyTorch hands out 32 streams in rotation, so a new stream would eventually be the capture
+    stream. A warm-up there would allocate the graphs' cuBLAS workspace outside their pool.
+    """
+    return torch.cuda.Stream(), torch.cuda.Stream()
+
+
+@cache
 def _create_graph_pool() -> tuple[Any, torch.cuda.CUDAGraph]:
     """Return the process's graph memory pool, and the permanent graph that keeps it alive."""
     pool, keeper = torch.cuda.graph_pool_handle(), torch.cuda.CUDAGraph()
-    with _pause_garbage_collection(), torch.cuda.graph(keeper, pool=pool):
+    _, capture_stream = _create_streams()
+    with _pause_garbage_collection(), torch.cuda.graph(keeper, pool=pool, stream=capture_stream):
         torch.zeros(1, device="cuda")
     return pool, keeper
 
@@ -76,14 +109,14 @@ def _pause_garbage_collection() -> Generator[None]:
 
 def capture_graph(forward: Forward, given: Tensor) -> Replay:
     """Capture `forward(given)` as a CUDA graph."""
-    side_stream = torch.cuda.Stream()
+    side_stream, capture_stream = _create_streams()
     side_stream.wait_stream(torch.cuda.current_stream())
     with torch.cuda.stream(side_stream):  # warm up: select algorithms and allocate memory
         for _ in range(_WARMUP_RUNS):
             forward(given)
     torch.cuda.current_stream().wait_stream(side_stream)
     (pool, _), graph = _create_graph_pool(), torch.cuda.CUDAGraph()
-    with _pause_garbage_collection(), torch.cuda.graph(graph, pool=pool):
+    with _pause_garbage_collection(), torch.cuda.graph(graph, pool=pool, stream=capture_stream):
         outputs = forward(given)
 
     def replay() -> tuple[Tensor, Tensor]:
@@ -91,6 +124,27 @@ def capture_graph(forward: Forward, given: Tensor) -> Replay:
         return outputs
 
     return replay
+
+
+def get_graph_memory_limit() -> float:
+    """Return the number of bytes that one batch may allocate on this GPU."""
+    _, total_bytes = torch.cuda.mem_get_info()
+    return MAX_GRAPH_MEMORY_FRACTION * total_bytes
+
+
+def _measure_max_rows(forward: Forward, inputs: Tensor) -> float:
+    """Extrapolate from one batch to the batch size that reaches the memory limit."""
+    forward(inputs)  # The first run also allocates workspaces, which do not grow with the batch.
+    torch.cuda.reset_peak_memory_stats()
+    before = torch.cuda.memory_allocated()
+    forward(inputs)
+    used_bytes = max(1, torch.cuda.max_memory_allocated() - before)
+    return len(inputs) * get_graph_memory_limit() / used_bytes
+
+
+def _create_inputs(planes: Tensor, rows: int) -> Tensor:
+    inputs = planes.new_zeros((rows, *planes.shape[1:]))
+    return inputs.contiguous(memory_format=torch.channels_last) if inputs.dim() == 4 else inputs
 
 
 def pin_memory(memory: NDArray[np.float32]) -> Callable[[], None]:
@@ -115,7 +169,10 @@ def pin_memory(memory: NDArray[np.float32]) -> Callable[[], None]:
 
 
 class GraphedForward:
-    """Wrapper that pads each batch and runs it through a cached CUDA graph of `forward`."""
+    """Wrapper that pads each batch and runs it through a cached CUDA graph of `forward`.
+
+    The first call drops the `sizes` that need too much of the GPU's memory, except the smallest.
+    """
 
     def __init__(
         self,
@@ -127,15 +184,42 @@ class GraphedForward:
         self._graphs: dict[int, tuple[Tensor, Replay]] = {}
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
+        if not self._graphs:
+            self._sizes = self._select_sizes(planes)
+            self._capture_largest(planes)
+        if len(planes) <= self._sizes[-1]:
+            return self._replay(planes)
+        step = self._sizes[-1]
+        parts = [self._replay(planes[at : at + step]) for at in range(0, len(planes), step)]
+        return torch.cat([part[0] for part in parts]), torch.cat([part[1] for part in parts])
+
+    def _select_sizes(self, planes: Tensor) -> Sequence[int]:
+        if planes.device.type != "cuda":
+            return self._sizes
+        smallest, *larger = self._sizes
+        max_rows = _measure_max_rows(self._forward, _create_inputs(planes, smallest))
+        return [smallest, *(size for size in larger if size <= max_rows)]
+
+    def _capture_largest(self, planes: Tensor) -> None:
+        """Capture the largest size that fits beside the GPU's other processes."""
+        while not self._graphs:
+            try:
+                self._add_graph(planes, self._sizes[-1])
+            except RuntimeError as error:
+                if len(self._sizes) == 1 or not is_out_of_memory(error):
+                    raise
+                _LOG.warning("GPU out of memory for a graph of %d positions.", self._sizes[-1])
+                self._sizes = self._sizes[:-1]
+
+    def _add_graph(self, planes: Tensor, size: int) -> None:
+        inputs = _create_inputs(planes, size)
+        self._graphs[size] = inputs, self._capture(self._forward, inputs)
+
+    def _replay(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         rows = len(planes)
-        size = next((size for size in self._sizes if size >= rows), None)
-        if size is None:
-            return self._forward(planes)
+        size = next(size for size in self._sizes if size >= rows)
         if size not in self._graphs:
-            inputs = planes.new_zeros((size, *planes.shape[1:]))
-            if inputs.dim() == 4:
-                inputs = inputs.contiguous(memory_format=torch.channels_last)
-            self._graphs[size] = inputs, self._capture(self._forward, inputs)
+            self._add_graph(planes, size)
         inputs, replay = self._graphs[size]
         inputs[:rows] = planes
         first, second = replay()

@@ -9,7 +9,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Literal, cast
 
@@ -18,9 +18,11 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
-from ringrift.engine.config import Config
+from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
-from ringrift.train.base.cuda import GraphedForward, upload
+from ringrift.train.base.cuda import GraphedForward, enable_tf32, upload
+from ringrift.train.base.cuda import is_out_of_memory as is_out_of_memory
+from ringrift.train.data.positions import generate_positions
 from ringrift.train.network import Network, Outputs, initial_network
 from ringrift.train.network.features import new_lookahead_scratch
 from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
@@ -34,7 +36,8 @@ from ringrift.wire.presets import is_cpu_sized
 Device = Literal["auto", "cpu", "cuda", "mps"]
 Precision = Literal["auto", "float32", "bfloat16"]
 
-_MAX_BFLOAT16_ERROR = 0.02
+_LOG = logging.getLogger(__name__)
+MAX_BFLOAT16_ERROR = 0.02
 _CHECK_BATCH, _CHECK_BATCH_CUDA = 32, 512
 _USUAL_CHOICES = 45
 _CHECK_ROUNDS = 20
@@ -78,16 +81,6 @@ def has_native_bfloat16(device: torch.device) -> bool:
     )
 
 
-_OUT_OF_MEMORY_PATTERNS = ("out of memory", "_ALLOC_FAILED", "can't allocate memory")
-
-
-def is_out_of_memory(error: RuntimeError) -> bool:
-    """Detect an out-of-memory error. MPS, cuDNN and the CPU have no exception type for it."""
-    return isinstance(error, torch.OutOfMemoryError) or any(
-        pattern in str(error) for pattern in _OUT_OF_MEMORY_PATTERNS
-    )
-
-
 Forward = Callable[[Tensor], tuple[Tensor, Tensor]]
 
 
@@ -122,7 +115,7 @@ class BatchSplitter:
                 if size <= 1 or not is_out_of_memory(error):
                     raise
                 self._chunk_size = size // 2
-                logging.getLogger(__name__).warning(
+                _LOG.warning(
                     "GPU out of memory with a batch of %d positions; retrying with %d.",
                     size,
                     self._chunk_size,
@@ -168,6 +161,8 @@ class Evaluator:
         resolved = resolve_device("cpu" if device == "auto" and prefers_cpu else device)
         self._backend = _select_backend(network, resolved, precision, graphs)
         self._splitter = BatchSplitter(self._backend)
+        if resolved.type == "cuda":
+            _LOG.info("Inference on the GPU uses %s.", self.precision)
 
     @property
     def is_fused(self) -> bool:
@@ -277,6 +272,8 @@ class _TorchBackend:
     ) -> None:
         self.dtype = dtype
         self.device = device
+        if device.type == "cuda":
+            enable_tf32()
         outlook = network.outlook
         self._lookahead_config = None if outlook is None else outlook.config
         # A bound method would form a reference cycle that keeps an evicted model on the GPU.
@@ -437,24 +434,59 @@ def _random_planes(network: Network, batch: int = _CHECK_BATCH) -> Tensor:
     return torch.as_tensor((noise < 0.2).astype(np.float32))
 
 
-def _should_use_bfloat16(network: Network, exact: _TorchBackend, rounded: _TorchBackend) -> bool:
-    """Return whether bfloat16 is faster and changes no probability by more than 0.02.
+@cache
+def _encode_positions(config: Config, count: int, packed: bool) -> Tensor:
+    planes = generate_positions(config, count)
+    if not packed:
+        return planes
+    return torch.as_tensor(pack_inputs(new_lookahead_scratch(config), planes.numpy()))
 
-    This compares the utilities and a policy over a typical number of legal actions.
-    """
+
+def _build_check_inputs(network: Network, device: torch.device) -> Tensor:
+    """Return game positions. On random inputs, a trained model's rounding error is much larger."""
     # On a GPU, small batches take the same time at any precision.
-    planes = _random_planes(
-        network, _CHECK_BATCH_CUDA if exact.device.type == "cuda" else _CHECK_BATCH
-    )
+    count = _CHECK_BATCH_CUDA if device.type == "cuda" else _CHECK_BATCH
+    a = network.architecture
+    for board in BOARDS.values():
+        config = Config(board.name, a.players)
+        if board.side == a.height == a.width and tables_for(config).planes == a.planes:
+            return _encode_positions(config, count, network.outlook is not None)
+    return _random_planes(network, count)  # The architecture belongs to no game configuration.
+
+
+def _measure_error(exact: Forward, rounded: Forward, planes: Tensor) -> float:
+    """Return the largest change of a utility, or of a policy over a typical number of actions."""
     logits, values = exact(planes)
     other_logits, other_values = rounded(planes)
     legal = slice(None, None, max(1, logits.shape[1] // _USUAL_CHOICES))
     policy = torch.softmax(logits[:, legal], 1)
     other_policy = torch.softmax(other_logits[:, legal], 1)
-    error = max(
+    return max(
         float((policy - other_policy).abs().max()), float((values - other_values).abs().max())
     )
-    return error <= _MAX_BFLOAT16_ERROR and _is_faster(rounded, exact, planes)
+
+
+def measure_bfloat16_error(network: Network, device: torch.device) -> float:
+    """Return the error that the precision "auto" compares with `MAX_BFLOAT16_ERROR`."""
+    exact = _create_torch_backend(network, device, "float32", graphs=False)
+    rounded = _create_torch_backend(network, device, "bfloat16", graphs=False)
+    return _measure_error(exact, rounded, _build_check_inputs(network, device))
+
+
+def _should_use_bfloat16(network: Network, exact: _TorchBackend, rounded: _TorchBackend) -> bool:
+    """Return whether bfloat16 is faster and changes no probability by more than 0.02."""
+    planes = _build_check_inputs(network, exact.device)
+    error = _measure_error(exact, rounded, planes)
+    if error <= MAX_BFLOAT16_ERROR:
+        return _is_faster(rounded, exact, planes)
+    if exact.device.type == "cuda":
+        _LOG.warning(
+            "bfloat16 changes this model's outputs by %.3f (limit %g), so it runs in float32, "
+            "which is slower.",
+            error,
+            MAX_BFLOAT16_ERROR,
+        )
+    return False
 
 
 def _is_faster(

@@ -23,7 +23,7 @@ from torch.nn import functional
 from torch.nn.parallel import DistributedDataParallel
 from torch.optim.swa_utils import get_ema_multi_avg_fn
 
-from ringrift.train.base.cuda import upload
+from ringrift.train.base.cuda import enable_tf32, upload
 from ringrift.train.data.batches import Batch
 from ringrift.train.network import Network, Outputs
 from ringrift.train.network.flat_state import flatten_state
@@ -185,6 +185,8 @@ class Learner:
         self, network: Network, team: ProcessGroup, precision: Precision, *, fine_tune: bool = False
     ) -> None:
         self.team = team
+        if team.device.type == "cuda":
+            enable_tf32()
         # PyTorch's type stubs lack the `memory_format` overload of `to`.
         moved = cast(Any, network).to(team.device, memory_format=torch.channels_last)
         self.network = cast(Network, moved)

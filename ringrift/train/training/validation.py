@@ -13,10 +13,7 @@ import torch
 from torch import Tensor
 
 from ringrift.engine.config import Config
-from ringrift.engine.kernels import new_scratch, write_planes
-from ringrift.engine.rng import seed_rng
-from ringrift.engine.state import TURN, new_state, tables_for
-from ringrift.train.data.replay import Referee, play_random_turns
+from ringrift.train.data.positions import generate_positions
 from ringrift.train.network import Network, Outputs
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse
@@ -34,7 +31,6 @@ With the default betas, the ratio stays below 7.3.
 """
 
 _POSITIONS = 12
-_TURNS_BETWEEN_POSITIONS = 5
 _EPSILON = 1e-5
 _ADAM_FIELDS = ("exp_avg", "exp_avg_sq", "step")
 
@@ -150,14 +146,4 @@ def _infer(model: Network, planes: Tensor, fused: bool) -> Iterator[Outputs]:
 @cache
 def sample_positions(config: Config) -> Tensor:
     """Return the input planes of fixed positions from random play."""
-    tables = tables_for(config)
-    referee, rng, scratch = Referee(tables), seed_rng(0), new_scratch(tables)
-    planes = np.zeros((_POSITIONS, tables.planes, tables.height, tables.width), np.float32)
-    state = new_state(tables)
-    for position in planes:
-        write_planes(tables, state, position, scratch)
-        last_turn = int(state[TURN]) + _TURNS_BETWEEN_POSITIONS - 1
-        choices, _ = play_random_turns(referee, state, last_turn, rng)
-        if len(choices) == 0:
-            state = new_state(tables)
-    return torch.as_tensor(planes)
+    return generate_positions(config, _POSITIONS)

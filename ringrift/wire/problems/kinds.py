@@ -240,6 +240,18 @@ GPU_UNAVAILABLE = _host(
     fix=(FixStep("Check `nvidia-smi`, and reload the driver or reboot the machine"), _RESTART),
     check="gpu",
 )
+GPU_EXCLUSIVE = _host(
+    "gpu_exclusive",
+    "warning",
+    "a GPU admits only one process",
+    "A GPU is in exclusive-process compute mode, so training and inference cannot share it.",
+    effect="the node stops using the GPU when a second process needs it",
+    fix=(
+        FixStep("Run `sudo nvidia-smi -c DEFAULT`, or request GPUs in the default compute mode"),
+        _RESTART,
+    ),
+    check="gpu",
+)
 GPU_HOT = _host(
     "gpu_hot",
     "warning",

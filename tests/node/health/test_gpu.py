@@ -158,3 +158,11 @@ def test_driver_failure_reports_no_gpus(fails: str) -> None:
     library = FakeNvml(fails)
     assert query_gpus(library) == ()
     assert library.open == 0
+
+
+@pytest.mark.parametrize(("mode", "kind"), [(0, None), (3, "gpu_exclusive")])
+def test_exclusive_process_mode_is_reported(mode: int, kind: str | None) -> None:
+    library = FakeNvml()
+    library.nvmlDeviceGetComputeMode = lambda _handle: mode
+    problem = diagnose_host(query_gpus(library), 1, 1024)
+    assert (problem and problem.kind) == kind

@@ -80,6 +80,16 @@ async def test_feature_that_a_setting_disables_is_not_a_problem():
     assert describe_gpu_faults(devices) is None
 
 
+@pytest.mark.parametrize("stage", ["precision", "graph_memory", "sharing"])
+async def test_diagnostic_stage_runs_only_in_doctor_and_disables_nothing(stage):
+    assert (await run_self_test(stage, "mismatch"))[1].state == "ok"
+    command = (sys.executable, "-IS", "-c", SCRIPT, "b", stage, "mismatch")
+    report = await check_gpus(["b"], (), command, diagnose=True)
+    finding = describe_report(["b"], report)
+    assert (finding.state, finding.cause) == ("warning", f"{stage}: wrong result")
+    assert not report.unusable and not report.fallbacks
+
+
 @pytest.mark.parametrize(
     ("gpus", "free_bytes", "state"),
     [("0", 64 << 20, "not applicable"), ("01", 64 << 20, "warning"), ("01", 1 << 30, "ok")],

@@ -7,17 +7,21 @@ TorchDispatchMode checks every ATen operator, including those of the backward pa
 Detected: mixed devices, `.numpy()` on the device, host syncs (counted by source line), syncs during
 graph capture, asynchronous copies from pageable memory, results read before their event, a pending
 error after a failed cudaHostRegister, and graphs that outlive their cuBLAS workspace.
-Not modelled: CUDA kernels and their dtype support, CUDA's autocast lists, NCCL, memory size, speed.
+Modelled: the pool of 32 streams, TF32 rounding, exclusive-process mode and the growth of graph
+pools, where a computation's memory is that of its largest tensor.
+Not modelled: CUDA kernels and their dtype support, CUDA's autocast lists, NCCL, speed.
 
 Faults can be planted by name: `wrong_results`, `wrong_gradients`, `wrong_bfloat16`, `stale_graphs`,
-`graph_crash` and `nccl`.
+`graph_crash`, `nccl` and `busy` (another process holds the GPU in exclusive-process mode).
 """
 
+import itertools
 import os
 import sys
 import weakref
 from collections import Counter
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
+from functools import cache
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -30,11 +34,13 @@ from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
-from ringrift.train.base.cuda import _create_graph_pool
+from ringrift.train.base import cuda
 
 aten = torch.ops.aten
 CUDA = torch.device("cuda", 0)
 SYNCING = {aten._local_scalar_dense, aten.item, aten.is_nonzero, aten.equal, aten.nonzero}
+PRODUCTS = {aten.mm, aten.addmm, aten.linear, aten.matmul}
+STREAM_POOL_SIZE = 32
 
 
 def on_device(tensor):
@@ -57,8 +63,11 @@ def _caller():
 class Device:
     """State of the simulated device, and the counters that tests assert on."""
 
-    def __init__(self, faults=()):
-        self.faults = set(faults)
+    def __init__(self, faults, capability):
+        self.faults, self.capability = set(faults), capability
+        self.stream = "default"
+        self.released_workspaces, self.pool_blocks = [], []
+        self.peak_bytes = 0
         self.syncs, self.pageable, self.collectives = Counter(), Counter(), Counter()
         self.graphs = weakref.WeakSet()
         self.refuse_pinning = False
@@ -78,6 +87,35 @@ class Device:
                 destination[...] = source
                 copy.clear()
         self.in_flight = [copy for copy in self.in_flight if copy]
+
+    def use_workspace(self):
+        """Allocate the stream's cuBLAS workspace on first use: in a graph's pool during capture."""
+        graph = self.capturing
+        new = SimpleNamespace(pool=graph and graph.pool, is_mapped=True)
+        workspace = self.workspaces.setdefault(self.stream, new)
+        if graph is not None:
+            graph.workspace = workspace
+
+    def empty_cache(self):
+        for workspace in self.released_workspaces:
+            workspace.is_mapped = workspace.pool is not None
+        self.released_workspaces.clear()
+
+    def allocate(self, size):
+        self.peak_bytes = max(self.peak_bytes, size)
+        if self.capturing is not None:
+            self.capturing.size = max(self.capturing.size, size)
+
+    def reserve(self, graph):
+        """Grow the graph's pool, unless it has a large enough block. Blocks are never merged."""
+        if not any(pool is graph.pool and size >= graph.size for pool, size in self.pool_blocks):
+            self.pool_blocks.append((graph.pool, graph.size))
+
+    def count_reserved_bytes(self):
+        return sum(size for _, size in self.pool_blocks)
+
+    def reset_peak(self):
+        self.peak_bytes = 0
 
     def is_pinned(self, tensor):
         return getattr(tensor.untyped_storage(), "fake_pinned", False) or any(
@@ -155,6 +193,12 @@ class _Api(TorchFunctionMode):
         return func(*args, **kwargs)
 
 
+def _round_to_tf32(value):
+    if not isinstance(value, Tensor) or value.dtype != torch.float32 or value.dim() < 2:
+        return value
+    return ((value.contiguous().view(torch.int32) + 0x1000) & ~0x1FFF).view(torch.float32)
+
+
 def _corrupt(faults, func, result):
     is_product = func.overloadpacket in (aten.mm, aten.addmm, aten.linear)
     if (
@@ -196,11 +240,20 @@ class _Operators(TorchDispatchMode):
             raise RuntimeError(f"CUDA error: {error}")
         if there and func.overloadpacket in SYNCING:
             device.sync()
-        result = func(*args, **kwargs)
+        if "busy" in device.faults and (there or device.target):
+            raise RuntimeError("CUDA error: CUDA-capable device(s) is/are busy or unavailable")
+        operands = args
+        if there and func.overloadpacket in PRODUCTS:
+            device.use_workspace()
+            if device.capability >= (8, 0) and torch.backends.cuda.matmul.allow_tf32:
+                operands = tuple(map(_round_to_tf32, args))
+        result = func(*operands, **kwargs)
         if there and device.faults:
             _corrupt(device.faults, func, result)
         if there if device.target is None else device.target:
             for tensor in _tensors(result):
+                if not on_device(tensor):
+                    device.allocate(tensor.untyped_storage().nbytes())
                 tensor.untyped_storage().fake_cuda = True
             if device.capturing is not None:
                 device.capturing.steps.append((func, args, kwargs, result))
@@ -208,9 +261,14 @@ class _Operators(TorchDispatchMode):
 
 
 @contextmanager
-def simulate_cuda(faults=(), *, bfloat16=True):
-    """Make `torch.cuda` available on this thread, and yield the `Device`."""
-    device = Device(faults)
+def simulate_cuda(faults=(), *, bfloat16=True, capability=(7, 5), memory_bytes=64 << 20):
+    """Make `torch.cuda` available on this thread, and yield the `Device`.
+
+    A compute capability from 8.0 on rounds matrix products to TF32 if that is enabled. The default
+    memory keeps graphs small, because the CPU computes them.
+    """
+    device = Device(faults, capability)
+    stream_numbers = itertools.cycle(range(STREAM_POOL_SIZE))
     real_empty, real_init = torch.empty, torch.distributed.init_process_group
 
     def empty(*args, pin_memory=False, **kwargs):
@@ -234,8 +292,23 @@ def simulate_cuda(faults=(), *, bfloat16=True):
         return call
 
     class Stream:
+        """Streams are handed out in rotation (c10/cuda/CUDAStream.h)."""
+
+        def __init__(self, number=None):
+            self.number = next(stream_numbers) if number is None else number
+
         def wait_stream(self, _other):
             pass
+
+    @contextmanager
+    def use_stream(stream):
+        before, device.stream = device.stream, stream.number
+        try:
+            yield
+        finally:
+            device.stream = before
+
+    get_default_capture_stream = cache(Stream)
 
     class Event:
         def record(self):
@@ -244,16 +317,23 @@ def simulate_cuda(faults=(), *, bfloat16=True):
         def synchronize(self):
             device.land(self.copies)
 
+    def is_mapped(workspace):
+        if workspace.pool is None:
+            return workspace.is_mapped
+        return any(graph.pool is workspace.pool for graph in device.graphs)
+
     class Graph:
-        """Graphs captured on one stream share a workspace, which the first of them allocates in its
-        pool. Destroying any of them releases it (pytorch/pytorch#193402)."""
+        """Graphs captured on one stream share its workspace. Destroying any of them releases it
+        (pytorch/pytorch#193402)."""
 
         def __init__(self):
             self.steps, self.stream, self.workspace = [], None, None
+            self.pool, self.size = None, 0
             device.graphs.add(self)
 
         def __del__(self):
-            device.workspaces.pop(self.stream, None)
+            if workspace := device.workspaces.pop(self.stream, None):
+                device.released_workspaces.append(workspace)
             if device.capturing is not None:
                 device.pending_error = "a graph was destroyed during capture"
 
@@ -262,7 +342,7 @@ def simulate_cuda(faults=(), *, bfloat16=True):
                 os.abort()
             if "stale_graphs" in device.faults:
                 return
-            if not any(graph.pool is self.workspace for graph in device.graphs):
+            if self.workspace is not None and not is_mapped(self.workspace):
                 raise RuntimeError("replay of a graph whose cuBLAS workspace has been freed")
             for func, args, kwargs, result in self.steps:
                 fresh = _tensors(func(*args, **kwargs))
@@ -273,11 +353,14 @@ def simulate_cuda(faults=(), *, bfloat16=True):
     @contextmanager
     def capture(graph, pool=None, stream=None):
         device.sync()
-        graph.pool, graph.stream = pool or object(), stream
-        graph.workspace = device.workspaces.setdefault(stream, graph.pool)
+        device.empty_cache()
+        stream = stream or get_default_capture_stream()
+        graph.pool, graph.stream = pool or object(), stream.number
         device.capturing = graph
         try:
-            yield
+            with use_stream(stream):
+                yield
+            device.reserve(graph)
         finally:
             device.capturing = None
 
@@ -291,13 +374,19 @@ def simulate_cuda(faults=(), *, bfloat16=True):
                 is_available=lambda: True,
                 is_bf16_supported=lambda **_: bfloat16,
                 is_current_stream_capturing=lambda: device.capturing is not None,
-                empty_cache=lambda: None,
+                empty_cache=device.empty_cache,
+                get_device_capability=lambda: capability,
+                mem_get_info=lambda: (memory_bytes - device.count_reserved_bytes(), memory_bytes),
+                memory_allocated=lambda: 0,
+                max_memory_allocated=lambda: device.peak_bytes,
+                memory_reserved=device.count_reserved_bytes,
+                reset_peak_memory_stats=device.reset_peak,
                 set_device=lambda _device: None,
                 synchronize=device.sync,
                 cudart=lambda: device,
                 check_error=lambda _code: None,
-                current_stream=Stream,
-                stream=lambda _stream: nullcontext(),
+                current_stream=lambda: Stream(device.stream),
+                stream=use_stream,
                 graph_pool_handle=SimpleNamespace,
                 graph=capture,
                 Stream=Stream,
@@ -319,7 +408,11 @@ def simulate_cuda(faults=(), *, bfloat16=True):
         stack.enter_context(
             patch.object(clip_grad, "_group_tensors_by_device_and_dtype", group_gradients)
         )
-        stack.callback(_create_graph_pool.cache_clear)
+        for value in vars(cuda).values():  # These hold the streams and the graph pool.
+            if hasattr(value, "cache_clear"):
+                stack.callback(value.cache_clear)
+        matmul = torch.backends.cuda.matmul
+        stack.callback(setattr, matmul, "allow_tf32", matmul.allow_tf32)
         stack.enter_context(_Operators(device))
         stack.enter_context(_Api(device))
         yield device

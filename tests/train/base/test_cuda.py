@@ -33,4 +33,4 @@ def test_padded_batches_reuse_graphs_and_match_eager_results() -> None:
     for rows, result in results.items():
         for one, other in zip(result, forward(planes[:rows]), strict=True):
             torch.testing.assert_close(one, other)
-    assert recorded == [4, 8]
+    assert recorded == [8, 4]

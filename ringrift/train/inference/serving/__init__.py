@@ -7,6 +7,9 @@ of the job's working directory.
 
 import zlib
 
+INFO_PREFIX = "INFO: "
+"""Starts the lines of the server's standard error that are not warnings."""
+
 
 def socket_name(card: str) -> str:
     """Return the socket file name of a GPU's inference server.

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from ringrift.train.base.process import NICENESS, limit_cpu_usage, retain_freed_memory
+from ringrift.train.inference.serving import INFO_PREFIX
 
 if TYPE_CHECKING:
     from ringrift.train.inference.evaluator import Device, Evaluator
@@ -59,9 +60,22 @@ def main(device: "Device", fd: int, disabled: Collection[str] = ()) -> int:
     return 0
 
 
+class _Formatter(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        prefix = INFO_PREFIX if record.levelno < logging.WARNING else ""
+        return prefix + super().format(record)
+
+
+def _configure_logging() -> None:
+    handler = logging.StreamHandler()
+    handler.setFormatter(_Formatter())
+    logging.basicConfig(handlers=[handler])
+    logging.getLogger("ringrift.train.inference").setLevel(logging.INFO)
+
+
 if __name__ == "__main__":
     os.dup2(2, 1)  # the parent reads only stderr
-    logging.basicConfig(format="%(message)s")
+    _configure_logging()
     status = main(cast("Device", sys.argv[1]), int(sys.argv[2]), sys.argv[3:])
     sys.stderr.flush()
     os._exit(status)  # skip tearing down PyTorch, which takes most of a second

@@ -20,6 +20,8 @@ def _query(name, argument):
             return "Simulated GPU"
         case "DeviceGetUUID":
             return f"GPU-simulated-{argument}"
+        case "DeviceGetComputeMode":
+            return 3 if "exclusive_process" in os.environ["SIMULATED_GPU_FAULTS"] else 0
         case "DeviceGetMemoryInfo":
             return SimpleNamespace(used=1 << 30, total=24 << 30)
         case "DeviceGetUtilizationRates":

@@ -3,6 +3,7 @@
 The activation is delayed so that a forked job can still hide the GPUs.
 """
 
+import fcntl
 import os
 import runpy
 import sys
@@ -10,6 +11,16 @@ from importlib.machinery import PathFinder
 from pathlib import Path
 
 _active = []
+
+
+def _lock_gpu():
+    """Hold the GPU until this process exits, or return False if another process holds it."""
+    path = f"{os.environ['SIMULATED_GPU_LOCKS']}/gpu-{os.environ['CUDA_VISIBLE_DEVICES']}"
+    try:
+        fcntl.flock(os.open(path, os.O_CREAT | os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def _is_available():
@@ -20,6 +31,8 @@ def _is_available():
         return False
     simulate_cuda = runpy.run_path(str(Path(__file__).parents[1] / "device.py"))["simulate_cuda"]
     faults = os.environ["SIMULATED_GPU_FAULTS"].split()
+    if "exclusive_process" in faults and not _lock_gpu():
+        faults.append("busy")
     # Most CPUs emulate bfloat16 too slowly for training.
     _active.append(simulate_cuda(faults, bfloat16="wrong_bfloat16" in faults))
     _active[-1].__enter__()

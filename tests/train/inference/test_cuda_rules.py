@@ -1,0 +1,162 @@
+"""Streams, graph memory and precision, on a simulated CUDA device that follows PyTorch's rules."""
+
+import logging
+from functools import cache
+
+import pytest
+import torch
+
+from ringrift.engine.config import Config
+from ringrift.node.runtime.gpu_check import COMMAND, _run_stages
+from ringrift.train import gpu_check
+from ringrift.train.base import cuda
+from ringrift.train.inference import evaluator
+from ringrift.train.inference.evaluator import Evaluator
+from ringrift.train.network import initial_network
+from ringrift.train.training.distributed import ProcessGroup
+from ringrift.train.training.learner import Learner
+from tests.support.paths import ROOT
+from tests.support.simulated_gpu import build_environment
+from tests.support.simulated_gpu.device import STREAM_POOL_SIZE, simulate_cuda
+
+WIDTH = 256
+ROW_BYTES = 4 * WIDTH
+
+
+def multiply(inputs):
+    hidden = inputs @ inputs.new_ones(inputs.shape[1], WIDTH)
+    return hidden[:, 0], hidden[:, 1]
+
+
+def build_network():
+    return initial_network(Config("hex8", 2), 0, "v3", blocks=0, channels=16, outlook=False)
+
+
+def test_graph_keeps_its_workspace_when_the_stream_pool_wraps_around():
+    with simulate_cuda():
+        inputs = torch.ones(2, 2, device="cuda")
+        for _ in range(STREAM_POOL_SIZE + 2):
+            kept = cuda.capture_graph(multiply, inputs)
+            cuda.capture_graph(multiply, inputs)  # Destroyed immediately, like an evicted model.
+            torch.cuda.empty_cache()
+            kept()
+            torch.cuda.Stream()  # With an even stride, a warm-up could miss the capture stream.
+
+
+def test_rising_batch_sizes_reserve_only_the_memory_of_the_largest():
+    with simulate_cuda() as device:
+        forward = cuda.GraphedForward(multiply)
+        for rows in cuda.GRAPH_BATCH_SIZES:
+            forward(torch.ones(rows, 2, device="cuda"))
+        assert device.count_reserved_bytes() < 1.01 * rows * ROW_BYTES
+
+
+def test_small_gpu_splits_batches_instead_of_filling_its_memory():
+    inputs = torch.rand(2000, 2)
+    with simulate_cuda(memory_bytes=2048 * ROW_BYTES) as device:
+        outputs, _ = cuda.GraphedForward(multiply)(inputs.to("cuda"))
+        assert max(device.count_reserved_bytes(), device.peak_bytes) <= 512 * ROW_BYTES
+        torch.testing.assert_close(outputs.cpu(), inputs.sum(1))
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        lambda network: Evaluator(network, "float32", "cuda"),
+        lambda network: Learner(network, ProcessGroup(0, 1, torch.device("cuda")), "float32"),
+    ],
+    ids=["inference", "training"],
+)
+def test_float32_products_use_tensor_cores(start):
+    network = build_network()
+    with simulate_cuda(capability=(8, 0)):
+        start(network)
+        inputs = torch.full((2, 2), 1 + 2**-12, device="cuda")
+        assert float((inputs @ inputs)[0, 0]) == 2
+
+
+@pytest.mark.parametrize(
+    ("inaccurate_on", "precision"), [("noise", "bfloat16"), ("games", "float32")]
+)
+def test_precision_is_chosen_on_game_positions_and_logged(
+    inaccurate_on, precision, monkeypatch, caplog
+):
+    def compute_outputs(_network, planes):
+        # In a game, some plane is empty or constant. In noise, none is.
+        is_game = bool((planes.amax((2, 3)) == planes.amin((2, 3))).any())
+        is_wrong = planes.dtype == torch.bfloat16 and is_game == (inaccurate_on == "games")
+        values = planes.new_full((len(planes), 2), 0.1 * is_wrong).float()
+        return values, values
+
+    monkeypatch.setattr(evaluator, "_compute_outputs", compute_outputs)
+    monkeypatch.setattr(evaluator, "_CHECK_BATCH_CUDA", 8)
+    monkeypatch.setattr(evaluator, "_is_faster", lambda *_: True)
+    network = build_network()
+    with simulate_cuda(), caplog.at_level(logging.INFO):
+        assert Evaluator(network, "auto", "cuda", graphs=False).precision == precision
+    assert f"uses {precision}" in caplog.text
+
+
+def test_largest_graph_shrinks_if_other_processes_hold_the_memory():
+    def capture(forward, inputs):
+        if len(inputs) > 256:
+            raise torch.OutOfMemoryError("CUDA out of memory")
+        return cuda.capture_graph(forward, inputs)
+
+    with simulate_cuda():
+        outputs, _ = cuda.GraphedForward(multiply, capture)(torch.ones(600, 2, device="cuda"))
+        assert outputs.cpu().tolist() == [2] * 600
+
+
+def warm_up_on_new_streams(monkeypatch):
+    get_capture_stream = cache(lambda: torch.cuda.Stream())
+    monkeypatch.setattr(
+        cuda, "_create_streams", lambda: (torch.cuda.Stream(), get_capture_stream())
+    )
+
+
+def capture_in_rising_order(monkeypatch):
+    monkeypatch.setattr(cuda.GraphedForward, "_capture_largest", lambda *_: None)
+
+
+def ignore_the_memory_size(monkeypatch):
+    monkeypatch.setattr(cuda, "_measure_max_rows", lambda *_: float("inf"))
+
+
+def leave_tf32_off(monkeypatch):
+    monkeypatch.setattr(evaluator, "enable_tf32", lambda: None)
+
+
+def round_too_coarsely(monkeypatch):
+    monkeypatch.setattr(evaluator, "_measure_error", lambda *_: 0.024)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("stage", "plant_fault", "error"),
+    [
+        ("graphs", warm_up_on_new_streams, "workspace has been freed"),
+        ("graph_memory", capture_in_rising_order, "CUDA graphs reserved"),
+        ("graph_memory", ignore_the_memory_size, "CUDA graphs reserved"),
+        ("precision", leave_tf32_off, "TF32"),
+        ("precision", round_too_coarsely, "0.024"),
+    ],
+)
+def test_doctor_stage_detects_a_broken_rule(stage, plant_fault, error, monkeypatch):
+    monkeypatch.setattr(gpu_check, "_MODEL_SWAPS", -1)  # Skips the models, which are slow.
+    monkeypatch.setattr(evaluator, "_CHECK_BATCH_CUDA", 8)
+    with simulate_cuda(capability=(8, 0)):
+        assert gpu_check.run_stage(stage).error == ""
+    plant_fault(monkeypatch)
+    with simulate_cuda(capability=(8, 0)):
+        assert error in gpu_check.run_stage(stage).error
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("faults", [[], ["exclusive_process"]])
+async def test_doctor_stage_detects_exclusive_process_mode(faults, tmp_path):
+    variables = build_environment(faults=faults)
+    variables["PYTHONPATH"] += f":{ROOT}"
+    variables |= {"CUDA_VISIBLE_DEVICES": "0", "SIMULATED_GPU_LOCKS": str(tmp_path)}
+    [result] = await _run_stages(COMMAND, ["sharing"], variables)
+    assert ("second process cannot" in result.error) if faults else not result.error
