@@ -9,7 +9,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Sequence
-from functools import cache, partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Literal, cast
 
@@ -434,7 +434,7 @@ def _random_planes(network: Network, batch: int = _CHECK_BATCH) -> Tensor:
     return torch.as_tensor((noise < 0.2).astype(np.float32))
 
 
-@cache
+@lru_cache(maxsize=4)  # The largest board needs 80 MB, and over a second to generate.
 def _encode_positions(config: Config, count: int, packed: bool) -> Tensor:
     planes = generate_positions(config, count)
     if not packed:
@@ -455,15 +455,18 @@ def _build_check_inputs(network: Network, device: torch.device) -> Tensor:
 
 
 def _measure_error(exact: Forward, rounded: Forward, planes: Tensor) -> float:
-    """Return the largest change of a utility, or of a policy over a typical number of actions."""
+    """Return the 99th percentile of each position's largest change.
+
+    This compares the utilities and a policy over a typical number of legal actions.
+    """
     logits, values = exact(planes)
     other_logits, other_values = rounded(planes)
     legal = slice(None, None, max(1, logits.shape[1] // _USUAL_CHOICES))
     policy = torch.softmax(logits[:, legal], 1)
     other_policy = torch.softmax(other_logits[:, legal], 1)
-    return max(
-        float((policy - other_policy).abs().max()), float((values - other_values).abs().max())
-    )
+    changes = torch.cat([policy - other_policy, values - other_values], 1).abs()
+    # The maximum grows with the number of positions, and good models exceed the limit on 1 in 512.
+    return float(changes.amax(1).quantile(0.99))
 
 
 def measure_bfloat16_error(network: Network, device: torch.device) -> float:
@@ -474,7 +477,7 @@ def measure_bfloat16_error(network: Network, device: torch.device) -> float:
 
 
 def _should_use_bfloat16(network: Network, exact: _TorchBackend, rounded: _TorchBackend) -> bool:
-    """Return whether bfloat16 is faster and changes no probability by more than 0.02."""
+    """Return whether bfloat16 is faster and accurate enough on game positions."""
     planes = _build_check_inputs(network, exact.device)
     error = _measure_error(exact, rounded, planes)
     if error <= MAX_BFLOAT16_ERROR:

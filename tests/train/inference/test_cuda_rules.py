@@ -127,8 +127,10 @@ def leave_tf32_off(monkeypatch):
     monkeypatch.setattr(evaluator, "enable_tf32", lambda: None)
 
 
-def round_too_coarsely(monkeypatch):
-    monkeypatch.setattr(evaluator, "_measure_error", lambda *_: 0.024)
+def check_precision_on_noise(monkeypatch):
+    monkeypatch.setattr(
+        evaluator, "_build_check_inputs", lambda network, _: evaluator._random_planes(network, 512)
+    )
 
 
 @pytest.mark.extended
@@ -139,12 +141,11 @@ def round_too_coarsely(monkeypatch):
         ("graph_memory", capture_in_rising_order, "CUDA graphs reserved"),
         ("graph_memory", ignore_the_memory_size, "CUDA graphs reserved"),
         ("precision", leave_tf32_off, "TF32"),
-        ("precision", round_too_coarsely, "0.024"),
+        ("precision", check_precision_on_noise, "built-in model"),
     ],
 )
 def test_doctor_stage_detects_a_broken_rule(stage, plant_fault, error, monkeypatch):
     monkeypatch.setattr(gpu_check, "_MODEL_SWAPS", -1)  # Skips the models, which are slow.
-    monkeypatch.setattr(evaluator, "_CHECK_BATCH_CUDA", 8)
     with simulate_cuda(capability=(8, 0)):
         assert gpu_check.run_stage(stage).error == ""
     plant_fault(monkeypatch)
