@@ -86,6 +86,7 @@ def read_current_status(client: Client) -> StatusView:
 def build_snapshot(status: StatusView) -> ClusterSnapshot:
     """Extract what the policy needs from a node's status."""
     nodes = {node.id: node for node in status.nodes}
+    has_gpu = {node: peer.has_gpu for node, peer in (status.peers or {}).items()}
     workers: dict[str, Worker] = {}
     # If members share an instance ID, a voter or else a live member comes last and wins.
     for member in sorted(status.members, key=lambda m: (m.role == "voter", m.alive is True)):
@@ -97,6 +98,7 @@ def build_snapshot(status: StatusView) -> ClusterSnapshot:
                 is_alive=node is not None and node.alive is True,
                 is_busy=node is not None and node.items > 0,
                 mode="active" if node is None else node.mode,
+                has_gpu=has_gpu.get(member.id),
             )
     is_paused = all(config.mode == "paused" for config in status.configs)
     return ClusterSnapshot(status.cluster, workers, is_paused)

@@ -28,6 +28,9 @@ MAX_PAGES: Final = 100
 OVERHEAD_S: Final = 3_600
 """dstack's `max_duration` excludes provisioning, pulling the image and stopping."""
 STOP_DURATION_S: Final = 120
+"""Limits only the detachment of volumes."""
+STOP_GRACE_S: Final = 4
+"""dstack kills a task 10 s after it asks it to stop, and the node's last uploads may take 5 s."""
 TERMINATION_S: Final = 120
 """How long an instance is assumed to be billed after its run has finished."""
 FINISHED_STATUSES: Final = ("done", "failed", "terminated")
@@ -141,7 +144,11 @@ class DstackBackend:
             "type": "task",
             "name": spec.name,
             "commands": [*spec.setup, f"exec {node}"],
-            "env": {**spec.env, "RINGRIFT_JOIN_TOKEN": token_reference},
+            "env": {
+                "RINGRIFT_WORKER_STOP_GRACE_S": str(STOP_GRACE_S),
+                **spec.env,
+                "RINGRIFT_JOIN_TOKEN": token_reference,
+            },
             "max_duration": spec.duration_s,
             "max_price": spec.max_price,
             "stop_duration": STOP_DURATION_S,

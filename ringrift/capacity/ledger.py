@@ -35,6 +35,7 @@ Reason = Literal[
     "not_joined",
     "unlisted",
     "untracked",
+    "no_gpu",
     "ended",
 ]
 """Why a launch is being retired."""

@@ -4,7 +4,7 @@ The pool's size follows a target, not the queue depth: the cluster queues self-p
 its slots, so every new worker would create demand for another.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.capacity.backend import Instance
+from ringrift.capacity.gpu_requests import requests_gpus
 from ringrift.capacity.ledger import HOUR_S, Condition, Launch, Ledger, Reason
 from ringrift.capacity.pool import Budget, Pool
 
@@ -33,6 +34,7 @@ FAILURES: Final[Mapping[Reason, str]] = {
     "not_joined": "did not join within join_timeout",
     "unlisted": "is not listed by the backend",
     "ended": "ended before it ran a job",
+    "no_gpu": "cannot use its GPU; check its driver and PyTorch build",
 }
 
 Hold = Literal[
@@ -47,6 +49,7 @@ class Worker:
 
     Attributes:
         mode: A `drained` node has no jobs and holds no file's only replica.
+        has_gpu: Whether its jobs can use a GPU, or None if unknown.
     """
 
     node: str
@@ -54,6 +57,7 @@ class Worker:
     is_alive: bool
     is_busy: bool
     mode: Literal["active", "draining", "drained"]
+    has_gpu: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,9 +115,10 @@ def plan_round(
     """
     ledger = _adopt_untracked(pool, ledger, instances, overhead_s, now)
     ledger = _assume_max_price(pool.budget, ledger)
-    ledger = _observe(ledger, instances, cluster, now)
+    without_gpu = _find_workers_without_gpu(pool, cluster)
+    ledger = _observe(ledger, instances, cluster, without_gpu, now)
     ledger, closed = _close_finished(ledger, now)
-    ledger = _retire_unfit(pool, ledger, cluster, now)
+    ledger = _retire_unfit(pool, ledger, cluster, without_gpu, now)
     ledger = _retire_surplus(pool, ledger, now)
 
     workers: Mapping[str, Worker] = {} if cluster is None else cluster.workers
@@ -190,13 +195,32 @@ def _assume_max_price(budget: Budget | None, ledger: Ledger) -> Ledger:
     return ledger
 
 
+def _find_workers_without_gpu(pool: Pool, cluster: ClusterSnapshot | None) -> set[str]:
+    """Return the live workers that compute on their CPU although the pool pays for GPUs."""
+    if cluster is None or not requests_gpus(pool):
+        return set()
+    workers = cluster.workers.items()
+    return {name for name, worker in workers if worker.is_alive and worker.has_gpu is False}
+
+
 def _observe(
-    ledger: Ledger, instances: Sequence[Instance], cluster: ClusterSnapshot | None, now: float
+    ledger: Ledger,
+    instances: Sequence[Instance],
+    cluster: ClusterSnapshot | None,
+    without_gpu: Collection[str],
+    now: float,
 ) -> Ledger:
     # If a name is listed twice, the instance that is still billed comes last and wins.
     listed = {each.name: each for each in sorted(instances, key=lambda each: each.state != "ended")}
     launches = tuple(
         _observe_launch(launch, listed.get(launch.name), cluster, now) for launch in ledger.launches
+    )
+    # A job on the CPU of a GPU worker must not end the backoff.
+    launches = tuple(
+        replace(launch, has_worked=True)
+        if launch.condition == "busy" and launch.name not in without_gpu
+        else launch
+        for launch in launches
     )
     if any(
         new.has_worked > old.has_worked for old, new in zip(ledger.launches, launches, strict=True)
@@ -210,8 +234,7 @@ def _observe_launch(
 ) -> Launch:
     condition = classify(launch, instance, cluster)
     if condition != launch.condition:
-        has_worked = launch.has_worked or condition == "busy"
-        launch = replace(launch, condition=condition, since=now, has_worked=has_worked)
+        launch = replace(launch, condition=condition, since=now)
     if instance is not None:
         launch = replace(
             launch,
@@ -252,7 +275,11 @@ def _retire(launch: Launch, reason: Reason, now: float) -> Launch:
 
 
 def _retire_unfit(
-    pool: Pool, ledger: Ledger, cluster: ClusterSnapshot | None, now: float
+    pool: Pool,
+    ledger: Ledger,
+    cluster: ClusterSnapshot | None,
+    without_gpu: Collection[str],
+    now: float,
 ) -> Ledger:
     """Retire launches that have ended, failed or reached a limit."""
     margin = ledger.rate * DRAIN_MARGIN_S / HOUR_S
@@ -263,11 +290,13 @@ def _retire_unfit(
         if launch.reason is not None or _is_protected(launch, now):
             continue
         reason = "budget" if is_budget_spent else _find_fault(pool, launch, now)
+        if reason is None and launch.name in without_gpu:
+            reason = "no_gpu"
         if reason is None:
             continue
         ledger = ledger.with_launch(_retire(launch, reason, now))
         has_failed = not is_paused if reason == "idle" else not launch.has_worked
-        if has_failed and reason in FAILURES:
+        if (has_failed or reason == "no_gpu") and reason in FAILURES:
             detail = f" ({launch.detail})" if reason == "ended" and launch.detail else ""
             failure = f"{launch.name} {FAILURES[reason]}{detail}"
     return ledger if failure is None else record_failure(ledger, failure, now)

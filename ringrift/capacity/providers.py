@@ -215,11 +215,14 @@ class _Api:
     url: str
     path: str
     parse: Callable[[bytes], _Page]
+    query: tuple[tuple[str, str], ...] = ()
 
 
 APIS: Final = {
     "lambda": _Api("https://cloud.lambda.ai", "/api/v1/instances", _parse_lambda),
-    "runpod": _Api("https://api.runpod.io", "/v2/pods", _parse_runpod),
+    "runpod": _Api(
+        "https://api.runpod.io", "/v2/pods", _parse_runpod, (("includeClusterPods", "true"),)
+    ),
     "vast": _Api("https://console.vast.ai", "/api/v1/instances/", _parse_vast),
 }
 
@@ -311,7 +314,7 @@ class ProviderClient:
             with self._http.stream(
                 "GET",
                 self._account.url + self._api.path,
-                params=query,
+                params=dict(self._api.query) | query,
                 headers={"authorization": f"Bearer {self._account.key}"},
                 timeout=REQUEST_TIMEOUT_S,
             ) as response:

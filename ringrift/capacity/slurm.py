@@ -119,6 +119,8 @@ class SlurmBackend:
             "#!/bin/bash -l",
             "set -e",
             *spec.setup,
+            # Slurm unsets it for a job without GPUs, which would then use those of other jobs.
+            'export CUDA_VISIBLE_DEVICES="${CUDA_VISIBLE_DEVICES-}"',
             f"unset {' '.join(KEY_VARIABLES.values())}",  # The login profile may export them.
             *(f"export {name}={shlex.quote(value)}" for name, value in spec.env.items()),
             _RUN_NODE.format(

@@ -13,6 +13,7 @@ from ringrift.capacity.backend import BackendError, Instance, RejectedError, Wor
 from ringrift.capacity.dstack import DstackBackend
 from ringrift.capacity.pool import DstackSettings, SlurmSettings
 from ringrift.capacity.slurm import SlurmBackend
+from ringrift.node.data.evacuation import MIN_UPLOAD_TIME_S
 
 HOSTILE = "a b'; touch injected; $(touch injected) {x}"
 SPEC = WorkerSpec("gpu-1", 3_600, 2.0, "h100", ("export A=1",), {"NOTE": HOSTILE})
@@ -83,6 +84,16 @@ def test_batch_script_forwards_sigterm_and_keeps_stranded_files(
     assert not (tmp_path / "injected").exists()
 
 
+@pytest.mark.parametrize("allocated", [{}, {"CUDA_VISIBLE_DEVICES": "2"}])
+def test_batch_job_sees_only_the_gpus_that_slurm_allocated(tmp_path: Path, allocated) -> None:
+    program = tmp_path / "ringrift"
+    write_program(program, 'echo "${CUDA_VISIBLE_DEVICES-all}"')
+    script = create_slurm(tmp_path, program=str(program), scratch=str(tmp_path)).build_script(SPEC)
+    env = {"PATH": os.defpath, "SLURM_JOB_ID": "7", **allocated}
+    output = subprocess.check_output(["bash", "-c", script], env=env, cwd=tmp_path, text=True)
+    assert output.strip() == allocated.get("CUDA_VISIBLE_DEVICES", "")
+
+
 def create_dstack(respond, now: float = MIDNIGHT + 3_600) -> DstackBackend:
     http = httpx.Client(transport=httpx.MockTransport(respond))
     return DstackBackend(DstackSettings(url="http://127.0.0.1:1"), "api-token", http, lambda: now)
@@ -150,3 +161,10 @@ def test_dstack_launch_is_rejected_only_if_it_cannot_have_started(outcome, is_re
         create_dstack(respond).launch(SPEC, TOKEN)
     assert isinstance(caught.value, RejectedError) == is_rejected
     assert TOKEN not in str(caught.value) and "api-token" not in str(caught.value)
+
+
+def test_dstack_worker_uploads_before_it_is_killed() -> None:
+    requests = []
+    create_dstack(lambda request: requests.append(request) or httpx.Response(200)).validate(SPEC)
+    env = json.loads(requests[0].content)["run_spec"]["configuration"]["env"]
+    assert float(env["RINGRIFT_WORKER_STOP_GRACE_S"]) + MIN_UPLOAD_TIME_S < 10

@@ -4,9 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.capacity.backend import Instance
+from ringrift.capacity.cluster import build_snapshot
+from ringrift.capacity.gpu_requests import requests_gpus
 from ringrift.capacity.ledger import Launch, Ledger, create_ledger
 from ringrift.capacity.policy import ClusterSnapshot, Plan, Worker, plan_round
-from ringrift.capacity.pool import Budget, Pool
+from ringrift.capacity.pool import Budget, DstackSettings, Pool, SlurmSettings
+from ringrift.wire.views import PeerView
+from tests.support import dashboard
 
 HOUR = 3_600
 POOL = Pool(name="gpu", target=1, budget=Budget(max_price=2, hourly=10, total=1_000))
@@ -141,3 +145,47 @@ def test_own_instance_that_a_restored_ledger_lacks_is_retired() -> None:
 def test_instances_of_another_ledger_are_left_alone_and_block_launches() -> None:
     result = plan(create_ledger("gpu", 2), RUNNING, seen=cluster())
     assert (result.ledger.launches, result.durations_s, result.hold) == ((), (), "other_ledger")
+
+
+def on_dstack(gpu: object) -> dict[str, object]:
+    return {"dstack": DstackSettings(url="http://127.0.0.1:1", task={"resources": {"gpu": gpu}})}
+
+
+def on_slurm(*options: str) -> dict[str, object]:
+    return {"slurm": SlurmSettings(directory="/shared", options=options)}
+
+
+@pytest.mark.parametrize("has_worked", [False, True])
+def test_gpu_worker_on_its_cpu_is_retired_as_a_failed_launch(has_worked: bool) -> None:
+    ledger = replace(EMPTY.with_launch(replace(LAUNCH, has_worked=has_worked)), failures=2)
+    result = plan(ledger, RUNNING, seen=cluster(has_gpu=False), **on_dstack("H100:1"))
+    assert (result.drain[0].reason, result.ledger.failures, result.hold) == ("no_gpu", 3, "backoff")
+    drained = cluster(has_gpu=False, mode="drained")
+    result = plan(result.ledger, RUNNING, seen=drained, **on_dstack("H100:1"))
+    assert (len(result.stop), result.ledger.failures) == (1, 3)
+
+
+@pytest.mark.parametrize(("has_gpu", "gpu"), [(True, 1), (None, 1), (False, 0)])
+def test_worker_is_kept_unless_it_wastes_a_gpu(has_gpu: bool | None, gpu: int) -> None:
+    assert not plan(ONE, RUNNING, seen=cluster(has_gpu=has_gpu), **on_dstack(gpu)).drain
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        *((on_dstack(gpu), True) for gpu in ("H100", "24GB..:1..2", 2, {"name": "A100"})),
+        *((on_dstack(gpu), False) for gpu in (None, "0..", "A10:0..1", {"count": {"max": 1}})),
+        (on_dstack(1) | {"env": {"CUDA_VISIBLE_DEVICES": ""}}, False),
+        *((on_slurm(each), True) for each in ("--gpus=1", "--gres=tmp:9,gpu:a100:10")),
+        *((on_slurm(each), False) for each in ("--partition=gpu", "--gpus-per-node=0")),
+    ],
+)
+def test_gpu_pool_is_recognized_by_its_requests(fields: dict[str, object], expected: bool) -> None:
+    assert requests_gpus(replace(POOL, **fields)) == expected
+
+
+def test_snapshot_reports_whether_a_worker_can_use_a_gpu() -> None:
+    member = replace(dashboard.STATUS.members[0], instance_id=NAME)
+    peer = PeerView(member.id, member.name, "follower", 1, 0, has_gpu=False)
+    status = replace(dashboard.STATUS, members=(member,), peers={member.id: peer})
+    assert build_snapshot(status).workers[NAME].has_gpu is False

@@ -53,7 +53,9 @@ def test_runpod_follows_cursors_and_retry_after() -> None:
         {"pods": [{"id": "b", "status": "EXITED"}, {"id": "c", "status": "NEW_STATUS"}]},
     )
     assert api.list() == [("a", "running", 0.44), ("b", "stopped", None), ("c", "running", None)]
-    assert api.requests == [(0, {}), (1, {"cursor": "x+/="}), (31, {"cursor": "x+/="})]
+    first = {"includeClusterPods": "true"}
+    second = first | {"cursor": "x+/="}
+    assert api.requests == [(0, first), (1, second), (31, second)]
 
 
 def test_vast_follows_tokens_and_backs_off_exponentially() -> None:

@@ -153,7 +153,7 @@ def test_workers_are_kept_while_their_cluster_is_unavailable(node, reports, chan
 class ProviderHandler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         pods = [{"id": "pod-1", "name": "\x1b[2Jbox", "status": "RUNNING", "cost": 0.5}]
-        self.send_response(200 if self.path == "/v2/pods" else 401)
+        self.send_response(200 if self.path.startswith("/v2/pods?") else 401)
         self.end_headers()
         self.wfile.write(json.dumps({"pods": pods}).encode())
 

@@ -45,6 +45,7 @@ REASONS: Final = {
     "not_joined": "did not join in time",
     "unlisted": "not listed by the backend",
     "untracked": "missing from the ledger",
+    "no_gpu": "cannot use its GPU",
     "ended": "ended",
 }
 
