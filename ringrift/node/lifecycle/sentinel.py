@@ -1,8 +1,8 @@
 """Supervise a node process and report its status on a separate port.
 
 The sentinel starts ``python -m ringrift.node`` in a new process group, probes it, kills it if it
-hangs and restarts it if it fails. SIGINT and SIGTERM stop the node gracefully. The sentinel holds
-the node's stdin open, so the node also stops if the sentinel dies.
+hangs and restarts it if it fails. SIGINT, SIGTERM and SIGHUP stop the node gracefully. The sentinel
+holds the node's stdin open, so the node also stops if the sentinel dies.
 
 Under systemd, the sentinel reports readiness once the node responds, with or without a quorum. The
 watchdog covers only the sentinel, which handles a hung node itself.
@@ -273,7 +273,11 @@ class Sentinel:
         return self._options.settings.worker.stop_grace_s + STOP_SLACK_S
 
     async def _handle_signals(self) -> None:
-        with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        numbers = [signal.SIGTERM, signal.SIGINT]
+        # dstack sends SIGHUP during a stop, and a container ends when its first process does.
+        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # Respect nohup.
+            numbers.append(signal.SIGHUP)
+        with trio.open_signal_receiver(*numbers) as signals:
             async for number in signals:
                 log.info("stop requested", by=signal.Signals(number).name)
                 self._notifier.report_stopping(self._get_stop_timeout_s() + STOP_SLACK_S)

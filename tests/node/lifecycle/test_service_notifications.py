@@ -1,5 +1,6 @@
 """The sd_notify protocol, against a socket that stands in for systemd."""
 
+import signal
 import socket
 import tempfile
 from collections.abc import Iterator
@@ -71,3 +72,15 @@ def test_missing_socket_warns_once(directory: Path, capsys: pytest.CaptureFixtur
     notifier.ping()
     notifier.ping()
     assert capsys.readouterr().err.count("NOTIFY_SOCKET") == 1
+
+
+@pytest.mark.extended
+def test_sighup_stops_the_node_before_the_sentinel(directory: Path, manager: socket.socket) -> None:
+    site = NodeProcess(directory)
+    site.profile.write_text("[worker]\nkinds = []\n")
+    with site.client, site.running("ringrift.node.lifecycle.sentinel") as sentinel:
+        receive_until(manager, "READY=1")
+        node = site.client.status().pid
+        sentinel.send_signal(signal.SIGHUP)
+        assert sentinel.wait(DEADLINE_S) == 0
+        assert not psutil.pid_exists(node)
