@@ -26,7 +26,7 @@ from ringrift.ops.join_token import TokenSource
 
 
 def check_startable(spec: ServiceSpec, warn: Warn) -> None:
-    """Raise `UserError` if the service could not start, and warn about variables it would miss."""
+    """Raise `UserError` if the service could not start, and warn about what it would miss."""
     if not os.access(spec.command[0], os.X_OK) or Path(spec.command[0]).is_dir():
         raise UserError(f"{spec.command[0]} is not an executable file. Check --executable")
     if spec.profile is not None:
@@ -35,6 +35,11 @@ def check_startable(spec: ServiceSpec, warn: Warn) -> None:
         check_env_file(spec.env_file)
     elif names := sorted(os.environ.keys() & set(PUBLIC)):
         warn(f"the service does not inherit {', '.join(names)}. Use a profile or --env-file.")
+    if spec.scope == "user" and service.detect_manager() == "launchd":
+        warn(
+            "macOS 15 and newer may block a user service from the local network, with the error "
+            '"No route to host". To reach nodes there, install a system service with sudo.'
+        )
     if spec.scope == "system":
         account = _require_account(spec.account)
         if account.pw_uid and spec.data.exists() and spec.data.stat().st_uid != account.pw_uid:

@@ -15,6 +15,7 @@ from ringrift.deploy.agent.service import format_env_file
 from ringrift.deploy.service_launchd import Launchd
 from ringrift.deploy.service_spec import ServiceSpec
 from ringrift.deploy.service_unit import read_data_directory
+from ringrift.ops.service import check_startable
 from tests.support.cli import CommandResult, ringrift
 from tests.support.systemd import FakeSystemd
 
@@ -170,3 +171,13 @@ def test_print_and_install_check_the_env_file(data: Path, content: str, code: in
     printed = ringrift("service", "print", "--data", data, "--env-file", data / "env")
     for result in (printed, install(data, "--env-file", data / "env")):
         assert result.returncode == code and "hunter2" not in result.stderr
+
+
+@pytest.mark.parametrize(("manager", "warns"), [("launchd", True), ("systemd", False)])
+def test_launch_agent_warns_about_local_network_privacy(
+    manager: str, warns: bool, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service, "detect_manager", lambda: manager)
+    warnings: list[str] = []
+    check_startable(ServiceSpec("ringrift", "user", ("/bin/sh",), "ada", data), warnings.append)
+    assert any("local network" in warning for warning in warnings) == warns

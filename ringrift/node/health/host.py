@@ -15,6 +15,7 @@ import psutil
 from ringrift.base.format import format_size
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.subprocesses import RunError, run_command
+from ringrift.node.health.macos import detect_max_memory_tier
 from ringrift.node.health.resilience import MemoryEmergency, MemoryPressure, Tier
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.limits import detect_usable_memory, get_open_file_limit
@@ -283,6 +284,7 @@ class HostMonitor:
         self._clock = clock
         self._blocking = blocking
         self._cpu_times: Mapping[str, float] | None = None
+        self._max_tier: Tier = "EMERGENCY"
         self.host = SoftState()
         self.disk_bytes: int | None = None
         self.memory_emergency: MemoryEmergency | None = None
@@ -300,7 +302,7 @@ class HostMonitor:
             # Exclusive-process mode is the cause of the unavailable GPU, and has another fix.
             if unavailable and (problem is None or problem.kind != kinds.GPU_EXCLUSIVE.code):
                 problem = kinds.GPU_UNAVAILABLE.build(unavailable)
-            self._pressure = self._pressure.with_sample(memory)
+            self._pressure = self._pressure.with_sample(memory, self._max_tier)
             self.memory_emergency = (
                 MemoryEmergency(memory, sampled_at) if self._pressure.is_emergency(memory) else None
             )
@@ -332,6 +334,7 @@ class HostMonitor:
         self._cpu_times = psutil.cpu_times()._asdict()
         cpu = None if before is None else cpu_percent(before, self._cpu_times)
         memory = detect_usable_memory().used_percent
+        self._max_tier = detect_max_memory_tier()
         disk = shutil.disk_usage(self._data)
         self.disk_bytes = disk.total
         readings = query_gpus()

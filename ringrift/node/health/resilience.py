@@ -56,12 +56,13 @@ class MemoryPressure:
     tier: Tier = "NORMAL"
     streak: int = 0
 
-    def with_sample(self, percent: float) -> "MemoryPressure":
+    def with_sample(self, percent: float, max_tier: Tier = "EMERGENCY") -> "MemoryPressure":
         """Return the state after another reading of memory usage, in percent.
 
         A change goes directly to the tier of the latest reading, skipping any tiers in between.
+        `max_tier` limits the tier on systems where high usage need not mean a shortage.
         """
-        target = self._classify(percent)
+        target = min(self._classify(percent), max_tier, key=TIERS.index)
         if target == self.tier:
             return replace(self, streak=0)
         rising = TIERS.index(target) > TIERS.index(self.tier)
