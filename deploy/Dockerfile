@@ -3,12 +3,12 @@
 #   docker build -f deploy/Dockerfile -t ringrift .
 #   docker build -f deploy/Dockerfile -t ringrift:cuda --build-arg TORCH=cu130 .
 
-# Any image with Python 3.11 or newer and its venv module. PyTorch's CUDA builds bring their own
+# Any image with Python 3.11 to 3.14 and its venv module. PyTorch's CUDA builds bring their own
 # CUDA libraries, and the container runtime provides the driver.
 ARG BASE=docker.io/library/python:3.11-slim-bookworm
 FROM $BASE
 
-# The PyTorch build: cpu, cu130 (NVIDIA driver 580 or newer) or cu126 (driver 525 or newer).
+# The PyTorch build: cpu, cu130, cu129 or cu126. docs/guides/gpu.md lists their drivers and GPUs.
 ARG TORCH=cpu
 # pip reads these, to install from a mirror or from a directory of wheels.
 ARG TORCH_INDEX_URL=https://download.pytorch.org/whl/$TORCH
@@ -44,6 +44,8 @@ RUN if [ -n "$COMMIT" ]; then echo "$COMMIT" > ringrift/COMMIT; fi \
 
 # With the volume as the home directory, commands find the node without --data.
 ENV HOME=/data NVIDIA_DRIVER_CAPABILITIES=compute,utility
+# GKE only mounts the driver's files there, without adding them to the search paths.
+ENV PATH=$PATH:/usr/local/nvidia/bin LD_LIBRARY_PATH=/usr/local/nvidia/lib64
 USER 10001:10001
 WORKDIR /data
 VOLUME /data

@@ -129,3 +129,11 @@ def test_requests_use_the_proxy(site: Site, bucket: FaultyS3) -> None:
 def test_invalid_environment_is_rejected_on_open(site: Site, change: dict[str, str]) -> None:
     with pytest.raises(BackupUsageError):
         open_destination(site.settings, site.environment | change)
+
+
+def test_redirect_to_another_region_names_the_variable(bucket: FaultyS3) -> None:
+    bucket.refused = {"GET": "301 Moved Permanently"}
+    environment = dict.fromkeys(s3.REQUIRED_VARIABLES, "dummy") | {"AWS_ENDPOINT_URL": bucket.url}
+    store = s3.BucketStore("s3://ours/backup", environment, None, machine_role=False)
+    with pytest.raises(BackupError, match="Set AWS_REGION"):
+        list(store.list("snapshots"))

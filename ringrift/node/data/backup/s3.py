@@ -58,6 +58,7 @@ class BucketStore:
             )
         config = {key: environment[v] for v, key in _VARIABLES.items() if environment.get(v)}
         _check_config(config)
+        self._has_region = "region" in config
         options: ClientConfig = {
             "allow_http": config.get("endpoint", "").startswith("http://"),
             "timeout": timedelta(days=1),
@@ -133,6 +134,8 @@ class BucketStore:
         except (BaseError, OSError, ValueError, RuntimeError) as error:
             first_line = REDACTOR.redact(str(error)).partition("\n")[0]
             reason = printable(first_line)[:400] or type(error).__name__
+            if "redirect" in reason.lower() and not self._has_region:
+                reason += ". Set AWS_REGION to the bucket's region"
             raise BackupError(f"Cannot access {self.location}: {reason}") from error
 
 

@@ -657,7 +657,7 @@ class BackupSettings(Section, frozen=True):
         Meta(
             max_length=500,
             description="an existing directory, or s3://BUCKET/PREFIX with AWS_ACCESS_KEY_ID and "
-            "AWS_SECRET_ACCESS_KEY (optionally AWS_REGION and AWS_ENDPOINT_URL) in the "
+            "AWS_SECRET_ACCESS_KEY, and AWS_REGION or another store's AWS_ENDPOINT_URL, in the "
             "environment; empty disables backups",
         ),
         IsPath(when=lambda text: bool(text) and "://" not in text),
