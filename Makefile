@@ -6,10 +6,8 @@ BIN := $(VENV)/bin
 ARGS ?=
 PYTEST = $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist worksteal
 
-# The default PyTorch build needs NVIDIA driver 580. Drivers from 525 on can use the CUDA 12.6 build.
-DRIVER = $(shell nvidia-smi --query-gpu=driver_version --format=csv,noheader 2>/dev/null | sed -n '1s/^\([0-9]*\)\..*/\1/p')
-TORCH ?= $(if $(shell d='$(DRIVER)'; [ "$${d:-0}" -ge 525 ] && [ "$$d" -lt 580 ] && echo old),$(TORCH_CUDA_12))
-TORCH_CUDA_12 = --extra-index-url https://download.pytorch.org/whl/cu126 $(shell grep '^torch==' constraints.txt)+cu126
+# pip's arguments for the PyTorch build that suits the NVIDIA driver and GPUs. Empty for PyPI's build.
+TORCH ?= $(shell $(BIN)/python -m tools.select_software torch)
 
 .PHONY: up test test-extended integration check lint generate docs nightly soak wheel clean
 
@@ -70,8 +68,8 @@ wheel: $(VENV)/.dev  ## build dist/*.whl with kernels precompiled for this CPU t
 check: lint test test-extended  ## run all checks that a change must pass
 
 $(VENV)/bin/python:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-	    { echo "ringrift needs Python 3.11 or newer; run: make PYTHON=/path/to/python3.11 $(MAKECMDGOALS)" >&2; exit 2; }
+	@$(PYTHON) -m tools.select_software python || \
+	    { echo "Choose another Python: make PYTHON=/path/to/python3.12 $(MAKECMDGOALS)" >&2; exit 2; }
 	$(PYTHON) -m venv $(VENV)
 
 # --no-compile saves about a minute; Python compiles each module on first import instead.

@@ -8,6 +8,9 @@ Subclasses can override a renamed method under either name. Classes that impleme
 without inheriting from it cannot, so do not rename the methods of protocols.
 """
 
+# The Makefile imports the package on Python 3.9, to report that a newer version is needed.
+from __future__ import annotations
+
 import importlib
 import sys
 from collections.abc import Sequence

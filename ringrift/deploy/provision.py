@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Callable, Mapping
-from functools import partial
 from typing import Final
 
 from ringrift.base.bounded import MIB
@@ -12,6 +11,7 @@ from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedReq
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
 from ringrift.deploy.host_rollout import await_ready, restart_hosts
 from ringrift.deploy.inventory import Inventory
+from ringrift.deploy.preflight import check_hosts
 from ringrift.deploy.provision_plan import (
     Plan,
     Step,
@@ -20,7 +20,7 @@ from ringrift.deploy.provision_plan import (
     plan_deployment,
 )
 from ringrift.deploy.release import Release
-from ringrift.deploy.staging import fetch_release, install_release
+from ringrift.deploy.staging import fetch_release, install_release, repair_releases
 from ringrift.wire.actions import CreateToken
 
 TOKEN_LIFETIME_S: Final = 900
@@ -53,7 +53,11 @@ class Deployment:
 
     def preview(self) -> None:
         """Record the steps as pending, without changing anything. Raises `FleetError`."""
-        plan = self._start(self._fleet.begin(lock=False))
+        states = self._fleet.begin(lock=False)
+        plan = self._start(states)
+        new, kept = self._assign_releases(states, plan)
+        outdated = [host for host in check_hosts(self._fleet, new | kept) if host in kept]
+        self._fleet.defer(outdated, "install another PyTorch build and restart")
         for host, steps in plan.steps.items():
             for step in steps:
                 self._fleet.defer([host], step.value)
@@ -63,8 +67,9 @@ class Deployment:
         fleet = self._fleet
         states = fleet.begin(lock=True)
         plan = self._start(states)
-        if hosts := _select(plan, Step.INSTALL):
-            fleet.run_on(hosts, partial(self._install, release=self._choose_release(states)))
+        new, kept = self._assign_releases(states, plan)
+        repair_releases(fleet, kept, check_hosts(fleet, new | kept))
+        fleet.run_on(new, lambda host: self._install(host, new[host]))
 
         # Each phase is planned again, so that another voter signs if the chosen voter fails.
         plan = self._plan(fleet.observe())
@@ -106,6 +111,14 @@ class Deployment:
         has_root_key = os.path.lexists(self._inventory.root_key)
         usable = self._fleet.usable(states)
         return plan_deployment(self._inventory, states, usable, has_root_key=has_root_key)
+
+    def _assign_releases(
+        self, states: Mapping[str, HostState], plan: Plan
+    ) -> tuple[dict[str, Release], dict[str, str]]:
+        """Return the release of each new host, and the name of each other host's release."""
+        hosts = _select(plan, Step.INSTALL)
+        new = dict.fromkeys(hosts, self._choose_release(states)) if hosts else {}
+        return new, {host: name for host in plan.steps if (name := states[host].release)}
 
     def _choose_release(self, states: Mapping[str, HostState]) -> Release:
         if self._release is not None:

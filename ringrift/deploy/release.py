@@ -18,6 +18,8 @@ from typing import Final
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
 from ringrift.build import COMMIT_FILE
+from ringrift.deploy.agent.builds import find_torch_version
+from ringrift.deploy.agent.releases import CONSTRAINTS
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
 
 MAX_WHEEL_BYTES: Final = 256 * MIB
@@ -40,16 +42,18 @@ class Release:
         build: The build ID that its nodes report.
         filename: The wheel's standard file name.
         content: The wheel.
-        python: The Python versions that can install it.
+        python: The Python version that it needs, or None if it is portable.
         newest_format: The newest state format that it supports, or None if unknown.
+        torch: The PyTorch version that it pins, or None if unknown.
     """
 
     name: str
     build: str
     filename: str
     content: bytes
-    python: str
+    python: str | None
     newest_format: int | None
+    torch: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +150,7 @@ def read_release(content: bytes, label: str) -> Release:
             return _describe_wheel(archive, content, label)
     except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, RuntimeError):
         raise RefusedRequestError(
-            f"{label} is not a wheel, or is damaged. Build a wheel with `make wheel`"
+            f"{label} is not a wheel, or is damaged. Build one with `pip wheel --no-deps .`"
         ) from None
 
 
@@ -159,7 +163,9 @@ def _describe_wheel(archive: zipfile.ZipFile, content: bytes, label: str) -> Rel
     metadata = next(filter(None, map(_WHEEL_METADATA.fullmatch, names)), None)
     tag = None if metadata is None else _TAG.search(read(metadata[0]))
     if metadata is None or tag is None:
-        raise RefusedRequestError(f"{label} is not a ringrift wheel. Build one with `make wheel`")
+        raise RefusedRequestError(
+            f"{label} is not a ringrift wheel. Build one with `pip wheel --no-deps .`"
+        )
     if "ringrift/cli/service.py" not in names:
         raise RefusedRequestError(
             f"{label} is too old to run as a service. To downgrade to it, follow the manual steps "
@@ -174,8 +180,9 @@ def _describe_wheel(archive: zipfile.ZipFile, content: bytes, label: str) -> Rel
         build=build,
         filename=f"ringrift-{metadata[1]}-{tag[1]}.whl",
         content=content,
-        python=f"3.{python[1]}" if python else ">=3.11",
+        python=f"3.{python[1]}" if python else None,
         newest_format=int(newest[1]) if newest else None,
+        torch=find_torch_version(read(CONSTRAINTS)),
     )
 
 

@@ -11,6 +11,7 @@ from typing import Final
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, UnreachableError, find_cluster_status
 from ringrift.deploy.host_rollout import await_ready, order_hosts, roll_hosts
+from ringrift.deploy.preflight import check_hosts
 from ringrift.deploy.release import Release
 from ringrift.deploy.staging import install_release
 
@@ -56,11 +57,11 @@ class Upgrade:
             states = fleet.observe()
         self._canary_passed = any(s.running == name and not s.trial for s in states.values())
         pending = [host for host in fleet.usable(states) if self._is_pending(host, states[host])]
+        missing = check_hosts(fleet, dict.fromkeys(pending, self._release))
         if self._options.dry_run:
             for position, host in enumerate(order_hosts(states, pending), start=1):
                 fleet.defer([host], f"upgrade to {name} ({position} of {len(pending)})")
             return
-        missing = [host for host in pending if name not in states[host].installed]
         fleet.run_on(missing, partial(install_release, fleet, release=self._release))
         self._run_self_tests(order_hosts(states, fleet.usable(pending)), states)
         roll_hosts(

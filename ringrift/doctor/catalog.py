@@ -81,7 +81,7 @@ CHECKS = (
         "python",
         "python",
         "version",
-        "Python is version 3.11 or newer.",
+        "Python is version 3.11 to 3.14.",
         lambda _: machine.check_python(),
     ),
     CheckSpec(

@@ -2,13 +2,18 @@
 
 import os
 import re
+import shlex
 import sys
 from collections.abc import Callable, Sequence
 from importlib import metadata
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 from ringrift.base.format import format_size, plural
+from ringrift.deploy.agent import builds
+from ringrift.deploy.agent.machine import detect_machine
+from ringrift.deploy.agent.software import COMPLETE
 from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, warning
 from ringrift.engine.caches import (
     CacheError,
@@ -92,7 +97,6 @@ def check_cache(data: Path, find: Callable[[Path], Path] = _find_cache) -> Findi
     return ok(str(found))
 
 
-MIN_PYTHON = (3, 11)
 INSTALL_FIX = "run `pip install -c constraints.txt -e .` in the checkout"
 _REQUIREMENT = re.compile(r"^\s*([A-Za-z0-9._-]+)\s*(?:\[[^\]]*\])?\s*([^;]*?)\s*(?:;(.*))?$")
 
@@ -100,14 +104,14 @@ _REQUIREMENT = re.compile(r"^\s*([A-Za-z0-9._-]+)\s*(?:\[[^\]]*\])?\s*([^;]*?)\s
 def check_python(
     running: Callable[[], tuple[int, int, int]] = lambda: sys.version_info[:3],
 ) -> Finding:
-    """Check that Python is version 3.11 or newer."""
+    """Check that ringrift and PyTorch support this Python version."""
     version = running()
     text = ".".join(str(part) for part in version)
-    if version[:2] < MIN_PYTHON:
+    if not builds.PYTHON_RANGE.includes(version[:2]):
         return failed(
             text,
-            cause="ringrift needs Python 3.11 or newer",
-            fix="install Python 3.11 and recreate the environment: make clean up",
+            cause=f"ringrift needs Python {builds.PYTHON_RANGE}",
+            fix="install such a version and recreate the environment: make clean up",
         )
     return ok(text)
 
@@ -145,10 +149,6 @@ def check_packages(
 
 
 PYPI = "https://pypi.org/simple"  # Its Linux builds of torch use CUDA 13; other indexes vary.
-CUDA_12_INDEX = "https://download.pytorch.org/whl/cu126"
-MIN_CUDA_13_DRIVER = 580
-MIN_CUDA_12_DRIVER = 525
-DRIVER_FIX = "update the NVIDIA driver (on Ubuntu: sudo ubuntu-drivers install), then reboot"
 TORCH_TIMEOUT_S = 120.0
 TOLERANCE = 1e-3
 
@@ -174,13 +174,16 @@ def check_torch(
         TORCH_SCRIPT, timeout_s=TORCH_TIMEOUT_S
     ),
     list_gpus: Callable[[], Sequence[object]] = hardware.detect_gpus,
-    find_driver: Callable[[], int | None] = hardware.detect_driver_version,
+    describe: Callable[[], builds.Machine] = lambda: detect_machine(os.environ),
 ) -> Finding:
     """Check that PyTorch loads, computes a convolution correctly and can use any GPUs."""
     fix = "reinstall PyTorch: pip install -c constraints.txt --force-reinstall torch"
     try:
         result = probe()
     except ScriptError as error:
+        # A build without kernels for the GPU fails here.
+        if list_gpus() and (version := _get_installed_version("torch")):
+            fix = _suggest_torch_build(version, None, describe())
         return failed("PyTorch failed to run", cause=str(error), fix=fix)
     value = f"torch {result['version']} on {result['device']}"
     if not result["error"] <= TOLERANCE:
@@ -192,20 +195,29 @@ def check_torch(
             cause += "this is a CPU-only build of PyTorch"
         else:
             cause += f"torch is built for CUDA {result['cuda']}, which the driver does not support"
-        fix = _suggest_torch_build(result["version"].split("+")[0], result["cuda"], find_driver())
+        fix = _suggest_torch_build(result["version"], result["cuda"], describe())
         return failed(value, cause=cause, fix=fix)
     return ok(value)
 
 
-def _suggest_torch_build(release: str, cuda: str | None, driver: int | None) -> str:
-    """Return the command that installs the right build for a driver, or advice on the driver."""
-    install = f"{sys.executable} -m pip install -i {PYPI} --force-reinstall"
-    if driver is not None and driver < MIN_CUDA_12_DRIVER:
-        return (
-            f"driver {driver} is older than {MIN_CUDA_12_DRIVER}: {DRIVER_FIX}, or use another host"
-        )
-    if driver is not None and driver < MIN_CUDA_13_DRIVER and not (cuda or "").startswith("12."):
-        return f"{install} --extra-index-url {CUDA_12_INDEX} torch=={release}+cu126"
-    if cuda is None:
-        return f"{install} torch=={release}"
-    return f"{DRIVER_FIX}; `nvidia-smi` must show CUDA {cuda} or newer"
+def _suggest_torch_build(version: str, cuda: str | None, machine: builds.Machine) -> str:
+    """Return the command that installs the right build, or advice on the driver.
+
+    `cuda` is the CUDA version of the installed build, if it loads and has one.
+    """
+    software = builds.choose_software(machine)
+    if software.obstacle is not None:
+        return software.obstacle
+    if cuda == builds.CUDA_VERSIONS[software.build]:
+        return f"{builds.DRIVER_FIX}; `nvidia-smi` must show CUDA {cuda} or newer"
+    release = version.split("+")[0]
+    if find_spec("pip") is not None:
+        install = [sys.executable, "-m", "pip", "install", "-i", PYPI, "--force-reinstall"]
+        return shlex.join([*install, *builds.list_pip_arguments(software.build, release)])
+    install = ["uv", "pip", "install", "--python", sys.executable, "--reinstall"]
+    if software.build != builds.DEFAULT:
+        install.append(f"--torch-backend={software.build}")
+    command = shlex.join([*install, f"torch=={release}"])
+    if Path(sys.prefix, COMPLETE).exists():
+        return f"run `ringrift fleet deploy` on the operator's machine, or here: {command}"
+    return command

@@ -145,3 +145,29 @@ def test_failed_creation_is_not_repeated_on_another_voter(root_key: Path) -> Non
     with pytest.raises(FleetError):
         deploy(world, root_key)
     assert not any(host.cluster for host in world)
+
+
+@pytest.mark.parametrize("action", [Deployment.run, Deployment.preview])
+def test_host_that_cannot_take_the_release_stops_all_changes(action, root_key: Path) -> None:
+    world = World("abcx")
+    world["x"].findings = {"refusal": "the disk is full"}
+    with pytest.raises(FleetError, match="cannot be installed on x"):
+        action(prepare(world, root_key)[1])
+    assert world.changes == []
+
+
+def test_host_that_would_not_use_its_gpu_fails_alone(root_key: Path) -> None:
+    world = World.deployed()
+    world["x"].findings = {"obstacle": "driver 470 is older than 525"}
+    world["y"].failures["check_gpus"] = [HostError("the node would not use its GPU")]
+    assert deploy(world, root_key) == "uuuff"
+
+
+def test_wrong_pytorch_build_is_replaced_once(root_key: Path) -> None:
+    world = World.deployed()
+    world["x"].build = "cu126"
+    fleet, deployment = prepare(world, root_key)
+    deployment.preview()
+    assert (list_outcomes(fleet), world.changes) == ("uuupu", [])
+    assert (deploy(world, root_key), world.restarts) == ("uuucu", ["x"])
+    assert deploy(world, root_key) == "uuuuu"

@@ -210,3 +210,18 @@ def test_follow_retries_outages_but_not_bad_commits() -> None:
     with pytest.raises(Interrupted):
         follow_branch(lambda: take(heads), build, roll_out, 60, runtime)
     assert (built, attempts) == (["1", "bad", "blocked"], ["1", "bad", "blocked", "blocked"])
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_wheel_that_one_host_cannot_install_changes_no_host(dry_run: bool) -> None:
+    world = World.deployed()
+    world["y"].findings = {"refusal": "the wheel is for linux_x86_64"}
+    upgrade(world, raises=FleetError, dry_run=dry_run)
+    assert world.changes == []
+
+
+def test_installed_release_with_the_wrong_pytorch_build_is_installed_again() -> None:
+    world = World.deployed()
+    world["x"].installed[NEW.name], world["x"].build = NEW, "cu126"
+    upgrade(world)
+    assert world["x"].builds[NEW.name] == "cu126"

@@ -10,7 +10,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from ringrift.doctor import engine
+from ringrift.deploy.agent.builds import Machine
+from ringrift.doctor import engine, machine
 from ringrift.doctor.check import Check, Finding, Installation, ScriptError, run_script
 from ringrift.doctor.machine import (
     GB,
@@ -42,6 +43,8 @@ def stub(value: Any) -> Callable[..., Any]:
     return respond
 
 
+H100 = Machine("linux", "x86_64", ((9, 0),), 580)
+RTX_5090 = Machine("linux", "x86_64", ((12, 0),), 570)
 NO_STEPS = msgspec.structs.replace(ENGINE_REPORT, replay=engine.Replay(0, 0, 0, (), 0.0))
 CASES: list[tuple[Callable[[], Finding], str, str]] = [
     (
@@ -51,6 +54,12 @@ CASES: list[tuple[Callable[[], Finding], str, str]] = [
     ),
     (partial(check_packages, stub(["a==1.0"]), stub("1.1")), "failed", "a is 1.1, expected 1.0"),
     (partial(check_packages, stub(["a[x]>=1"]), stub(None)), "failed", "a is missing"),
+    (partial(check_python, stub((3, 15, 0))), "failed", "3.11 to 3.14"),
+    (
+        partial(check_torch, stub(ScriptError("no kernel image")), lambda: [1], lambda: RTX_5090),
+        "failed",
+        "+cu129",
+    ),
     (partial(check_cpu, stub((40.0, 64, 2))), "ok", "2 of 64 cores"),
     (partial(check_memory, stub(3 * GB)), "warning", "RINGRIFT_WORKER_SLOTS=1"),
     (partial(check_disk, DATA, GB // 2, stub(GB)), "warning", "within days"),
@@ -59,12 +68,12 @@ CASES: list[tuple[Callable[[], Finding], str, str]] = [
     (partial(check_cache, DATA, stub(DATA / "cache")), "ok", "home directory is not writable"),
     (partial(check_cache, DATA, stub(CacheError("no place"))), "failed", "no place"),
     (
-        partial(check_torch, stub(TORCH_RESULT), list_gpus=lambda: ["GPU 0: NVIDIA H100"]),
+        partial(check_torch, stub(TORCH_RESULT), lambda: ["H100"], lambda: H100),
         "failed",
         f"{sys.executable} -m pip install -i https://pypi.org/simple --force-reinstall torch==2.13",
     ),
     (
-        partial(check_torch, stub(TORCH_RESULT | {"cuda": "13.0"}), list_gpus=lambda: [1, 2]),
+        partial(check_torch, stub(TORCH_RESULT | {"cuda": "13.0"}), lambda: [1, 2], lambda: H100),
         "failed",
         "sudo ubuntu-drivers install",
     ),
@@ -81,6 +90,12 @@ def test_check_reports_the_expected_finding(
     found = run()
     assert found.state == state
     assert expected in f"{found.value} {found.cause} {found.fix}"
+
+
+def test_torch_fix_uses_uv_without_pip(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine, "find_spec", lambda _name: None)
+    fix = check_torch(stub(TORCH_RESULT | {"cuda": "13.0"}), lambda: [1], lambda: RTX_5090).fix
+    assert fix.startswith("uv pip install") and "--torch-backend=cu129" in fix
 
 
 def test_directory_check_validates_the_path(tmp_path: Path) -> None:

@@ -7,5 +7,17 @@ standard library of Python 3.9, and each other.
 
 from typing import Final
 
-MODULES: Final = ("system", "layout", "releases", "node", "manual", "service", "switch", "server")
+MODULES: Final = (
+    "system",
+    "builds",
+    "machine",
+    "layout",
+    "software",
+    "releases",
+    "node",
+    "manual",
+    "service",
+    "switch",
+    "server",
+)
 """The modules to send. Each imports only those before it."""

@@ -3,21 +3,37 @@
 from __future__ import annotations
 
 import base64
+import json
 import os
 import shutil
 import sys
 import zipfile
+from collections.abc import Callable
 from contextlib import suppress
+from io import BytesIO
 from pathlib import Path
+from typing import NamedTuple
 
+from ringrift.deploy.agent import builds, software
 from ringrift.deploy.agent.layout import Layout
+from ringrift.deploy.agent.software import COMPLETE
 from ringrift.deploy.agent.system import AgentError, read_text, run, write_file, write_link
 
 INSTALL_TIMEOUT_S = 3600
-COMPLETE = "complete"
-"""Marks a finished installation. A virtual environment cannot be built elsewhere and renamed."""
+REBUILT = "rebuilt"
+"""The directory next to `releases` in which a release is built again with another PyTorch."""
 CONSTRAINTS = "ringrift/constraints.txt"
 SELF_TEST = "ringrift.node.lifecycle.self_test"
+
+
+class _Wheel(NamedTuple):
+    filename: str
+    content: bytes
+    python: str
+
+    def read_constraints(self) -> str:
+        with zipfile.ZipFile(BytesIO(self.content)) as archive:
+            return archive.read(CONSTRAINTS).decode() if CONSTRAINTS in archive.namelist() else ""
 
 
 def list_installed(layout: Layout) -> list[str]:
@@ -25,27 +41,49 @@ def list_installed(layout: Layout) -> list[str]:
     return sorted(marker.parent.name for marker in layout.releases.glob(f"*/{COMPLETE}"))
 
 
-def install(layout: Layout, release: str, filename: str, content: str, python: str) -> None:
-    """Install a base64-encoded wheel in its own environment, without affecting the running node."""
+def install(
+    layout: Layout,
+    release: str,
+    filename: str,
+    content: str,
+    python: str | None,
+    before_replace: Callable[[], None],
+) -> dict[str, str | None]:
+    """Install a wheel in its own environment, with the PyTorch build that suits the host.
+
+    Args:
+        layout: The host.
+        release: The release's name.
+        filename: The wheel's file name.
+        content: The wheel, in base64.
+        python: The Python version that the wheel needs, or None for any supported version.
+        before_replace: Called before an installation with another PyTorch build is replaced.
+
+    Returns:
+        The PyTorch `build`, and a `warning` if that is not the preferred build.
+    """
     directory = layout.releases / release
-    if (directory / COMPLETE).exists():
-        return
+    wanted, installed = software.select_software(layout, release), software.read_build(directory)
+    if wanted.obstacle is not None:
+        raise AgentError(wanted.obstacle)
+    if installed == wanted.build:
+        return {"build": installed, "warning": None}
+    wheel = _Wheel(filename, base64.b64decode(content), python or wanted.python.specifier)
+    shutil.rmtree(layout.root / REBUILT, ignore_errors=True)
+    if installed is not None:
+        _rebuild(layout, release, wheel, wanted.build, before_replace)
+        return {"build": wanted.build, "warning": None}
     _remove_unused(layout)
-    shutil.rmtree(directory, ignore_errors=True)
-    uv, env = _find_uv(layout), layout.install_env
-    create = [uv, "venv", "--quiet", "--no-project", "--python", python, directory]
-    run("Creating the environment", create, env=env, timeout_s=INSTALL_TIMEOUT_S)
-    wheel = directory / filename
-    write_file(wheel, base64.b64decode(content))
-    # uv splits some paths at spaces, so these are relative.
-    command = [uv, "--directory", directory, "pip", "install", "--quiet", "--python", "bin/python"]
-    with zipfile.ZipFile(wheel) as archive:
-        if CONSTRAINTS in archive.namelist():
-            write_file(directory / "constraints.txt", archive.read(CONSTRAINTS))
-            command += ["--constraint", "constraints.txt"]
-    run("Installation", [*command, f"./{filename}"], env=env, timeout_s=INSTALL_TIMEOUT_S)
-    run("Flushing the installation to disk", ["sync", "--file-system", directory])
-    write_file(directory / COMPLETE, "")
+    try:
+        _build(layout, directory, wheel, wanted.build)
+    except AgentError as error:
+        # The CPU build only saves space. An old uv lacks it, and a firewall may block its files.
+        is_optional = wanted.build == builds.CPU and not software.get_requested_build(layout)
+        if not is_optional or software.find_disk_shortage(layout, builds.DEFAULT, None):
+            raise
+        _build(layout, directory, wheel, builds.DEFAULT)
+        return {"build": builds.DEFAULT, "warning": f"PyTorch's CPU build was not used. {error}"}
+    return {"build": wanted.build, "warning": None}
 
 
 def read_wheel(layout: Layout, release: str) -> dict[str, str]:
@@ -56,11 +94,17 @@ def read_wheel(layout: Layout, release: str) -> dict[str, str]:
 
 
 def run_self_test(layout: Layout, release: str, state_format: int) -> None:
-    """Check that a release imports, and accepts this node's settings and the state format."""
+    """Check that a release imports, accepts the settings and state format, and uses the GPUs."""
     profile = layout.profile or (read_text(layout.data / "profile") or "laptop").strip()
     python = layout.releases / release / "bin" / "python"
     command = [python, "-P", "-m", SELF_TEST, profile, str(state_format)]
     run("The self-test", command, env=layout.env)
+    check_gpus(layout, release)
+
+
+def check_gpus(layout: Layout, release: str) -> None:
+    """Check that a release can compute on each of the host's GPUs."""
+    software.check_gpus(layout, layout.releases / release)
 
 
 def select(layout: Layout, release: str) -> None:
@@ -70,6 +114,57 @@ def select(layout: Layout, release: str) -> None:
     with suppress(OSError):  # An existing command is kept, and the home may be read-only.
         shortcut.parent.mkdir(parents=True, exist_ok=True)
         shortcut.symlink_to(layout.executable)
+
+
+def _build(layout: Layout, directory: Path, wheel: _Wheel, build: str) -> None:
+    """Create a release's environment. Its marker is written last."""
+    shutil.rmtree(directory, ignore_errors=True)
+    uv, env = _find_uv(layout), layout.install_env
+    create = [uv, "venv", "--quiet", "--no-project", "--python", wheel.python, directory]
+    run("Creating the environment", create, env=env, timeout_s=INSTALL_TIMEOUT_S)
+    write_file(directory / wheel.filename, wheel.content)
+    # uv splits some paths at spaces, so these are relative.
+    command = [uv, "--directory", directory, "pip", "install", "--quiet", "--python", "bin/python"]
+    if constraints := wheel.read_constraints():
+        write_file(directory / "constraints.txt", constraints)
+        command += ["--constraint", "constraints.txt"]
+    command += _select_build(layout, build, builds.find_torch_version(constraints))
+    run("Installation", [*command, f"./{wheel.filename}"], env=env, timeout_s=INSTALL_TIMEOUT_S)
+    run("Flushing the installation to disk", ["sync", "--file-system", directory])
+    write_file(directory / COMPLETE, json.dumps({"torch": build}))
+
+
+def _select_build(layout: Layout, build: str, version: str | None) -> list[str]:
+    """Return uv's arguments for a PyTorch build. uv reads the operator's own choice itself."""
+    if build == builds.DEFAULT or software.get_requested_build(layout):
+        return []
+    if version is None or software.is_reachable(layout, build):
+        return [f"--torch-backend={build}"]
+    return [f"torch=={version}+{build}"]  # A mirror or a directory of wheels may have it.
+
+
+def _rebuild(
+    layout: Layout, release: str, wheel: _Wheel, build: str, before_replace: Callable[[], None]
+) -> None:
+    """Replace an installed release, which may be running, once its replacement works."""
+    directory, rebuilt = layout.releases / release, layout.root / REBUILT / release
+    replaced = rebuilt.with_name("replaced")
+    try:
+        _build(layout, rebuilt, wheel, build)
+        software.check_gpus(layout, rebuilt)
+        # The scripts are the only files of an environment that contain its path.
+        old, new = (os.fsencode(f"/{path.parent.name}/{release}/") for path in (rebuilt, directory))
+        for script in (rebuilt / "bin").iterdir():
+            if script.is_file() and not script.is_symlink() and old in script.read_bytes():
+                script.write_bytes(script.read_bytes().replace(old, new))
+        run("Flushing the installation to disk", ["sync", "--file-system", rebuilt])
+        before_replace()
+        directory.rename(replaced)
+        rebuilt.rename(directory)
+    finally:
+        if not directory.exists():
+            replaced.rename(directory)
+        shutil.rmtree(rebuilt.parent, ignore_errors=True)
 
 
 def _remove_unused(layout: Layout) -> None:

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from ringrift.deploy.agent import manual, node, releases, switch
+from ringrift.deploy.agent import manual, node, releases, software, switch
 from ringrift.deploy.agent.layout import Layout, is_member
 from ringrift.deploy.agent.service import Service
 from ringrift.deploy.agent.system import AgentError, read_json
@@ -48,6 +48,16 @@ def inspect(layout: Layout) -> dict[str, Any]:
     }
 
 
+def install(layout: Layout, release: str, **wheel: Any) -> object:
+    """Install a release. If that replaces the running release, the node needs a restart."""
+
+    def mark_stale() -> None:
+        if release == layout.linked_release(layout.current):
+            Service(layout).mark_stale()
+
+    return releases.install(layout, release, **wheel, before_replace=mark_stale)
+
+
 def authorize_signer(layout: Layout, root_key: str) -> None:
     """Authorize a signer, which takes effect when the node starts."""
     Service(layout).mark_stale()
@@ -63,9 +73,11 @@ READS: dict[str, Callable[..., object]] = {
     "inspect": inspect,
     "explain": explain,
     "read_wheel": releases.read_wheel,
+    "check_host": software.check_host,
+    "check_gpus": releases.check_gpus,
 }
 CHANGES: dict[str, Callable[..., object]] = {
-    "install": releases.install,
+    "install": install,
     "select": releases.select,
     "self_test": releases.run_self_test,
     "create_cluster": node.create_cluster,

@@ -45,7 +45,9 @@ async def check_gpus(
         *(stage for stage in optional if stage not in disabled),
     ]
     if diagnose:
-        stages += [s for s in DIAGNOSTIC_STAGES if s != "graph_memory" or "graphs" not in disabled]
+        stages += DIAGNOSTIC_STAGES
+        if "graphs" in disabled:
+            stages.remove("graph_memory")
     results: dict[str, list[StageResult]] = {gpu: [] for gpu in gpus}
 
     async def check(gpu: str) -> None:

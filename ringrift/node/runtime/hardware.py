@@ -53,12 +53,6 @@ def detect_gpus() -> tuple[GpuInfo, ...]:
     return tuple(gpu for gpu in map(_parse_gpu, lines) if gpu is not None)
 
 
-def detect_driver_version() -> int | None:
-    """Return the NVIDIA driver's major version, or None if there is no working driver."""
-    major = next(iter(_query_nvidia_smi("driver_version")), "").partition(".")[0].strip()
-    return int(major) if major.isdecimal() else None
-
-
 def _query_nvidia_smi(fields: str) -> list[str]:
     """Return one line per GPU, or no lines if nvidia-smi is missing or fails."""
     program = shutil.which("nvidia-smi")

@@ -17,7 +17,7 @@ from tests.support import dashboard
 
 CATCH_UP_S = 2.0
 GOSSIP_DELAY_S = 5.0
-READS = ("inspect", "explain", "read_wheel", "lock")
+READS = ("inspect", "explain", "read_wheel", "lock", "check_host", "check_gpus")
 EMPTY_STATUS = replace(
     dashboard.STATUS,
     **dict.fromkeys(("stages", "loops", "members", "configs", "work", "problems", "circuits"), ()),
@@ -68,6 +68,12 @@ class FakeHost:
     configured: bool = False
     stale: bool = False
     held: bool = False
+    build: str = "default"
+    """The PyTorch build that the host needs."""
+    builds: dict[str, str] = field(default_factory=dict)
+    """The build of each installed release, if it is not the default."""
+    findings: dict[str, str] = field(default_factory=dict)
+    """The `obstacle` or `refusal` that `check_host` reports."""
     started_at: float = -100.0
     stopped_at: float = -100.0
     failures: dict[str, list[HostError]] = field(default_factory=dict)
@@ -116,8 +122,18 @@ class FakeHost:
             "status": self.running and msgspec.to_builtins(self.world.describe(self)),
         }
 
-    def install(self, release: str, filename: str, content: str, python: str) -> None:
+    def install(self, release: str, filename: str, content: str, python: str | None) -> dict:
         self.installed[release] = read_release(base64.b64decode(content), filename)
+        self.builds[release] = self.build
+        self.stale |= release == self.release
+        return {"build": self.build, "warning": None}
+
+    def check_host(self, release: str, filename: str | None, torch: str | None) -> dict:
+        installed = self.builds.get(release, "default") if release in self.installed else None
+        return {"build": self.build, "installed": installed} | self.findings
+
+    def check_gpus(self, release: str) -> None:
+        pass
 
     def read_wheel(self, release: str) -> dict:
         return {"content": base64.b64encode(self.installed[release].content).decode()}

@@ -1,0 +1,36 @@
+"""Apply `choose_software` to this machine, for the Makefile. It needs only the standard library.
+
+python -m tools.select_software python   # exit 2 unless this Python is supported
+python -m tools.select_software torch    # print the arguments that select the PyTorch build
+"""
+
+import os
+import sys
+from pathlib import Path
+
+from ringrift.deploy.agent import builds
+from ringrift.deploy.agent.machine import detect_machine
+
+CONSTRAINTS = Path(__file__).parents[1] / "constraints.txt"
+
+
+def main(topic: str) -> int:
+    """Report on `python` or `torch`, and return the exit status."""
+    # Without a GPU, `make` uses only PyPI. That build also serves a Slurm login node's GPU jobs.
+    software = builds.choose_software(detect_machine(os.environ), cpu_index_reachable=False)
+    if topic == "python":
+        if software.python.includes(sys.version_info[:2]):
+            return 0
+        print(f"ringrift needs Python {software.python}.", file=sys.stderr)
+        return 2
+    if software.obstacle is not None:
+        print(f"Warning: {software.obstacle}.", file=sys.stderr)
+    if software.build != builds.DEFAULT:
+        version = builds.find_torch_version(CONSTRAINTS.read_text(encoding="utf-8"))
+        assert version is not None
+        print(*builds.list_pip_arguments(software.build, version))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))
