@@ -30,6 +30,8 @@ from ringrift.wire.raft import Entry
 MAX_BATCH_BYTES = 256 * 1024
 HEARTBEAT_INTERVAL_S = 1.0
 """The longest interval between messages to an observer."""
+IDLE_CHECK_INTERVAL_S = 10.0
+"""How often a stream without subscribers checks whether its replica has stopped."""
 TICK_INTERVAL_PER_OBSERVER_S = 0.001
 """Scaling the tick interval keeps the cluster's message rate independent of its size.
 
@@ -136,7 +138,8 @@ class LogStream:
         previous, index = self.header(), self.replica.applied_index
         while True:
             if not self._subscribers and self._snapshot is None:
-                await self._subscribed.park()
+                with self._clock.move_on_after(IDLE_CHECK_INTERVAL_S):
+                    await self._subscribed.park()
             with self._clock.move_on_after(self._poll_interval_s):
                 await self.replica.feed(index).wait_for_entries()
             now = self._clock.now()
