@@ -74,13 +74,18 @@ _MORE_SQUARE19 = Training(20_480, (7e-4, 2e-4), window=2, batch_size=64)
 SQUARE19_3P = _continue(_SQUARE19_3P, Selfplay(160, 8, 4), _MORE_SQUARE19)
 SQUARE19_4P = _continue(_SQUARE19_4P, Selfplay(160, 8, 4), _MORE_SQUARE19)
 
-# A hexagonal game takes seconds, so these models rely on their hex8 parents. Training is short,
+# A hexagonal game takes seconds, so these models rely on hex8 parents. Training is short,
 # because the value head would memorize so few outcomes.
 _HEXAGONAL = Settings(
     (Selfplay(40, 8, 4, full_fraction=0.25, branch_share=0.0),),
     Training(7_680, (5e-4, 2e-4), batch_size=64),
 )
-HEXAGONAL_2P = Stage("hexagonal_2p", HEX8_2P, _HEXAGONAL)
+HEXAGONAL_2P = _stage(
+    "hexagonal_2p",
+    None,
+    Selfplay(120, 8, 4, full_fraction=0.25, branch_share=0.0),
+    Training(15_360, (5e-4, 2e-4), batch_size=64),
+)
 HEXAGONAL_3P = Stage("hexagonal_3p", HEX8_3P, _HEXAGONAL)
 HEXAGONAL_4P = Stage("hexagonal_4p", HEX8_4P, _HEXAGONAL)
 
@@ -106,7 +111,7 @@ MATCH_SIZES = {
     "square19_2p": MatchSize(openings=60, simulations=2),
     "square19_3p": MatchSize(openings=20, simulations=2),
     "square19_4p": MatchSize(openings=15, simulations=2),
-    "hexagonal_2p": MatchSize(openings=20, simulations=2),
+    "hexagonal_2p": MatchSize(openings=40, simulations=2),
     "hexagonal_3p": MatchSize(openings=10, simulations=2),
     "hexagonal_4p": MatchSize(openings=10, simulations=2),
 }
