@@ -150,9 +150,9 @@ class Model:
         if level is not None and seed is None:
             seed = secrets.randbits(63)
         codes = None if moves is None else _encode_moves(game, moves)
-        return self.search(game, strength, seed, Deadline(time_limit_s), codes)
+        return self._search(game, strength, seed, Deadline(time_limit_s), codes)
 
-    def search(
+    def _search(
         self,
         game: Game,
         strength: Level,
@@ -161,6 +161,8 @@ class Model:
         codes: Sequence[int] | None = None,
     ) -> Analysis:
         """Like `analyze`, but with move codes, and without checking the position or its rules.
+
+        `serve` and `play` call this. Its argument types are not part of the Python API.
 
         Args:
             game: The game, which is not modified.

@@ -39,7 +39,7 @@ def compute_move(
     _play_moves(game, request.moves)
     model = models[game.config]
     seat = game.seat
-    analysis = model.search(game, Level(simulations, temperature=1.0), request.seed, deadline)
+    analysis = model._search(game, Level(simulations, temperature=1.0), request.seed, deadline)
     move = analysis.moves[0].move if analysis.moves else None
     if move is not None:
         game.play(move)
