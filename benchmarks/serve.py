@@ -1,50 +1,55 @@
-"""Compare a served move with the bare search, and promote a model under load.
+"""Measure the move server's latency, its memory, and its reliability under load.
 
-    python -m benchmarks.serve [--preset scout] [--positions 200] [--clients 50]
+    python -m benchmarks.serve [--positions 200] [--games 16] [--requests 10000]
 
-It starts a node that runs no jobs, imports two untrained hex8_2p models and runs `ringrift serve`
-on one core. It needs Linux and takes about a minute. Exits 1 if a target is missed.
+It starts a node that runs no jobs, imports two hex8_2p models and runs `ringrift serve champion
+builtin` with its defaults. It needs Linux and takes about five minutes. It exits 1 if a target is
+missed.
 
-1. Latency. Each position is searched with 64 simulations by the match player in this process, and
-   by the server from its notation and from its move list. The three are interleaved on the server's
-   core. `wall` includes this client's HTTP code; `CPU` covers the server and is less affected
-   by other load. The target is at most 1.5 times the bare search.
-2. Load. Clients play whole games while the other model is promoted and then rolled back. They fill
-   the queue, which is shortened to provoke status 429. Every other failure misses the target.
+1. Overhead. Each position is searched with 64 simulations by the match player in this process, and
+   by the server from its notation and from its move list. `wall` includes this client's HTTP code;
+   `CPU` covers the server and is less affected by other load.
+2. Latency. One client plays at level 5 on the small boards.
+3. Load. Clients play at level 10 on all twelve configurations while the other model is promoted
+   and rolled back, and then the node is stopped.
+4. Memory. The clients play at level 6, and the resident size of the server's processes is sampled.
 """
 
 import argparse
 import http.client
 import json
-import os
 import random
 import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
+from itertools import cycle, islice
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
+from urllib.request import urlopen
 
 import psutil
 import torch
 
+from benchmarks.serve_load import Results, play, play_concurrently
 from ringrift import (
     Client,
     ClientError,
     Config,
     Game,
-    WeightsInfo,
-    initial_network,
+    builtin,
     load_evaluator,
-    save_weights,
 )
+from ringrift.builtin import ladder
+from ringrift.engine.config import CONFIGS
+from ringrift.player.levels import MAX_LEVEL
+from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.games.player import Position, match_player
 from ringrift.wire.actions import SetChampion
@@ -52,7 +57,10 @@ from ringrift.wire.actions import SetChampion
 CONFIG = Config.parse("hex8_2p")
 SIMULATIONS = 64
 MAX_RATIO = 1.5
-PHASE_S = 5.0
+MAX_IDLE_LATENCY_S = 0.1
+MAX_LOADED_LATENCY_S = 5.0
+MAX_MEMORY_GROWTH = 1.02
+PHASE_S = 20.0
 TIMEOUT_S = 180.0
 RINGRIFT = (sys.executable, "-c", "from ringrift.cli.main import main; main()")
 PROFILE = """
@@ -105,19 +113,11 @@ def find_port_offset() -> int:
             return offset
 
 
-def create_model(directory: Path, preset: str, seed: int) -> Path:
-    network = initial_network(CONFIG, seed, preset)
-    info = WeightsInfo(
-        config=CONFIG.name, architecture=network.architecture, parent=None, run_id=""
-    )
-    return save_weights(directory, network, info).path
-
-
-def post_move(connection: http.client.HTTPConnection, body: object) -> tuple[int, Any, str | None]:
-    """Return the status, JSON body and Retry-After header."""
+def post_move(connection: http.client.HTTPConnection, body: object) -> tuple[int, Any]:
+    """Return the status and the JSON body."""
     connection.request("POST", "/move", json.dumps(body).encode())
     response = connection.getresponse()
-    return response.status, json.loads(response.read()), response.getheader("Retry-After")
+    return response.status, json.loads(response.read())
 
 
 def sample_decisions(count: int) -> list[tuple[Game, list[str]]]:
@@ -134,7 +134,7 @@ def sample_decisions(count: int) -> list[tuple[Game, list[str]]]:
     return samples
 
 
-def measure_latency(address: str, server_pid: int, model: Path, positions: int) -> bool:
+def measure_overhead(address: str, server_pid: int, model: Path, positions: int) -> bool:
     samples = sample_decisions(positions)
     evaluator = load_evaluator(CONFIG, model, seed=0, device="cpu")
     player = match_player(samples[0][0].tables, evaluator, SIMULATIONS, slots=1)
@@ -158,7 +158,7 @@ def measure_latency(address: str, server_pid: int, model: Path, positions: int) 
                 player.choose([position])
             for name, body in (("position", {"position": game.state}), ("moves", {"moves": moves})):
                 with measure(f"served, {name}", *server_clocks):
-                    status, reply, _ = post_move(connection, body)
+                    status, reply = post_move(connection, body)
                 assert status == 200, reply
     length = sum(len(moves) for _, moves in samples) / positions
     print(f"{positions} positions, {length:.0f} moves into the game on average")
@@ -172,93 +172,88 @@ def measure_latency(address: str, server_pid: int, model: Path, positions: int) 
     return all(max(times.values()) <= MAX_RATIO * times["bare search"] for times in (wall, cpu))
 
 
-def play_games(address: str, seed: int, outcomes: list[str], stop: threading.Event) -> None:
-    """Play whole games, and record the answering model's hash or the failure of each request."""
-    game, moves = Game.new(CONFIG.name), []
-    with closing(http.client.HTTPConnection(address, timeout=TIMEOUT_S)) as connection:
-        while not stop.is_set():
-            try:
-                status, reply, retry = post_move(connection, {"moves": moves, "seed": seed})
-                if status == 429 and retry and reply["code"] == "queue_full":
-                    outcomes.append("429")
-                    stop.wait(int(retry))
-                    continue
-                if status != 200:
-                    raise ValueError(f"status {status}: {reply}")
-                game.play(reply["move"])
-            except (OSError, ValueError, http.client.HTTPException) as error:
-                outcomes.append(f"failed: {error!r}")
-                return
-            outcomes.append(reply["model"]["sha256"])
-            moves.append(reply["move"])
-            if game.result is not None:
-                game, moves = Game.new(CONFIG.name), []
+def measure_idle_latency(address: str) -> bool:
+    results = Results()
+    small_boards = [config.name for config in CONFIGS if not is_large_board(config.name)]
+    for _ in islice(play(address, small_boards, 5, 0, results), 1000):
+        pass
+    print(f"Level 5, idle: {results}")
+    return not results.failures and results.percentile_s(0.99) < MAX_IDLE_LATENCY_S
 
 
-def measure_load(address: str, node: Client, hashes: list[str], clients: int) -> bool:
-    outcomes, stop, started = list[str](), threading.Event(), time.monotonic()
-    with ThreadPoolExecutor(clients) as pool:
-        futures = [pool.submit(play_games, address, n, outcomes, stop) for n in range(clients)]
-        try:
-            for name, model, expected in (
-                ("promotion", hashes[1], hashes[1]),
-                ("rollback", None, hashes[0]),
-            ):
-                time.sleep(PHASE_S)
-                node.act(SetChampion(config=CONFIG.name, model=model))
-                changed, seen = time.monotonic(), len(outcomes)
-                wait_until(lambda expected=expected, seen=seen: expected in outcomes[seen:])
-                print(f"{name}: served after {time.monotonic() - changed:.1f} s")
+def is_served(address: str, sha256: str) -> bool:
+    with urlopen(f"http://{address}/status", timeout=TIMEOUT_S) as response:
+        return sha256 in response.read().decode()
+
+
+def measure_load(
+    address: str, configs: list[str], node: Client, hashes: list[str], stop_node: Callable[[], None]
+) -> bool:
+    with play_concurrently(address, configs, MAX_LEVEL) as results:
+        for name, model, expected in (
+            ("Promotion", hashes[1], hashes[1]),
+            ("Rollback", None, hashes[0]),
+        ):
             time.sleep(PHASE_S)
-        finally:
-            stop.set()
-    for future in futures:
-        future.result()
-    counts = Counter(outcomes)
-    first, second, rejected = (counts.pop(key, 0) for key in (*hashes, "429"))
-    print(
-        f"{clients} clients: {first} moves from the first model and {second} from the second "
-        f"({(first + second) / (time.monotonic() - started):.0f}/s), {rejected} responses with "
-        f"status 429, {counts.total()} failures"
-    )
-    for failure, count in counts.most_common(5):
-        print(f"  {count} x {failure}")
-    return not counts
+            node.act(SetChampion(config=CONFIG.name, model=model))
+            changed = time.monotonic()
+            wait_until(partial(is_served, address, expected))
+            print(f"{name}: served after {time.monotonic() - changed:.1f} s")
+        time.sleep(PHASE_S)
+        stop_node()
+        time.sleep(PHASE_S)
+    print(f"Level {MAX_LEVEL}, {len(configs)} games: {results}")
+    return not results.failures and results.percentile_s(0.99) < MAX_LOADED_LATENCY_S
+
+
+def measure_memory(address: str, configs: list[str], server_pid: int, requests: int) -> bool:
+    server = psutil.Process(server_pid)
+    sizes: list[int] = []
+    with play_concurrently(address, configs, 6) as results:
+        for fifth in range(1, 6):
+            while len(results.durations_s) + len(results.failures) < fifth * requests / 5:
+                time.sleep(0.1)
+            sizes.append(sum(each.memory_info().rss for each in (server, *server.children())))
+    print(f"Level 6, {len(configs)} games: {results}")
+    print(f"Memory after each fifth: {', '.join(f'{size >> 20:,}' for size in sizes)} MiB")
+    return not results.failures and sizes[-1] <= MAX_MEMORY_GROWTH * sizes[0]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--preset", default="scout", help="network architecture")
     parser.add_argument("--positions", type=int, default=200)
-    parser.add_argument("--clients", type=int, default=50)
+    parser.add_argument("--games", type=int, default=16, help="concurrent games under load")
+    parser.add_argument("--requests", type=int, default=10_000, help="for the memory check")
     options = parser.parse_args()
     torch.set_num_threads(1)
     retain_freed_memory()
-    cores = os.sched_getaffinity(0)
+    configs = [config.name for config in islice(cycle(CONFIGS), options.games - 1)] + [CONFIG.name]
+    models = [ladder.MODEL_PATH, builtin.get_model_path(CONFIG.name)]
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="rr-")))
         (folder / "profile.toml").write_text(PROFILE)
         target = ("--profile", folder / "profile.toml", "--data", folder / "node")
-        stack.enter_context(
+        sentinel = stack.enter_context(
             run_process("node", *target, "--port-offset", find_port_offset(), log=folder / "1.log")
         )
-        models = [create_model(folder, options.preset, seed) for seed in (1, 2)]
         node = stack.enter_context(Client(folder / "node" / "node.sock"))
         wait_until(lambda: node.status().readiness == "ready")
         subprocess.run([*RINGRIFT, "import", *models, *target], check=True, stdout=sys.stderr)
-        node.act(SetChampion(config=CONFIG.name, model=models[0].stem))
+        imported = sorted(node.models().models, key=lambda model: model.generation)
+        hashes = [model.sha256 for model in imported]
+        node.act(SetChampion(config=CONFIG.name, model=hashes[0]))
         wait_until(lambda: any(model.status == "champion" for model in node.models().models))
 
-        os.sched_setaffinity(0, {max(cores)})  # The server inherits this.
-        limits = ("--simulations", SIMULATIONS, "--max-queue", options.clients * 4 // 5)
-        server = stack.enter_context(
-            run_process("serve", *target, *limits, "--port", 0, "--json", log=folder / "2.log")
-        )
+        arguments = ("serve", "champion", "builtin", *target, "--port", 0, "--json")
+        server = stack.enter_context(run_process(*arguments, log=folder / "2.log"))
         address = urlsplit(json.loads(server.stdout.readline())["url"]).netloc
-        is_fast = measure_latency(address, server.pid, models[0], options.positions)
-        os.sched_setaffinity(0, cores)
-        is_reliable = measure_load(address, node, [m.stem for m in models], options.clients)
-    return 0 if is_fast and is_reliable else 1
+        checks = [
+            measure_overhead(address, server.pid, models[0], options.positions),
+            measure_idle_latency(address),
+            measure_load(address, configs, node, hashes, sentinel.terminate),
+            measure_memory(address, configs, server.pid, options.requests),
+        ]
+    return 0 if all(checks) else 1
 
 
 if __name__ == "__main__":

@@ -24,17 +24,18 @@ class Level:
     temperature: float
 
 
+# Each level is about 125 Elo above the previous one on square8_2p, where the range is narrowest.
 LEVELS: Final = {
-    1: Level(1, 3.0),
-    2: Level(1, 2.0),
-    3: Level(1, 1.3),
-    4: Level(1, 0.8),
-    5: Level(1, 0.3),
-    6: Level(4, 1.0),
-    7: Level(12, 1.0),
-    8: Level(40, 1.0),
-    9: Level(160, 1.0),
-    10: Level(640, 1.0),
+    1: Level(1, 5.0),
+    2: Level(1, 3.0),
+    3: Level(1, 2.0),
+    4: Level(1, 1.25),
+    5: Level(1, 0.25),
+    6: Level(4, 0.5),
+    7: Level(16, 0.5),
+    8: Level(48, 0.5),
+    9: Level(160, 0.5),
+    10: Level(512, 0.5),
 }
 MIN_LEVEL: Final = min(LEVELS)
 MAX_LEVEL: Final = max(LEVELS)
