@@ -1,5 +1,7 @@
 """Lines, tables, charts, colors and Elo gains."""
 
+from itertools import pairwise
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,7 +13,7 @@ from ringrift.tui.draw.lines import Span, fit, measure, panel, to_plain
 from ringrift.tui.draw.table import Column, Table, TableState, TableView
 from ringrift.tui.panels.configs import get_stage_age
 from ringrift.tui.panels.curves import draw_elo_panel
-from ringrift.tui.panels.series import Window
+from ringrift.tui.panels.series import Window, list_time_ticks
 from ringrift.wire.views import DayView
 from tests.support import dashboard
 
@@ -65,6 +67,26 @@ def test_axis_ticks_are_unique_and_in_range(low, span, limit):
     ticks = charts.choose_ticks(low, low + span, limit)
     assert len(set(ticks)) == len(ticks) <= limit
     assert all(low - 1e-3 <= tick <= low + span + 1e-3 for tick in ticks)
+
+
+@pytest.mark.parametrize(("low", "high"), [(0, 100), (0.61, 0.68), (1137, 1893), (-35.5, 12)])
+def test_value_axis_has_round_evenly_spaced_ticks(low, high):
+    for rows in range(2, 40):
+        axis, area = charts.fit_axis(low, high, rows), charts.fit_area_axis(high, rows)
+        assert -0.501 <= axis.locate(low) < axis.locate(high) <= rows - 0.499
+        assert area.locate(high) <= rows - 0.999
+        for each in (axis, area):
+            ticks = each.list_ticks()
+            assert len(ticks) >= 2 and f"{each.step:.0e}"[0] in "125"
+            assert {above - below for below, above in pairwise(ticks)} == {each.spacing}
+            assert [each.locate(tick) for tick in ticks.values()] == pytest.approx(list(ticks))
+
+
+def test_time_axis_has_round_evenly_spaced_ticks():
+    *ticks, last = list_time_ticks(1_700_000_123, 3600, 60)
+    assert last == (60, "now") and len(ticks) >= 5
+    assert all(label.endswith("0") for _, label in ticks)
+    assert {right - left for (left, _), (right, _) in pairwise(ticks)} == {10}
 
 
 def test_line_chart_connects_its_points_and_ignores_invalid_ones():

@@ -15,6 +15,7 @@ Point = tuple[float, float]
 LEVELS: Final = "▁▂▃▄▅▆▇"
 """The full block is omitted, so that adjacent rows do not merge."""
 AXIS_WIDTH: Final = 6
+MAX_TICK_SPACING: Final = 7
 _BRAILLE: Final = 0x2800
 _DOTS: Final = ((0x40, 0x04, 0x02, 0x01), (0x80, 0x20, 0x10, 0x08))
 """The bits of a braille character's left and right columns, from the bottom."""
@@ -123,14 +124,61 @@ def choose_ticks(low: float, high: float, limit: int) -> list[float]:
     return []
 
 
-def round_up(value: float) -> float:
-    """Round a positive number up to a value that makes a readable axis maximum."""
-    if value <= 0:
-        return 1.0
-    magnitude = 10.0 ** floor(log10(value))
-    return next(
-        s * magnitude for s in (1, 1.2, 1.6, 2, 3, 4, 6, 8, 10.0001) if s * magnitude >= value
-    )
+@dataclass(frozen=True, slots=True)
+class ValueAxis:
+    """A vertical scale whose ticks are round numbers, a whole number of rows apart.
+
+    Attributes:
+        step: The difference between two ticks.
+        spacing: The number of rows from one tick to the next.
+        first: The number of rows from zero to the bottom row.
+        rows: The height of the axis.
+    """
+
+    step: float
+    spacing: int
+    first: int
+    rows: int
+
+    def locate(self, value: float) -> float:
+        """Return the height of a value in rows, where 0 is the middle of the bottom row."""
+        return value * self.spacing / self.step - self.first
+
+    def list_ticks(self) -> dict[int, float]:
+        """Return the value of each row that has a tick. Row 0 is the bottom row."""
+        return {
+            row: round((self.first + row) // self.spacing * self.step, 10)
+            for row in range(self.rows)
+            if (self.first + row) % self.spacing == 0
+        }
+
+
+def _list_scales(least_per_row: float, rows: int) -> list[tuple[float, int]]:
+    """Return the (step, spacing) pairs that give a row at least this much, finest first."""
+    magnitude = 10.0 ** floor(log10(least_per_row))
+    spacings = range(1 if rows < 5 else 2, max(1, min(MAX_TICK_SPACING, rows // 2)) + 1)
+    scales = [
+        (magnitude * factor, spacing)
+        for factor in (1, 2, 5, 10, 20, 50, 100)
+        for spacing in spacings
+        if magnitude * factor / spacing >= least_per_row * (1 - 1e-9)
+    ]
+    return sorted(scales, key=lambda scale: (round(scale[0] / scale[1] / magnitude, 9), scale[1]))
+
+
+def fit_axis(low: float, high: float, rows: int) -> ValueAxis:
+    """Return the finest axis of two or more rows that covers `low` to a greater `high`."""
+    for step, spacing in _list_scales((high - low) / rows, rows):
+        bottom, top = round(low * spacing / step), round(high * spacing / step)
+        if (spare := rows - 1 - (top - bottom)) >= 0:
+            return ValueAxis(step, spacing, bottom - spare // 2, rows)
+    raise AssertionError("the coarsest scale needs at most two rows")
+
+
+def fit_area_axis(maximum: float, rows: int) -> ValueAxis:
+    """Return the finest axis from 0 to `maximum`. A tick is the value of a completely full row."""
+    step, spacing = _list_scales((maximum if maximum > 0 else 1.0) / rows, rows)[0]
+    return ValueAxis(step, spacing, 1, rows)
 
 
 def draw_x_axis(labels: Sequence[tuple[int, str]], width: int) -> Line:
@@ -185,10 +233,12 @@ def draw_lines(
     if high - low < 0.02:
         low, high = low - 0.01, high + 0.01
 
+    axis = fit_axis(low, high, rows)
+
     def to_dot(point: Point) -> tuple[int, int]:
         across = (point[0] - left) / (right - left) if right > left else 0.5
-        up = max(0.0, min(1.0, (point[1] - low) / (high - low)))
-        return round(across * (2 * columns - 1)), round(up * (4 * rows - 1))
+        up = floor(4 * (axis.locate(max(low, min(high, point[1]))) + 0.5))
+        return round(across * (2 * columns - 1)), max(0, min(4 * rows - 1, up))
 
     cells: dict[tuple[int, int], tuple[int, str]] = {}
     for each in series:
@@ -197,8 +247,9 @@ def draw_lines(
             bits, _ = cells.get((x // 2, y // 4), (0, ""))
             cells[x // 2, y // 4] = bits | _DOTS[x % 2][y % 4], each.style
     labels = {
-        to_dot((left, tick))[1] // 4: y_format.format(tick)
-        for tick in choose_ticks(low, high, 3 if y_range else max(4, rows * 2 // 3))
+        row: y_format.format(tick)
+        for row, tick in axis.list_ticks().items()
+        if y_range is None or low <= tick <= high
     }
     lines: list[Line] = []
     for row in reversed(range(rows)):

@@ -11,6 +11,7 @@ from ringrift.tui.draw.charts import (
     choose_ticks,
     draw_lines,
     draw_x_axis,
+    fit_axis,
     merge_cells,
     smooth,
 )
@@ -69,16 +70,18 @@ def _draw_elo(
     high = max(interval[2 if has_intervals else 1] for interval in intervals)
     reach = max((high - low) / 3, 100.0)
     nearby = {name: elo for name, elo in baselines.items() if low - reach <= elo <= high + reach}
-    low, high = min([low, *nearby.values()]) - 1, max([high, *nearby.values()]) + 1
+    low, high = min([low, *nearby.values()]), max([high, *nearby.values()])
+    padding = max(0.0, rows - (high - low)) / 2  # One Elo per row keeps the ticks whole.
+    axis = fit_axis(low - padding, high + padding, rows)
 
     def to_row(elo: float) -> int:
-        return round((high - elo) / (high - low) * (rows - 1))
+        return max(0, min(rows - 1, rows - 1 - round(axis.locate(elo))))
 
     def to_column(generation: float) -> int:
         return int((generation - first + 0.5) / (last - first + 1) * columns)
 
     grid = [[(" ", theme.DIM)] * columns for _ in range(rows)]
-    labels = {to_row(tick): f"{tick:.0f}" for tick in choose_ticks(low, high, max(3, rows // 2))}
+    labels = {rows - 1 - row: f"{tick:.0f}" for row, tick in axis.list_ticks().items()}
     for row in labels:
         grid[row] = [("┈", theme.RULE)] * columns
     for elo in nearby.values():

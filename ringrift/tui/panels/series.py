@@ -1,5 +1,6 @@
 """Select and chart recent time series. The window grows with the age of the cluster."""
 
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
@@ -12,14 +13,17 @@ from ringrift.tui.draw.charts import (
     draw_area,
     draw_x_axis,
     find_maximum,
+    fit_area_axis,
     resample,
-    round_up,
 )
 from ringrift.tui.draw.lines import Line, dim, join
 from ringrift.tui.page import Frame
 from ringrift.wire.views import DayView
 
 MIN_WINDOW_S: Final = 300
+TIME_STEPS_MINUTES: Final = (1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720)
+TIME_TICK_COLUMNS: Final = 9
+"""The least distance between two labels on a time axis."""
 SMOOTHING_S: Final = 120
 """Games finish in bursts, so the speed is averaged over up to this time."""
 HOUR_S: Final = 3_600
@@ -96,16 +100,24 @@ def draw_history(values: Samples, window: Window, width: int, height: int) -> li
     columns, rows = width - AXIS_WIDTH - 1, height - 1
     if window.view is None or columns < 8 or rows < 1:
         return []
-    top = round_up(find_maximum(values))
-    labels = {0: top, rows // 2: top * (rows - rows // 2) / rows}
+    axis = fit_area_axis(max(find_maximum(values), rows), rows)  # Labels are whole numbers.
+    top = rows * axis.step / axis.spacing
+    labels = {rows - 1 - row: tick for row, tick in axis.list_ticks().items()}
     lines = [
         join(dim(f"{text.abbreviate(labels[row]) if row in labels else '':>5} "), line)
         for row, line in enumerate(draw_area(values, columns, rows, top))
     ]
-    end = window.view.at
-    times = [
-        (0, text.clock(end - window.duration_s)[:5]),
-        (columns // 2, text.clock(end - window.duration_s / 2)[:5]),
-        (columns, "now"),
-    ]
+    times = list_time_ticks(window.view.at, window.duration_s, columns)
     return [*lines, draw_x_axis(times, columns)]
+
+
+def list_time_ticks(end: float, duration_s: float, columns: int) -> list[tuple[int, str]]:
+    """Return the column and label of round local times, followed by "now" at the right edge."""
+    column_s = duration_s / columns
+    steps_s = [60 * minutes for minutes in TIME_STEPS_MINUTES]
+    step_s = next((s for s in steps_s if s >= TIME_TICK_COLUMNS * column_s), steps_s[-1])
+    latest = end - (end + time.localtime(end).tm_gmtoff) % step_s
+    moments = (latest - step_s * back for back in reversed(range(int(duration_s // step_s) + 1)))
+    ticks = [(round(columns - (end - at) / column_s), text.clock(at)[:5]) for at in moments]
+    # A label needs two columns on either side, and must not touch "now".
+    return [*(tick for tick in ticks if 2 <= tick[0] <= columns - 7), (columns, "now")]
