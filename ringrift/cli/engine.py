@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from ringrift.base.errors import UserError, as_user_error
+from ringrift.base.format import plural
 from ringrift.cli.shared.options import AsJson, parse_config_name
 from ringrift.cli.shared.output import Console, print_json
 from ringrift.wire.text import printable
@@ -42,7 +43,7 @@ def verify(
     console = Console()
 
     def report_progress(report: "Report") -> None:
-        counts = f"{report.games} games, {report.steps} steps"
+        counts = f"{plural(report.games, 'game')}, {plural(report.steps, 'step')}"
         console.progress(f"{counts}, {report.differences} differences so far")
 
     reports: list[Report] = []
@@ -63,7 +64,8 @@ def _format_report(report: "Report", seconds: float) -> list[str]:
     lines = [f"{report.path}: {report.differences} differences in {seconds:.1f} s"]
     if report.games:
         lines.append(
-            f"  {report.games} games, {report.steps} steps ({report.steps / seconds:.0f}/s), "
+            f"  {plural(report.games, 'game')}, {plural(report.steps, 'step')} "
+            f"({report.steps / seconds:.0f}/s), "
             f"{report.choices} legal moves"
         )
     if report.vectors_held + report.vectors_refused + report.vectors_skipped:

@@ -5,7 +5,6 @@ ringrift feedback on velocity
 ringrift feedback off velocity
 """
 
-from collections.abc import Mapping
 from typing import Annotated
 
 from cyclopts import App, Parameter
@@ -15,13 +14,10 @@ from ringrift.cli.shared.options import AsJson
 from ringrift.cli.shared.output import print_json
 from ringrift.cli.shared.submit import submit_action
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
-from ringrift.present import text
-from ringrift.present.feedback import describe_effect
+from ringrift.present.feedback import format_feedback
 from ringrift.present.nodes import build_display_names
 from ringrift.wire.actions import ShareSettings
-from ringrift.wire.text import printable
-from ringrift.wire.views import FEEDBACK_SETTING, FeedbackName, FeedbackView
-from ringrift.wire.views.models import STANDARD_ERRORS_95
+from ringrift.wire.views import FEEDBACK_SETTING, FeedbackName
 
 app = App(name="feedback", help="Show, enable or disable training feedback loops.")
 LoopName = Annotated[FeedbackName, Parameter(help="Name of the feedback loop.")]
@@ -41,41 +37,9 @@ def show_feedback(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> No
     if as_json:
         print_json(found)
         return
-    for row in found:
-        switch = "on " if row.on else "off"
-        line = (
-            f"{row.config:<13} {row.name:<11} {switch}  "
-            f"{_format_feedback(row)}{_format_author(row, member_names)}"
-        )
-        print(printable(line))
-    if not found:
-        print("no configuration is active")
-
-
-def _format_feedback(row: FeedbackView) -> str:
-    if row.signal is None:
-        return row.cause or f"not measured yet ({row.unit})"
-    if row.error is None:
-        signal = f"{round(row.signal, 1):g}"
-    else:
-        signal = f"{row.signal:.1f} ± {STANDARD_ERRORS_95 * row.error:.1f} (95%)"
-    cause = "" if row.cause is None else f" ({row.cause})"
-    duration = "" if row.since_s is None else f", for {text.age(row.since_s)}"
-    return f"{signal} {row.unit}{cause}, {text.age(row.age_s)} ago: {_format_effect(row)}{duration}"
-
-
-def _format_effect(row: FeedbackView) -> str:
-    if row.adjustments is None:  # An earlier release reports only one factor.
-        effect = f"× {row.factor:g} on {row.effect} ({row.low:g} to {row.high:g})"
-        return effect if row.on else f"would be {effect}"
-    return describe_effect(row)
-
-
-def _format_author(row: FeedbackView, member_names: Mapping[str, str]) -> str:
-    """Describe who last enabled or disabled a feedback loop, or return an empty string."""
-    if row.by is None:
-        return ""
-    return f"; {member_names.get(row.by, row.by)} turned it {'on' if row.on else 'off'}"
+    print(
+        "\n".join(format_feedback(found, member_names)) if found else "No configuration is active."
+    )
 
 
 @app.command

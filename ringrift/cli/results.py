@@ -1,6 +1,6 @@
 """`ringrift results`: reproducible statistics from saved matches.
 
-ringrift results summarise results
+ringrift results summarize results
 ringrift results verify results
 """
 
@@ -40,7 +40,7 @@ def verify(
 
 
 @app.command
-def summarise(
+def summarize(
     folder: Annotated[
         Path, Parameter(help="Directory to search for matches.jsonl and *.matches.jsonl.")
     ],
@@ -62,3 +62,6 @@ def summarise(
         print_json({"file": str(folder / SUMMARY), "summary": summary})
     else:
         print(folder / SUMMARY)
+
+
+app.command(summarize, name="summarise", show=False)  # The released spelling.

@@ -187,7 +187,8 @@ def audit(
         return
     for line in lines:
         result = ("refused: " if line.refused else "") + _rename_settings(line.result)
-        print(f"{text.moment(line.at)}  #{line.index}  {names.get(line.by, line.by)}: {result}")
+        actor = names.get(line.by, line.by)
+        print(f"{text.moment(line.at)}  {actor}: {result} (log #{line.index})")
 
 
 _STORED_SETTING_NAME = re.compile(rf"\b(?:{'|'.join(map(re.escape, DISPLAY_NAMES))})\b")

@@ -73,7 +73,9 @@ def map_transport_error(error: httpx.TransportError, address: Address, path: str
         return NotRunningError(
             f"Cannot connect to a node at {address}; `ringrift members` lists node addresses."
         )
-    return NotRunningError(f"No node is running at {address}; start one with `ringrift up`.")
+    return NotRunningError(
+        f"No node is running at {address}; start one with `ringrift up`, or wait if it is starting."
+    )
 
 
 def _build_outcome_error(error: httpx.TransportError, address: Address) -> OutcomeUnknownError:

@@ -31,6 +31,7 @@ from ringrift.train.stats.scores import NORMAL_95, check_diversity, confidence_i
 from ringrift.train.stats.selection import estimate_ratings
 from ringrift.train.stats.velocity import Snapshot, pace, velocity
 from ringrift.wire.job import Progress as Advance
+from ringrift.wire.job import format_unit
 from ringrift.wire.views import RatingView
 
 _COLUMNS = 100
@@ -154,13 +155,14 @@ def _format_activity(work: JobActivity) -> str:
     text = f"{work.stage:<10}  {work.description}"
     if (advance := work.advance) is None:
         return f"{text}: starting"
-    rate = "" if advance.rate is None else f", {advance.rate:,.1f} {advance.unit}/s"
+    unit = format_unit(advance.unit)
+    rate = "" if advance.rate is None else f", {advance.rate:,.1f} {unit}/s"
     rates = "".join(
         f", {value:,.0f} {name.removesuffix('_per_s')}/s"
         for name, value in advance.figures.items()
         if name.endswith("_per_s")
     )
-    done = f"{advance.done:,} {advance.unit}"
+    done = f"{advance.done:,} {unit}"
     if work.stage != "selfplay" and advance.total:
         filled = min(_BAR_WIDTH, _BAR_WIDTH * advance.done // advance.total)
         done = f"{'█' * filled}{'·' * (_BAR_WIDTH - filled)} {advance.done:,}/{advance.total:,}"

@@ -3,6 +3,7 @@
 import time
 
 from ringrift.base.errors import UserError
+from ringrift.base.format import plural
 from ringrift.client import Client
 from ringrift.ops import Reporter
 
@@ -28,7 +29,9 @@ def await_drained(
             reporter.info(f"{node} is drained.")
             return
         items = found[0].items
-        waiting = f"{items} items left on {node}" if items else f"Copying files from {node}"
+        waiting = (
+            f"{plural(items, 'item')} left on {node}" if items else f"Copying files from {node}"
+        )
         if timeout_s is not None and time.monotonic() - started >= timeout_s:
             raise UserError(
                 f"Timed out after {timeout_s} s; the drain continues. {waiting}", exit_code=1

@@ -8,6 +8,7 @@ from pathlib import Path
 import trio
 
 from ringrift.base.errors import UserError, as_user_error
+from ringrift.base.format import plural
 from ringrift.engine.config import Config, EngineError
 from ringrift.node.runtime.clock import AwakeClock, EventLoopClock
 from ringrift.node.runtime.limits import detect_usable_cores
@@ -68,7 +69,7 @@ def play_matches(
     def on_progress(number: int, games: int) -> None:
         if games // _GAMES_PER_REPORT > reported[number] // _GAMES_PER_REPORT:
             reported[number] = games
-            reporter.info(f"{names[number]}: {games} games")
+            reporter.info(f"{names[number]}: {plural(games, 'game')}")
 
     def on_result(number: int, result: EvaluationDone) -> None:
         scores[number] = _build_score(plans[number], result)

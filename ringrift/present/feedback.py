@@ -1,13 +1,43 @@
 """Describe a feedback loop's signal and effect."""
 
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from ringrift.base.format import plural
+from ringrift.present import text
+from ringrift.present.table import format_table
 from ringrift.wire.views import FeedbackView
+from ringrift.wire.views.models import STANDARD_ERRORS_95
 
 _ADJUSTMENT_LABELS: Final = {"sample_reuse": "reuse", "learning_rate": "LR", "batch_size": "batch"}
 _SWITCH_EFFECTS: Final = {"regression": "train from the champion", "growth": "use a larger network"}
 """The effects of the loops whose factor is a switch, where 0 means that the loop acts."""
+
+
+def format_feedback(views: Iterable[FeedbackView], member_names: Mapping[str, str]) -> list[str]:
+    """Format the table of `ringrift feedback`, in the words that the dashboard uses."""
+    return format_table(
+        ("CONFIG", "LOOP", "STATE", "SIGNAL", "±95%", "AGE", "EFFECT"),
+        (
+            (
+                view.config,
+                view.name,
+                _describe_state(view, member_names),
+                describe_signal(view),
+                text.UNKNOWN if view.error is None else f"{STANDARD_ERRORS_95 * view.error:.1f}",
+                text.age(view.age_s),
+                describe_effect(view)
+                + ("" if view.since_s is None else f", for {text.age(view.since_s)}"),
+            )
+            for view in views
+        ),
+        right=("±95%", "AGE"),
+    )
+
+
+def _describe_state(view: FeedbackView, member_names: Mapping[str, str]) -> str:
+    state = "on" if view.on else "off"
+    return state if view.by is None else f"{state} (by {member_names.get(view.by, view.by)})"
 
 
 def describe_signal(view: FeedbackView) -> str:

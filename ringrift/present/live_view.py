@@ -7,7 +7,7 @@ from typing import Final
 from ringrift.base.format import plural
 from ringrift.present import text
 from ringrift.present.models import format_losses, format_match_result
-from ringrift.present.work import format_short_progress
+from ringrift.present.work import format_short_progress, list_stages
 from ringrift.wire.events import event_level
 from ringrift.wire.views import EventView, ModelQuery, ModelsView, ModelView, StatusView
 
@@ -118,8 +118,11 @@ def format_status_line(status: StatusView) -> str:
     for work in status.work:
         if work.state == "claimed":
             parts.append(f"{work.kind} #{work.id} {format_short_progress(work)}")
-    waiting = [stage for stage in status.stages if stage.state == "blocked"]
-    parts += [f"{stage.name} is blocked: {stage.reason}" for stage in waiting]
+    parts += [
+        f"{name} is blocked: {stage.reason}"
+        for name, stage in list_stages(status)
+        if stage.state == "blocked"
+    ]
     if status.healthy is False:
         parts.append(f"unhealthy: {status.reason}")
     elif status.healthy is None:

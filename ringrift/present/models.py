@@ -1,13 +1,16 @@
 """Describe a model's status, training job and match results."""
 
-from typing import Protocol
+from typing import Final, Protocol
 
 from ringrift.base.format import plural
+
+_STATUS_LABELS: Final = {"generator": "self-play", "retired": "replaced"}
+"""Display names for model statuses. In text, only data that the cluster deletes is "retired"."""
 
 
 def format_status(status: str) -> str:
     """Return the display name of a model's status."""
-    return "self-play" if status == "generator" else status
+    return _STATUS_LABELS.get(status, status)
 
 
 class Losses(Protocol):

@@ -21,7 +21,7 @@ from ringrift.present.status_summary import (
     sort_nodes,
 )
 from ringrift.present.table import clip, format_table
-from ringrift.present.work import estimate_remaining_s, format_short_progress
+from ringrift.present.work import estimate_remaining_s, format_short_progress, list_stages
 from ringrift.wire.fixes import format_fix
 from ringrift.wire.views import ConfigView, ProblemView, StatusView, WorkView
 
@@ -170,8 +170,8 @@ def _fit_problem(problem: ProblemView, columns: int, fix_lines: int) -> Block:
             fix.append(f"… {omitted} in `ringrift health`")
         if count_screen_lines((FIX_INDENT + line for line in fix), columns) <= fix_lines:
             break
-    labelled = [f"  {'' if number else 'fix':<8}{line}" for number, line in enumerate(fix)]
-    return [clip(title, columns), clip(cause, columns), *labelled]
+    labeled = [f"  {'' if number else 'fix':<8}{line}" for number, line in enumerate(fix)]
+    return [clip(title, columns), clip(cause, columns), *labeled]
 
 
 def _wrap_fix(problem: ProblemView, columns: int) -> Block:
@@ -265,8 +265,8 @@ def _format_stages(status: StatusView) -> Block:
     return format_table(
         ("STAGE", "STATE", "LAST DONE", "DETAILS"),
         (
-            (stage.name, stage.state, text.age(stage.last_done_age_s), stage.reason)
-            for stage in status.stages
+            (name, stage.state, text.age(stage.last_done_age_s), stage.reason)
+            for name, stage in list_stages(status)
         ),
         right=("LAST DONE",),
     )

@@ -4,21 +4,32 @@ from typing import Final
 
 from ringrift.base.format import plural
 from ringrift.present import text
-from ringrift.wire import job
-from ringrift.wire.views import ProgressView, StatusView, WaitCountView, WorkView
+from ringrift.wire.job import format_unit
+from ringrift.wire.views import ProgressView, StageView, StatusView, WaitCountView, WorkView
 
-_UNIT_LABELS: Final = {
-    job.SAMPLES_UNIT: "samples",
-    job.EXPORT_UNIT: "samples loaded",
-    job.SHARDS_UNIT: "shards loaded",
-}
-"""Display names for progress units, whose own values cannot change."""
 _NO_PROGRESS: Final = "no progress reported"
+_STAGE_LABELS: Final = {
+    "SELFPLAY": "self-play",
+    "SYNC": "fetching inputs",
+    "NPZ_EXPORT": "loading samples",
+}
+"""Display names for pipeline stages, whose API names cannot change."""
+_UNUSED_STAGE: Final = "NPZ_COMBINATION"
+"""A stage that never runs. The API lists it for clients of the previous system."""
+
+
+def list_stages(status: StatusView) -> list[tuple[str, StageView]]:
+    """Return the cluster's pipeline stages with their display names."""
+    return [
+        (_STAGE_LABELS.get(stage.name, stage.name.lower()), stage)
+        for stage in status.stages
+        if stage.name != _UNUSED_STAGE
+    ]
 
 
 def format_progress(progress: ProgressView) -> str:
     """Format a job's progress, such as `212 of 256 games · 6.60/s`."""
-    unit = _UNIT_LABELS.get(progress.unit, progress.unit)
+    unit = format_unit(progress.unit)
     parts = [f"{progress.done:,} of {progress.total:,} {unit}"]
     if progress.rate:
         parts.append(text.rate(progress.rate))
@@ -46,7 +57,7 @@ def format_short_progress(item: WorkView) -> str:
     """Format a running item's progress without its rate and metrics, such as `212/256 games`."""
     if (progress := item.progress) is None:
         return _NO_PROGRESS
-    return f"{progress.done:,}/{progress.total:,} {_UNIT_LABELS.get(progress.unit, progress.unit)}"
+    return f"{progress.done:,}/{progress.total:,} {format_unit(progress.unit)}"
 
 
 def is_blocked(item: WorkView) -> bool:

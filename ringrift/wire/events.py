@@ -6,13 +6,23 @@ are for display and can be reworded; names and fields are a released interface.
 
 import re
 from collections.abc import Mapping
-from typing import ClassVar, Final, Literal
+from string import Formatter
+from typing import Any, ClassVar, Final, Literal
 
 import msgspec
 
-from ringrift.base.format import format_duration
+from ringrift.base.format import format_duration, inflect
 from ringrift.wire.logs import LogLevel
 from ringrift.wire.setting_names import display_name
+
+
+class _SummaryFormatter(Formatter):
+    """Adds the format `{count:~noun}`, which gives the form of the noun that goes with a count."""
+
+    def format_field(self, value: Any, format_spec: str) -> str:
+        if format_spec.startswith("~"):
+            return inflect(value, format_spec[1:])
+        return format(value, format_spec)
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="event"):
@@ -22,7 +32,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="even
 
     def summary(self) -> str:
         """Return a one-line description for display."""
-        return self.says.format_map(msgspec.structs.asdict(self))
+        return _SummaryFormatter().vformat(self.says, (), msgspec.structs.asdict(self))
 
 
 class NodeStarted(Event, frozen=True, tag="NODE_STARTED"):
@@ -215,7 +225,7 @@ class WorkReleased(_WorkEvent, frozen=True, tag="WORK_RELEASED"):
 class ShardRegistered(Event, frozen=True, tag="NEW_GAMES_AVAILABLE"):
     """A self-play shard was registered. `total` counts all games in the configuration."""
 
-    says: ClassVar = "{games:,} new {config} games ({total:,} total)"
+    says: ClassVar = "{games:,} new {config} {games:~game} ({total:,} total)"
     config: str
     shard: str
     games: int
@@ -225,7 +235,7 @@ class ShardRegistered(Event, frozen=True, tag="NEW_GAMES_AVAILABLE"):
 class GamesImported(Event, frozen=True, tag="GAMES_IMPORTED"):
     """A shard was imported. `total` counts all games in the configuration."""
 
-    says: ClassVar = "{games:,} {config} games imported from {source} ({total:,} total)"
+    says: ClassVar = "{games:,} {config} {games:~game} imported from {source} ({total:,} total)"
     config: str
     shard: str
     games: int
@@ -236,7 +246,7 @@ class GamesImported(Event, frozen=True, tag="GAMES_IMPORTED"):
 class GamesLost(Event, frozen=True, tag="GAMES_LOST"):
     """A shard was lost because no node has a replica."""
 
-    says: ClassVar = "{games} {config} games lost: no replica of shard {shard:.8} remains"
+    says: ClassVar = "{games} {config} {games:~game} lost: no replica of shard {shard:.8} remains"
     config: str
     shard: str
     games: int
@@ -245,7 +255,7 @@ class GamesLost(Event, frozen=True, tag="GAMES_LOST"):
 class GamesRetired(Event, frozen=True, tag="GAMES_RETIRED"):
     """Old shards were retired from training. Their games still count toward the totals."""
 
-    says: ClassVar = "{games:,} old {config} games retired from training"
+    says: ClassVar = "{games:,} old {config} {games:~game} retired from training"
     config: str
     shards: int
     games: int
@@ -254,7 +264,7 @@ class GamesRetired(Event, frozen=True, tag="GAMES_RETIRED"):
 class GamesDropped(Event, frozen=True, tag="GAMES_DROPPED"):
     """An operator excluded games from training."""
 
-    says: ClassVar = "{games:,} {config} games dropped from training ({selection})"
+    says: ClassVar = "{games:,} {config} {games:~game} dropped from training ({selection})"
     config: str
     games: int
     selection: str
@@ -263,7 +273,7 @@ class GamesDropped(Event, frozen=True, tag="GAMES_DROPPED"):
 class GamesUndropped(Event, frozen=True, tag="GAMES_UNDROPPED"):
     """An operator returned dropped games to training."""
 
-    says: ClassVar = "{games:,} dropped {config} games returned to training ({selection})"
+    says: ClassVar = "{games:,} dropped {config} {games:~game} returned to training ({selection})"
     config: str
     games: int
     selection: str

@@ -34,6 +34,16 @@ EXPORT_UNIT, SHARDS_UNIT = "rows replayed", "shards replayed"
 """Progress units that a training job reports while it builds its dataset."""
 COMPILING = "kernel groups compiled"
 """The progress unit while a job compiles kernels before starting its work."""
+_UNIT_LABELS: Final = {
+    SAMPLES_UNIT: "samples",
+    EXPORT_UNIT: "samples loaded",
+    SHARDS_UNIT: "shards loaded",
+}
+
+
+def format_unit(unit: str) -> str:
+    """Return the display name of a progress unit."""
+    return _UNIT_LABELS.get(unit, unit)
 
 
 class Weights(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -46,7 +46,7 @@ def test_verify_accepts_valid_games_and_vectors(
     assert _run("verify", path, str(DATA / "vectors.jsonl.gz")) == 0
     out = capsys.readouterr().out
     assert f"{path}: 0 differences" in out
-    assert f"1 games, {game['n_steps']} steps" in out
+    assert f"1 game, {game['n_steps']} steps" in out
     assert "52 vectors passed, 27 rejected as illegal, 13 skipped as unusable" in out
 
 
@@ -71,7 +71,7 @@ def test_verify_accepts_a_reformatted_game(
     text = f"Our game\n\n{json.dumps(game, indent=2)}\n\n\n".replace("\n", "\r\n")
     path.write_bytes(text.encode("utf-16"))
     assert _run("verify", str(path)) == 0
-    assert "1 games" in capsys.readouterr().out
+    assert "1 game," in capsys.readouterr().out
     assert load(path).moves == tuple(step["m"] for step in game["steps"])
 
 

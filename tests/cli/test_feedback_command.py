@@ -37,12 +37,11 @@ def node(data: Path) -> Iterator[FakeNode]:
 
 def test_feedback_shows_signals_and_effects(node: FakeNode, data: Path) -> None:
     lines = ringrift("feedback", "--data", data).stdout.splitlines()
-    first, second = (" ".join(line.split()) for line in lines)
-    assert first.startswith(
-        "hex8_2p velocity off 12.0 ± 5.9 (95%) Elo for an hour of a slot, 1 min"
-    )
-    assert first.endswith(": would be × 1.5 on its share of selfplay (0.5 to 1.5)")
-    assert second == "hex8_2p velocity on not measured yet (Elo for an hour of a slot)"
+    header, first, second = (" ".join(line.split()) for line in lines)
+    assert header == "CONFIG LOOP STATE SIGNAL ±95% AGE EFFECT"
+    assert first.startswith("hex8_2p velocity off +12 Elo per slot-hour 5.9 1 min")
+    assert first.endswith("its share of selfplay ×1.5 if on")
+    assert second == "hex8_2p velocity on no data yet – – no change"
     rows = json.loads(ringrift("feedback", "--json", "--data", data).stdout)
     assert [row["signal"] for row in rows] == [12.0, None]
     node.status = replace(node.status, feedback=None)
@@ -55,9 +54,9 @@ def test_feedback_shows_duration_and_who_changed_it(node: FakeNode, data: Path) 
     enabled = replace(VELOCITY, on=True, by=member.id, since_s=7_500.0)
     disabled = replace(UNMEASURED, on=False, by="former-member")
     node.status = replace(node.status, feedback=(enabled, disabled))
-    first, second = ringrift("feedback", "--data", data).stdout.splitlines()
-    assert first.endswith(f"(0.5 to 1.5), for 2 h 05 min; {member.name} turned it on")
-    assert second.endswith("hour of a slot); former-member turned it off")
+    _, first, second = ringrift("feedback", "--data", data).stdout.splitlines()
+    assert f"on (by {member.name})" in first and first.endswith("×1.5, for 2 h 05 min")
+    assert "off (by former-member)" in second
 
 
 def test_feedback_shows_the_cause_and_every_adjustment(node: FakeNode, data: Path) -> None:
@@ -65,7 +64,7 @@ def test_feedback_shows_the_cause_and_every_adjustment(node: FakeNode, data: Pat
     row = replace(VELOCITY, name="exploration", on=True, adjustments=effects, cause="loss jump")
     node.status = replace(node.status, feedback=(row,))
     output = ringrift("feedback", "--data", data).stdout
-    assert "(loss jump)" in output and "temperature ×1.5, share ×1.25" in output
+    assert "loss jump" in output and "temperature ×1.5, share ×1.25" in output
     assert ringrift("feedback", "off", "exploration", "--data", data).returncode == 0
     assert node.actions == [ShareSettings(values=(("pipeline.feedback_exploration", "false"),))]
 

@@ -80,7 +80,7 @@ def test_invalid_input_exits_2_with_one_line(
     damage: str, expected: str, folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = folder / "hex8_2p"
-    _run("summarise", str(run))
+    _run("summarize", str(run))
     if damage == "no summary":
         (run / "summary.json").unlink()
     elif damage == "no matches":

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from ringrift import builtin
+from ringrift.base.format import plural
 from ringrift.node.api.game_selection import build_drop_commands, describe_selection, select_shards
 from ringrift.node.api.manual_transfer import build_manual_transfer
 from ringrift.node.api.manual_work import build_manual_work
@@ -268,7 +269,8 @@ class ActionHandler:
     async def _drop_games(self, request: DropGames, by: str) -> ActionReply:
         shards, index = select_shards(self.state(), request), self.state().index
         games = sum(shard.facts.games for shard in shards)
-        matched = f"{games} games in {len(shards)} shards ({describe_selection(request)})"
+        amount = f"{plural(games, 'game')} in {plural(len(shards), 'shard')}"
+        matched = f"{amount} ({describe_selection(request)})"
         if request.dry_run:
             return ActionReply(index, f"would {'restore' if request.undo else 'drop'} {matched}")
         for command in build_drop_commands(request, shards, by):

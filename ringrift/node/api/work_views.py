@@ -7,7 +7,7 @@ from itertools import chain, islice
 from msgspec import UNSET
 from msgspec.structs import asdict
 
-from ringrift.base.format import format_size
+from ringrift.base.format import format_size, plural
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.health.queue.waiting import QueueExplainer
@@ -134,25 +134,35 @@ def summarize_work(item: Item) -> str:
     """Return a one-line description of a work item."""
     match item.payload:
         case SelfplayWork(games=games) if item.state == "pending":
-            return f"{games} games with the current self-play model"  # Chosen at claim time.
+            return (
+                f"{plural(games, 'game')} with the current self-play model"  # Chosen at claim time.
+            )
         case SelfplayWork(games=games, weights=weights):
             player = "an untrained model" if weights is None else weights[:8]
-            return f"{games} games, starting with {player}"
+            return f"{plural(games, 'game')}, starting with {player}"
         case TrainingWork(shards=shards, parent=parent, new_rows=new_rows, preset=preset):
             kind = f"{preset} model" if preset else "model"
             origin = f"a new {kind}" if parent is None else parent[:8]
-            return f"train {origin} on {len(shards)} shards ({new_rows} new samples)"
+            samples = plural(new_rows, "new sample")
+            return f"train {origin} on {plural(len(shards), 'shard')} ({samples})"
         case TransferWork(source=source, source_config=source_config):
             return f"transfer {source[:8]} from {source_config}"
         case EvaluationWork(candidate=candidate, opponent=opponent, task=PanelTask(games=games)):
-            return f"{candidate[:8]} against {opponent[:16]}, {len(games)} games for its panel"
+            return f"{_name_match(candidate, opponent)}, {plural(len(games), 'game')} for its panel"
         case EvaluationWork(
             candidate=candidate, opponent=opponent, openings=openings, rating=str()
         ):
-            return f"rate {candidate[:8]} against {opponent[:16]} from {openings} openings"
+            return f"rate {_name_match(candidate, opponent)} from {plural(openings, 'opening')}"
         case EvaluationWork(candidate=candidate, opponent=opponent, openings=openings, error=error):
             qualifier = "" if error is None else "up to "
-            return f"{candidate[:8]} against {opponent[:16]} from {qualifier}{openings} openings"
+            length = f"{qualifier}{plural(openings, 'opening')}"
+            return f"{_name_match(candidate, opponent)} from {length}"
+
+
+def _name_match(candidate: str, opponent: str) -> str:
+    """Name both players. A model's hash is abbreviated, and a baseline keeps its whole name."""
+    is_model = len(opponent) == len(candidate)
+    return f"{candidate[:8]} against {opponent[:8] if is_model else opponent}"
 
 
 def build_work_detail(

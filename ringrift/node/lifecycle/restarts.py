@@ -7,6 +7,7 @@ restarts immediately, restarts with backoff or stays stopped.
 import random
 from dataclasses import dataclass
 
+from ringrift.base.format import format_duration
 from ringrift.node.runtime.loops import STABLE_AFTER_S, RestartPolicy
 from ringrift.node.runtime.reporting import signal_name
 
@@ -29,12 +30,20 @@ class Start:
 
     delay_s: float
 
+    def describe(self) -> str:
+        """Return the decision as it appears in the sentinel's log."""
+        return f"restart after {format_duration(self.delay_s)}" if self.delay_s else "restart"
+
 
 @dataclass(frozen=True, slots=True)
 class Stop:
     """A decision to exit the sentinel with `code`."""
 
     code: int
+
+    def describe(self) -> str:
+        """Return the decision as it appears in the sentinel's log."""
+        return f"exit with code {self.code}"
 
 
 class RestartTracker:

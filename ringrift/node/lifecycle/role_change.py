@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from ringrift.base.format import plural
 from ringrift.node.health.divergence import DivergenceDetector, DivergenceReport
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.raft import storage
@@ -220,7 +221,7 @@ class StateDivergence:
             return f"states differ at entry {result.split}, and no majority of voters agrees"
         if not result.index:
             return "no peer digests to compare yet"
-        return f"state matches {result.equal} peer(s) at entry {result.index}"
+        return f"state matches {plural(result.equal, 'peer')} at entry {result.index}"
 
     async def _quarantine(self, result: DivergenceReport, restart: Callable[[str], None]) -> None:
         if isinstance(self._replica, Observer):

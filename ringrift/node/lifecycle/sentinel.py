@@ -180,7 +180,7 @@ class Sentinel:
             decision = self._tracker.record_exit(
                 code, self._clock.now(), stopping=self._stop.is_set()
             )
-            log.info("the node exited", how=self._tracker.last_exit, then=str(decision))
+            log.info("the node exited", how=self._tracker.last_exit, then=decision.describe())
             if not isinstance(decision, Stop):
                 if code == EXIT_FAILED and not is_restart and await self._installation_is_broken():
                     return EXIT_REFUSED

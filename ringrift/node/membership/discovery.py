@@ -10,6 +10,7 @@ from functools import partial
 import trio
 
 from ringrift.base.backoff import compute_backoff_s
+from ringrift.base.format import plural
 from ringrift.node.membership import addresses as tailscale
 from ringrift.node.membership.addresses import (
     AddressBook,
@@ -151,5 +152,5 @@ class Discovery:
 
 def _format_status(metrics: Mapping[str, int]) -> str:
     nodes, foreign = metrics["nodes"], metrics["foreign_clusters"]
-    others = f", and nodes of {foreign} other cluster(s)" if foreign else ""
-    return f"{nodes} other node(s) of this cluster on this network{others}"
+    others = f", and nodes of {plural(foreign, 'other cluster')}" if foreign else ""
+    return f"{plural(nodes, 'other node')} of this cluster on this network{others}"

@@ -89,7 +89,7 @@ TEMPLATES: Final[dict[str, str]] = {
     "item_not_retryable": (
         "Work item {item} is {state}. Only failed or cancelled items can be retried."
     ),
-    "item_queued": "queued #{item}",
+    "item_queued": "queued work item #{item}",
     "item_requeued": "requeued {kind} #{item}",
     "item_timed_out": "timed out after {timeout_s} s",
     "item_unrestricted": "any node can now claim {kind} #{item}",

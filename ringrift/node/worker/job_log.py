@@ -20,7 +20,7 @@ import trio
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.log_records import clip_line, encode_record
-from ringrift.wire.job import JobSpec, Progress
+from ringrift.wire.job import JobSpec, Progress, format_unit
 from ringrift.wire.logs import LogLevel
 from ringrift.wire.redaction import REDACTOR, LineRedactor
 
@@ -124,7 +124,8 @@ class JobLog:
         self._progress_unit, self._progress_at = progress.unit, now
         rate = "" if progress.rate is None else f" at {progress.rate:.4g}/s"
         metrics = "".join(f" {name}={value:.4g}" for name, value in progress.figures.items())
-        self.write(f"progress: {progress.done} of {progress.total} {progress.unit}{rate}{metrics}")
+        unit = format_unit(progress.unit)
+        self.write(f"progress: {progress.done} of {progress.total} {unit}{rate}{metrics}")
 
     def feed_output(self, data: bytes) -> None:
         """Add bytes from the job's stderr. Only whole lines are redacted and written."""

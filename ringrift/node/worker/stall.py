@@ -7,7 +7,7 @@ from typing import NamedTuple
 import psutil
 
 from ringrift.base.format import format_duration
-from ringrift.wire.job import COMPILING, Progress
+from ringrift.wire.job import COMPILING, Progress, format_unit
 
 COMPILE_TIMEOUT_FACTOR = 6
 """Compilation gets a longer timeout, because a job may be waiting for another job's compiler."""
@@ -70,7 +70,7 @@ class StallDetector:
         where = (
             "before its first progress report"
             if progress is None
-            else f"at {progress.done:,} of {progress.total:,} {progress.unit}"
+            else f"at {progress.done:,} of {progress.total:,} {format_unit(progress.unit)}"
         )
         return (
             f"job stalled {where}: no progress for {format_duration(timeout_s)} "

@@ -87,7 +87,7 @@ async def run_check(
 async def test_matching_digests_are_healthy(autojump_clock: MockClock) -> None:
     states = make_states(diverged="")
     quarantine, record, _ = await run_check("n", FakeVoter(states["n"]), states)
-    assert (quarantine.reason, record.reason) == ("", "state matches 2 peer(s) at entry 1000")
+    assert (quarantine.reason, record.reason) == ("", "state matches 2 peers at entry 1000")
     assert record.metrics == {"entry": 1000, "equal": 2, "odd": 0} and record.healthy
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import structlog
 import trio
 
+from ringrift.base.format import is_or_are, plural
 from ringrift.node.data.backup.receipt import check_destination, read_receipt
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.store import BackupError, ObjectLostError
@@ -79,7 +80,8 @@ class BackupFallback:
         due = [file for file in lost if file.sha256 not in self._retry_at]
         self.pending = bool(due)
         for done, file in enumerate(due):
-            reporter.report(reason=error or f"Recovering {len(due) - done} file(s)", healthy=False)
+            progress = f"Recovering {plural(len(due) - done, 'file')}"
+            reporter.report(reason=error or progress, healthy=False)
             try:
                 if file.kind == "shard" and self.disk_is_full():
                     raise BlobError("Cannot recover games from the backup: the disk is nearly full")
@@ -99,7 +101,9 @@ class BackupFallback:
                 await trio.lowlevel.checkpoint()
         self.pending = bool(error)
         absent = sum(file.sha256 in self._retry_at for file in lost)
-        summary = f"{absent} lost file(s) are not in the backup" if absent else "No files are lost"
+        summary = "No files are lost"
+        if absent:
+            summary = f"{plural(absent, 'lost file')} {is_or_are(absent)} not in the backup"
         problem = kinds.BACKUP_RECOVERY_BLOCKED.build(error) if error else None
         reporter.report({"recovered": self.recovered}, error or summary, problem=problem)
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import Response
 
+from ringrift.base.format import plural
 from ringrift.node.data.backup.location import normalize
 from ringrift.node.data.backup.policy import DAY_S
 from ringrift.node.data.backup.receipt import DestinationLostError, Receipt, read_receipt
@@ -186,7 +187,7 @@ class BackupService:
             damaged, self._damaged_at = damaged + progress.damaged, self._clock.now()
         if self._damaged_at is not None and self._clock.now() - self._damaged_at < DAY_S:
             warnings.append(
-                f"The destination lost or corrupted {damaged} object(s); check its disk"
+                f"The destination lost or corrupted {plural(damaged, 'object')}; check its disk"
             )
         view = self._view = replace(
             before,

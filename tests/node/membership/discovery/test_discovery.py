@@ -104,7 +104,7 @@ async def test_peers_discover_each_other_on_loopback() -> None:
         assert nodes[a].record.metrics["nodes"] == 1
         assert nodes[a].record.healthy
         reason = nodes[a].record.reason
-        assert reason.startswith("1 other node(s) of this cluster on this network, and nodes of ")
+        assert reason.startswith("1 other node of this cluster on this network, and nodes of ")
         assert len(nodes[c].book) == 0
         running.cancel_scope.cancel()
     assert {t for t in threading.enumerate() if "zeroconf" in t.name} <= before
@@ -230,7 +230,7 @@ async def test_mdns_failure_is_reported_and_retried_with_backoff(
         await trio.sleep(10)
         assert check_loop_health(loop, node.record, trio.current_time())[1] in (
             "multicast is unavailable",
-            "0 other node(s) of this cluster on this network",
+            "0 other nodes of this cluster on this network",
         ), "backoff must not be reported as a hung loop"
     delays = [after - before for before, after in pairwise(created)]
     assert delays[0] == MIN_BACKOFF_S
