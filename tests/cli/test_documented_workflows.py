@@ -130,7 +130,8 @@ def test_documented_cluster_setup_works(machines: list[Machine]) -> None:
         elif line.startswith("ringrift"):
             here.run(line.replace("rr1.…", token))
     first, second = machines
-    queries = re.findall(r"^curl -s (\S+) \| jq '\{(.*)\}'", page, re.MULTILINE)
+    monitoring = (ROOT / "docs/guides/monitoring.md").read_text()
+    queries = re.findall(r"^curl -s (\S+) \| jq '\{(.*)\}'", monitoring, re.MULTILINE)
     assert len(queries) == 2
     for url, fields in queries:
         for machine in machines:

@@ -50,6 +50,13 @@ def test_pages_named_in_source_exist(directory):
     assert {(page, anchor) for page, anchor in links if is_broken(ROOT / page, anchor)} == set()
 
 
+def test_pages_named_in_deployment_files_exist():
+    files = [path for name in ("deploy", "profiles") for path in (ROOT / name).rglob("*")]
+    text = "\n".join(path.read_text() for path in files if path.is_file())
+    pages = set(re.findall(r"docs/[\w/-]+\.md", text))
+    assert pages and {page for page in pages if not (ROOT / page).exists()} == set()
+
+
 def test_every_page_is_in_a_table_of_contents():
     indexes = [page for page in PAGES if page.name in ("README.md", "index.md")]
     linked = {target for page in indexes for target, _ in find_links(page)}

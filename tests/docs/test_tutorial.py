@@ -56,7 +56,6 @@ def has_new_leader(status: StatusView) -> bool:
 
 CONDITIONS: dict[str, tuple[str, Callable[[StatusView], bool]]] = {
     "champion": ("a", has_champion),
-    "leader": ("a", lambda status: status.leader_id == status.node_id and has_champion(status)),
     "three voters": ("abc", is_connected),
     "new leader": ("bc", lambda status: has_new_leader(status) and has_champion(status)),
 }

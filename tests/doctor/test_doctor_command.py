@@ -62,8 +62,8 @@ def test_list_runs_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len({each["name"] for each in listed.values()}) == len(CHECKS)
 
 
-def test_guide_lists_every_check() -> None:
-    guide = (ROOT / "docs/guides/doctor.md").read_text()
+def test_reference_lists_every_check() -> None:
+    guide = (ROOT / "docs/reference/problems.md").read_text()
     assert [spec.id for spec in CHECKS if f"| `{spec.id}` |" not in guide] == []
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ringrift.node.runtime.settings_page import render_settings_page
-from tools.docgen import cli, events, http_api, metrics, problems, python_api
+from tools.docgen import cli, events, http_api, metrics, old_variables, problems, python_api
 
 OUTPUT_DIRECTORY = Path(__file__).parents[2] / "docs/reference"
 RENDERERS: dict[str, Callable[[], str]] = {
@@ -15,6 +15,7 @@ RENDERERS: dict[str, Callable[[], str]] = {
     "events.md": events.render_page,
     "http-api.md": http_api.render_page,
     "metrics.md": metrics.render_page,
+    "old-variables.md": old_variables.render_page,
     "problems.md": problems.render_page,
     "python-api.md": python_api.render_page,
     "settings.md": render_settings_page,

@@ -1,8 +1,9 @@
-"""Generate the problem reference from the catalog of problem kinds."""
+"""Generate the problem reference from the catalogs of problem kinds and doctor checks."""
 
 import math
 
 from ringrift.base.format import format_duration
+from ringrift.doctor.catalog import CHECKS
 from ringrift.wire.problems.kinds import KINDS
 from ringrift.wire.problems.model import ProblemKind
 from tools.docgen.markdown import fill_template, format_names, format_table
@@ -18,6 +19,10 @@ def render_page() -> str:
         derived=format_table(HEADER, sorted(rows[code] for code in rows if not KINDS[code].local)),
         local=format_table(HEADER, sorted(rows[code] for code in rows if KINDS[code].local)),
         blockers=format_names(code for code, kind in KINDS.items() if kind.blocks_work),
+        checks=format_table(
+            ("Check", "Verifies", "With `--url`"),
+            ((f"`{c.id}`", c.description, "runs" if c.remote else "skipped") for c in CHECKS),
+        ),
     )
 
 

@@ -1,7 +1,7 @@
 """Name the replacements for the previous system's ``RINGRIFT_*`` variables.
 
 The old variables are never applied, because most differ from their replacements in units or scope.
-docs/guides/migration.md#variables lists this table, and a test compares the two.
+docs/reference/old-variables.md is generated from this table.
 """
 
 from fnmatch import fnmatchcase

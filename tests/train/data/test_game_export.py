@@ -91,5 +91,5 @@ def test_offsets_delimit_games_decisions_and_choices(tmp_path: Path) -> None:
     assert arrays["visits"].tolist() == [0, 2, 0, 2, 4]
     moves = np.split(arrays["moves"], arrays["move_offsets"][1:-1])
     assert [tuple(it.tobytes().decode().split("\n")) for it in moves] == [g.moves for g in games]
-    guide = (ROOT / "docs/guides/models.md").read_text()
+    guide = (ROOT / "docs/reference/records.md").read_text()
     assert not [name for name in arrays if f"`{name}`" not in guide]

@@ -25,7 +25,7 @@ CLUSTER = "the cluster"
 class Violation(Exception):  # noqa: N818 - a finding about the system under test
     """An invariant violation, with its node, virtual time and description.
 
-    `rule` names the invariant; see docs/internals/simulation.md.
+    `rule` names the invariant; see tests/node/sim/README.md.
     """
 
     rule: Rule

@@ -1,4 +1,4 @@
-"""Find the first seed that catches each mutant and record it in docs/internals/simulation.md.
+"""Find the first seed that catches each mutant and record it in tests/node/sim/README.md.
 
     python -m tests.support.node.sim.find_seeds [NAME…]
 
@@ -16,7 +16,7 @@ from tests.support.node.sim.mutants import MUTANTS
 from tests.support.node.sim.mutation import Mutant
 from tests.support.paths import ROOT
 
-PAGE = ROOT / "docs/internals/simulation.md"
+PAGE = ROOT / "tests/node/sim/README.md"
 SEEDS = 500
 SIZE = 5
 TABLE_HEADER = "| area | planted bug | seed | rule |"
@@ -51,7 +51,7 @@ def format_row(mutant: Mutant, catch: Catch | None) -> str:
 
 
 def parse_table(page: str) -> dict[str, Catch]:
-    """Parse the table on the docs page, keyed by mutant name."""
+    """Parse the table in the catalog, keyed by mutant name."""
     catches: dict[str, Catch] = {}
     for line in page.splitlines():
         cells = [cell.strip() for cell in line.strip("|").split("|")]

@@ -1,6 +1,6 @@
 """Planted bugs that the simulator must catch. `find_seeds.py` finds a seed for each one.
 
-Each mutant replaces one production function. Its docstring appears in docs/internals/simulation.md.
+Each mutant replaces one production function. Its docstring appears in tests/node/sim/README.md.
 """
 
 from collections import deque
