@@ -37,9 +37,7 @@ def show_feedback(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> No
     if as_json:
         print_json(found)
         return
-    print(
-        "\n".join(format_feedback(found, member_names)) if found else "No configuration is active."
-    )
+    print("\n".join(format_feedback(found, member_names)) if found else "No feedback signals yet.")
 
 
 @app.command

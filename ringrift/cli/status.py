@@ -181,7 +181,9 @@ def audit(
     """Show the audit log of cluster changes."""
     with open_client(target) as client:
         lines = client.audit(limit)
-        names = build_display_names(client.status())
+        status = client.status()
+    # A command that the leader proposed has its controller as the actor.
+    names = {loop.name: loop.label for loop in status.loops} | build_display_names(status)
     if as_json:
         print_json(lines)
         return

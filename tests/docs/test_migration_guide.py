@@ -16,5 +16,5 @@ def test_routes_exist():
 
 def test_exposed_routes_are_documented():
     page = (ROOT / "docs/reference/security.md").read_text()
-    text = page.partition("Other machines can read only")[2].partition("These routes")[0]
+    text = page.partition("Other machines can read")[2].partition(".")[0]
     assert set(re.findall(r"`(/\w+)`", text)) == EXPOSED_PATHS
