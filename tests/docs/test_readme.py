@@ -51,7 +51,7 @@ def test_model_replies_to_a_move(tmp_path):
     assert "seat 2: " in output
 
 
-@pytest.mark.extended
+@pytest.mark.slow  # The server loads all twelve models.
 def test_server_starts_and_stops(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as unused:
         port = unused.getsockname()[1]
