@@ -181,13 +181,16 @@ def audit(
     """Show the audit log of cluster changes."""
     with open_client(target) as client:
         lines = client.audit(limit)
-        names = build_display_names(client.status())
+        status = client.status()
+    # A command that the leader proposed has its controller as the actor.
+    names = {loop.name: loop.label for loop in status.loops} | build_display_names(status)
     if as_json:
         print_json(lines)
         return
     for line in lines:
         result = ("refused: " if line.refused else "") + _rename_settings(line.result)
-        print(f"{text.moment(line.at)}  #{line.index}  {names.get(line.by, line.by)}: {result}")
+        actor = names.get(line.by, line.by)
+        print(f"{text.moment(line.at)}  {actor}: {result} (log #{line.index})")
 
 
 _STORED_SETTING_NAME = re.compile(rf"\b(?:{'|'.join(map(re.escape, DISPLAY_NAMES))})\b")
