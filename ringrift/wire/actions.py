@@ -11,6 +11,8 @@ import msgspec
 from ringrift.wire.job import ConfigName, RunId, Sha256
 from ringrift.wire.join import Role, Timing
 
+MAX_RECORD_CHARS = 250
+
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 HashPrefix = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{4,64}$")]
 ModelName = Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{4,64}|builtin)$")]
@@ -230,6 +232,16 @@ class ReleaseNode(_Action, frozen=True, tag="release_node"):
     node: Name
 
 
+class RecordAction(_Action, frozen=True, tag="record_action"):
+    """Add an action that was taken outside the cluster, such as over SSH, to the audit log.
+
+    Attributes:
+        text: What was done.
+    """
+
+    text: Annotated[str, msgspec.Meta(min_length=1, max_length=MAX_RECORD_CHARS)]
+
+
 class SetTiming(_Action, frozen=True, tag="set_timing"):
     """Change the cluster's timing profile. Every node restarts to apply it.
 
@@ -382,6 +394,7 @@ ActionRequest = (
     | DropGames
     | TransferModel
     | ReleaseNode
+    | RecordAction
 )
 
 

@@ -30,7 +30,7 @@ CONFIG = "hex8_2p"
 IMPORTABLE = ROOT / "tests/released/learn"
 WORKERS = ("old-worker", "new-worker")
 ALL_ACTIONS = {action.__name__ for action in typing.get_args(ActionRequest)}
-NEW_ACTIONS = {"DropGames", "ReleaseNode", "RevokeToken", "TransferModel"}
+NEW_ACTIONS = {"DropGames", "RecordAction", "ReleaseNode", "RevokeToken", "TransferModel"}
 READ_COMMANDS = (
     "status",
     "members",
@@ -356,6 +356,7 @@ def test_digests_stay_equal_through_every_action_and_a_rolling_upgrade(cluster, 
     transfer_champion(admin)
     # Only an evaluation panel quarantines a node, and two workers are too few for a panel.
     # `tests/node/test_panel_process.py` releases a quarantined node.
-    assert admin.accepted >= NEW_ACTIONS - {"ReleaseNode"}
+    # Only `fleet watch` records actions, which `test_fleet_operations.py` checks.
+    assert admin.accepted >= NEW_ACTIONS - {"RecordAction", "ReleaseNode"}
     compared = sum(len(seen) == len(cluster.nodes) for seen in cluster.digests.values())
     print(f"Digests of all nodes were equal at {compared} of {max(cluster.digests)} indexes.")

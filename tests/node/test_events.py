@@ -57,6 +57,7 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     impossible = msgspec.structs.replace(shard(9), full_rows=2**53)
     scripted.do(c.RegisterShard(item=0, claim=0, shard=impossible))
     scripted.do(c.RaiseFormat(format=NEWEST, by="n"))
+    scripted.do(c.RecordAction(text="restarted a host", by="n"))
     scripted.do(c.ForgetShards(shards=(sha(1),)))
     scripted.do(c.ShareSettings(values=(("pipeline.batch_size", "32"),), by="n"))
     scripted.do(c.ImportGames(shard=shard(3), written_ms=1, source="elsewhere", by="n"))

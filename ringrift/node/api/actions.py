@@ -89,6 +89,7 @@ COMMAND_TYPES: dict[type[ActionRequest], Callable[..., Command]] = {
     actions.CreateToken: commands.CreateToken,
     actions.ImportGames: commands.ImportGames,
     actions.ImportNetwork: commands.ImportNetwork,
+    actions.RecordAction: commands.RecordAction,
     actions.ReleaseNode: commands.ReleaseNode,
     actions.ResetCircuits: commands.ResetCircuits,
     actions.RestartNode: commands.RestartNode,

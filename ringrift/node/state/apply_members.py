@@ -232,6 +232,10 @@ def restart_node(tables: Tables, command: c.RestartNode, position: LogPosition) 
     return tables.members.request_restart(command.node)
 
 
+def record_action(tables: Tables, command: c.RecordAction, position: LogPosition) -> Effect:
+    return Effect(Done.of("action_recorded"))
+
+
 def reset_circuits(tables: Tables, command: c.ResetCircuits, position: LogPosition) -> Effect:
     for kind in WORK_KINDS:
         # Job breakers are named "kind" or "kind:configuration".

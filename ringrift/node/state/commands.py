@@ -72,6 +72,12 @@ class RestartNode(Operation, frozen=True, tag="restart_node"):
     node: NodeId
 
 
+class RecordAction(Operation, frozen=True, tag="record_action"):
+    """Add an action that was taken outside the cluster to the audit log. Changes nothing else."""
+
+    text: Reason
+
+
 class ResetCircuits(Operation, frozen=True, tag="reset_circuits"):
     """Increment a node's circuit generation, which resets its circuit breakers.
 
@@ -720,6 +726,7 @@ Command = (
     | FailAudit
     | ReportFork
     | ReleaseNode
+    | RecordAction
 )
 
 _decoder: msgspec.msgpack.Decoder[Command] = msgpack_decoder(Command)

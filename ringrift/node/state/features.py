@@ -64,6 +64,7 @@ class Features:
     builtin_models = Feature(f.FINE_TUNING)
     small_gains = Feature(f.SMALL_GAINS)
     rating_anchors = Feature(f.RATING_ANCHORS)
+    recorded_actions = Feature(f.RECORDED_ACTIONS)
     is_newest = Feature(f.NEWEST)
 
     def __init__(self, state_format: int = 1) -> None:

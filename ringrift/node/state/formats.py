@@ -135,6 +135,9 @@ SMALL_GAINS = 15
 RATING_ANCHORS = 15
 """Every node can play the rating anchors, which evaluation matches may name as their opponent."""
 
+RECORDED_ACTIONS = 15
+"""The audit log accepts actions that were taken outside the cluster."""
+
 NEWEST = 15
 """The newest format that this version supports."""
 
@@ -226,6 +229,7 @@ SINCE: dict[str, int] = {
     "ImportNetwork.architecture": FINE_TUNING,
     "TrainingWork.fine_tune": FINE_TUNING,
     "OpenPanel.baseline_simulations": SMALL_GAINS,
+    "RecordAction": RECORDED_ACTIONS,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

@@ -131,6 +131,7 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.RefillSeats: apply_panels.refill_seats,
     c.FailAudit: apply_quarantine.fail_audit,
     c.ReportFork: apply_quarantine.report_fork,
+    c.RecordAction: apply_members.record_action,
     c.ReleaseNode: apply_quarantine.release_node,
 }
 

@@ -757,6 +757,11 @@ def rating_anchors(log: Transcript) -> None:
     log.do(c.CompleteWork(item=claimed.items[0], claim=claimed.claim, outcome=match(1, 2, 1)))
 
 
+@since(15)
+def recorded_actions(log: Transcript) -> None:
+    log.do(c.RecordAction(text="fleet watch: gpu-1: restarted", by="n"))
+
+
 def record() -> None:
     """Record new scenarios and new formats. Refuse to change anything already recorded."""
     for scenario, first_format in FIRST_FORMAT.items():
