@@ -58,6 +58,32 @@ class Finding(View, frozen=True, omit_defaults=True):
     node: str | None = None
 
 
+class WatchProblem(View, frozen=True):
+    """A problem of `ringrift fleet watch`.
+
+    Attributes:
+        kind: A code from the problem catalog that starts with `watch_`.
+        name: The affected host or task.
+        because: The cause.
+    """
+
+    kind: _Text
+    name: _Text
+    because: str
+
+
+class WatchReport(View, frozen=True):
+    """The state of `ringrift fleet watch`.
+
+    Attributes:
+        overdue_after_s: The age at which the report means that the watcher is absent.
+        problems: Its current problems.
+    """
+
+    overdue_after_s: Annotated[float, Meta(ge=1, le=MAX_TTL_S)]
+    problems: Annotated[tuple[WatchProblem, ...], Meta(max_length=MAX_FINDINGS)] = ()
+
+
 class FleetReport(View, frozen=True, omit_defaults=True):
     """The instances and findings of one source. Nodes shorten text to 200 characters.
 
@@ -66,9 +92,15 @@ class FleetReport(View, frozen=True, omit_defaults=True):
         ttl_s: Seconds until the report expires.
         instances: The instances that are currently billed.
         findings: The current problems.
+        watch: The state of `ringrift fleet watch`. Such a report stays until it is replaced.
     """
 
     source: Annotated[str, Meta(pattern=r"^[A-Za-z0-9._:-]{1,64}\Z")]
     ttl_s: Annotated[float, Meta(ge=1, le=MAX_TTL_S)]
     instances: Annotated[tuple[Instance, ...], Meta(max_length=MAX_INSTANCES)] = ()
     findings: Annotated[tuple[Finding, ...], Meta(max_length=MAX_FINDINGS)] = ()
+    watch: WatchReport | None = None
+
+    def is_current(self, age_s: float) -> bool:
+        """Return whether the report still applies at this age."""
+        return self.watch is not None or age_s <= self.ttl_s

@@ -27,7 +27,7 @@ class FleetInbox:
         self._received = {
             source: (report, at)
             for source, (report, at) in self._received.items()
-            if now - at <= report.ttl_s
+            if report.is_current(now - at)
         }
         return tuple(AgedFleetReport(report, now - at) for report, at in self._received.values())
 

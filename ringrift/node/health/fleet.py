@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from ringrift.node.health.observed import Observation
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.fleet import FleetReport, Instance
+from ringrift.wire.reports import AgedFleetReport
 from ringrift.wire.views import CostView
 
 
@@ -26,17 +27,22 @@ class FleetSummary:
     cost: CostView | None
 
 
-def list_fleet_reports(observed: Observation) -> list[FleetReport]:
+def list_aged_reports(observed: Observation) -> list[AgedFleetReport]:
     """Return the latest report of each source, unless it has expired. The newest is last."""
     aged = [
-        (each.age_s + received.age_s, each.report)
+        AgedFleetReport(each.report, each.age_s + received.age_s)
         for received in observed.reports.values()
         for each in received.report.fleet
     ]
-    latest: dict[str, tuple[float, FleetReport]] = {}
-    for age_s, report in sorted(aged, key=lambda pair: pair[0]):
-        latest.setdefault(report.source, (age_s, report))
-    return [report for age_s, report in reversed(latest.values()) if age_s <= report.ttl_s]
+    latest: dict[str, AgedFleetReport] = {}
+    for each in sorted(aged, key=lambda each: each.age_s):
+        latest.setdefault(each.report.source, each)
+    return [each for each in reversed(latest.values()) if each.report.is_current(each.age_s)]
+
+
+def list_fleet_reports(observed: Observation) -> list[FleetReport]:
+    """Return the reports of `list_aged_reports` without their ages."""
+    return [each.report for each in list_aged_reports(observed)]
 
 
 def summarize_fleet(state: ClusterState, observed: Observation) -> FleetSummary:

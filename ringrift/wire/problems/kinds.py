@@ -561,6 +561,57 @@ SELFPLAY_COLLAPSED = _config(
     effect="the model learns little from games whose winner is known in advance",
 )
 
+# `ringrift fleet watch`
+
+_FLEET_STATUS = FixStep("Run `ringrift fleet status` with your inventory")
+WATCH_ABSENT = ProblemKind(
+    "watch_absent",
+    "problem",
+    "fleet watch has stopped reporting",
+    "`ringrift fleet watch` ran for this cluster, but has not reported for three minutes.",
+    effect="failed hosts are not restarted, and its upgrades and autoscaling have stopped",
+    fix=(FixStep("Start `ringrift fleet watch` again, or retire it with its --uninstall option"),),
+)
+WATCH_HOST_UNMANAGED = ProblemKind(
+    "watch_host_unmanaged",
+    "warning",
+    "fleet watch cannot manage {name}",
+    "A host is unreachable over SSH, or its service does not match the inventory.",
+    effect="the host is neither restarted nor upgraded",
+    fix=(_FLEET_STATUS,),
+    escalate_after_s=NEGLECTED_S,
+)
+WATCH_RESTARTED = ProblemKind(
+    "watch_restarted",
+    "warning",
+    "fleet watch restarted {name}",
+    "A hung or dead host was restarted within the last ten minutes.",
+    fix=(FixStep("Look for the cause in the log of {name}"),),
+)
+WATCH_RESTART_FAILS = ProblemKind(
+    "watch_restart_fails",
+    "problem",
+    "fleet watch cannot restart {name}",
+    "The restart of a hung or dead host failed, or the quorum guard prevents it.",
+    effect="it is tried again, up to 30 minutes apart",
+    fix=(_FLEET_STATUS,),
+)
+WATCH_UPGRADE_FAILS = ProblemKind(
+    "watch_upgrade_fails",
+    "warning",
+    "the hosts do not run the followed branch",
+    "The latest commit failed on a canary, or could not be fetched, built or rolled out.",
+    fix=(FixStep("Read the log of `ringrift fleet watch`. Replace a rejected commit"),),
+)
+WATCH_TASK_FAILS = ProblemKind(
+    "watch_task_fails",
+    "warning",
+    "a task of fleet watch fails: {name}",
+    "The watcher cannot read its inventory, scale a pool or check the providers.",
+    fix=(FixStep("Read the log of `ringrift fleet watch`"),),
+    escalate_after_s=NEGLECTED_S,
+)
+
 KINDS = {kind.code: kind for kind in tuple(globals().values()) if isinstance(kind, ProblemKind)}
 """Every kind above, by code."""
 _EXTERNAL = ProblemKind("", "warning", "", "", local=True)

@@ -8,7 +8,14 @@ from ringrift.node.health.detectors.format_hold import MAX_HOLD_S
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.net.access import RequestError
 from ringrift.wire import reports as r
-from ringrift.wire.fleet import MAX_INSTANCES, Finding, FleetReport, Instance
+from ringrift.wire.fleet import (
+    MAX_INSTANCES,
+    Finding,
+    FleetReport,
+    Instance,
+    WatchProblem,
+    WatchReport,
+)
 from ringrift.wire.views import CostView
 from tests.support.node.health.monitor import Monitor
 
@@ -120,3 +127,17 @@ def test_upgrade_progress_counts_the_build_that_a_hold_names():
 def test_old_hold_is_reported_if_it_keeps_the_format_back(age_s, supported, is_reported):
     reports = {"a": received(format_hold=r.FormatHoldReport(age_s, supported))}
     assert ("format_held" in list_kinds(Monitor().run(reports=reports))) == is_reported
+
+
+def test_watcher_is_missed_until_its_report_is_withdrawn():
+    restarted = WatchProblem("watch_restarted", "gpu-1", "its node was not running")
+    report = FleetReport("watch", 60, watch=WatchReport(180, (restarted,)))
+    monitor, clock = Monitor(), ManualClock()
+    (problem,) = monitor.run(reports={"a": received(report, age_s=179)}).problems
+    assert (problem.kind, problem.what) == ("watch_restarted", "fleet watch restarted gpu-1")
+    inbox = FleetInbox(clock)
+    inbox.store(report)
+    clock.time = 1e6
+    old = {"a": received(*(each.report for each in inbox.list_reports()), age_s=1e6)}
+    assert list_kinds(monitor.run(2, reports=old)) == {"watch_absent"}
+    assert not monitor.run(2, reports=old | {"b": received(FleetReport("watch", 60))}).problems
