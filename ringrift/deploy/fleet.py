@@ -1,13 +1,15 @@
 """Run operations on the inventory's hosts in parallel, and record the result for each host."""
 
 import threading
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Literal
 
 import msgspec
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.errors import UserError
 from ringrift.deploy.host import HostError, HostState, Transport, UnreachableError
 from ringrift.wire.actions import ActionReply, ActionRequest
@@ -17,7 +19,14 @@ POLL_INTERVAL_S: Final = 1.0
 LOCK_TIMEOUT_S: Final = 150.0
 """Long enough for a host to finish the restart of a command that was just interrupted."""
 CALL_TIMEOUT_S: Final = 900.0
-TIMEOUTS_S: Final = {"inspect": 60.0, "install": 7_500.0}
+TIMEOUTS_S: Final = {"inspect": 60.0, "install": 7_500.0, "check_jobs": 3_600.0}
+MAX_RECONNECTS: Final = 4
+"""Attempts to reach a host again after it has responded, which span 15 s."""
+MAX_FIRST_RECONNECTS: Final = 1
+"""The same before its first response. Each attempt on a host that is down delays the command."""
+MAX_RECONNECT_DELAY_S: Final = 8.0
+REPEATABLE: Final = ("check_host", "check_gpus", "read_wheel", "self_test", "lock", "explain")
+"""The operations that may be sent again after the connection is lost."""
 
 Outcome = Literal["unchanged", "changed", "pending", "failed", "unreachable"]
 
@@ -88,15 +97,42 @@ class Fleet:
         self.runtime = runtime
         self.reports = {name: HostReport(name) for name in transports}
         self._transports = transports
+        self._reached = set[str]()
+        self._is_closed = False
 
     def close(self) -> None:
         """Disconnect from all hosts."""
+        self._is_closed = True
         self.runtime.run_all([transport.close for transport in self._transports.values()])
+
+    def require_known(self, hosts: Iterable[str]) -> None:
+        """Raise `RefusedRequestError` for a name that is not in the inventory."""
+        if unknown := [host for host in hosts if host not in self.reports]:
+            known = ", ".join(self.reports)
+            raise RefusedRequestError(f"Unknown host {unknown[0]!r}; the inventory has {known}")
 
     def call(self, host: str, operation: str, /, **arguments: object) -> Any:
         """Run one of the agent's operations. Raises `HostError`."""
         timeout_s = TIMEOUTS_S.get(operation, CALL_TIMEOUT_S)
-        return self._transports[host].call(operation, arguments, timeout_s)
+        failures = 0
+        while True:
+            try:
+                result = self._transports[host].call(operation, arguments, timeout_s)
+            except UnreachableError:
+                failures += 1
+                if operation not in REPEATABLE or not self._await_reconnect(host, failures):
+                    raise
+            else:
+                self._reached.add(host)
+                return result
+
+    def poll(self, timeout_s: float) -> Iterator[None]:
+        """Yield now, and then at intervals until the time has passed."""
+        deadline = self.runtime.now() + timeout_s
+        yield
+        while self.runtime.now() < deadline:
+            self.runtime.sleep(POLL_INTERVAL_S)
+            yield
 
     def inspect(self, host: str) -> HostState:
         """Return a host's current state. Raises `HostError`."""
@@ -113,18 +149,26 @@ class Fleet:
     def observe(self) -> dict[str, HostState]:
         """Return the state of each host that can be inspected, in the order of the inventory."""
         states = dict[str, HostState]()
+        failures = Counter[str]()
+        hosts = [name for name, report in self.reports.items() if report.outcome != "unreachable"]
 
         def inspect(host: str) -> None:
-            states[host] = self.inspect(host)
+            try:
+                states[host] = self.inspect(host)
+            except HostError as error:
+                failures[host] += 1
+                is_lost = isinstance(error, UnreachableError)
+                if not (is_lost and self._await_reconnect(host, failures[host])):
+                    self.fail(host, error)
+                    hosts.remove(host)
 
-        hosts = [name for name, report in self.reports.items() if report.outcome != "unreachable"]
+        # After any failure, the other states may have become outdated while it timed out.
         while True:
             states.clear()
-            self.runtime.run_all([partial(self._attempt, inspect, host) for host in hosts])
-            if len(states) == len(hosts):
+            expected = len(hosts)
+            self.runtime.run_all([partial(inspect, host) for host in hosts])
+            if len(states) == expected:
                 return {host: states[host] for host in hosts}
-            # The other states became outdated while the failed hosts timed out.
-            hosts = [host for host in hosts if host in states]
 
     def begin(self, *, lock: bool) -> dict[str, HostState]:
         """Observe the hosts and check that they are one cluster. Lock them if `lock` is set.
@@ -149,9 +193,19 @@ class Fleet:
         self.run_on(states, self._lock)
         return self.observe()
 
+    def try_lock(self, hosts: Iterable[str]) -> bool:
+        """Lock hosts without waiting. Return False if another command holds one of them."""
+        results = list[bool]()
+        self.run_on(hosts, lambda host: results.append(self.call(host, "lock")))
+        return all(results)
+
     def run_on(self, hosts: Iterable[str], task: Callable[[str], None]) -> None:
         """Run a task for each usable host in parallel. A `HostError` fails only its own host."""
-        self.runtime.run_all([partial(self._attempt, task, host) for host in self.usable(hosts)])
+        self.run_on_any(self.usable(hosts), task)
+
+    def run_on_any(self, hosts: Iterable[str], task: Callable[[str], None]) -> None:
+        """Like `run_on`, but include the hosts that have failed, in order to clean up."""
+        self.runtime.run_all([partial(self._attempt, task, host) for host in hosts])
 
     def usable(self, hosts: Iterable[str]) -> list[str]:
         """Return those of `hosts` that have not failed."""
@@ -173,12 +227,23 @@ class Fleet:
 
     def fail(self, host: str, error: HostError) -> None:
         """Record that a host failed. Its first error is kept."""
+        if self._is_closed:  # After Ctrl-C, the calls that were running fail on healthy hosts.
+            return
         report = self.reports[host]
         if report.outcome != "unreachable":
             report.outcome = "unreachable" if isinstance(error, UnreachableError) else "failed"
         if report.error is None:
             report.error = str(error)
             self.runtime.log(f"{host}: {report.outcome}: {report.error.splitlines()[0]}")
+
+    def _await_reconnect(self, host: str, failures: int) -> bool:
+        """Wait before another attempt to reach a host, or return False if none remains."""
+        limit = MAX_RECONNECTS if host in self._reached else MAX_FIRST_RECONNECTS
+        if failures > limit or self._is_closed:
+            return False
+        if host in self._reached:
+            self.runtime.sleep(compute_backoff_s(failures, POLL_INTERVAL_S, MAX_RECONNECT_DELAY_S))
+        return True
 
     def _attempt(self, task: Callable[[str], None], host: str) -> None:
         try:

@@ -5,18 +5,12 @@ from functools import lru_cache
 from typing import NoReturn
 
 from ringrift.deploy.fleet import FleetError, RefusedRequestError, Runtime
+from ringrift.deploy.host_rollout import BadChangeError
 from ringrift.deploy.release import Release
-from ringrift.deploy.upgrade import BadReleaseError
 
 
-def follow_branch(
-    find_head: Callable[[], str],
-    build: Callable[[str], Release],
-    upgrade: Callable[[Release], bool],
-    interval_s: float,
-    runtime: Runtime,
-) -> NoReturn:
-    """Poll a branch and upgrade to each new commit, until interrupted.
+class BranchFollower:
+    """Upgrades to each new commit of a branch.
 
     A commit that fails on a node is not tried again, because every attempt restarts the canary.
     Other failures, such as an unreachable host or repository, are retried at the next poll.
@@ -25,26 +19,54 @@ def follow_branch(
         find_head: Returns the branch's commit.
         build: Builds a commit.
         upgrade: Rolls out a release, and returns whether every host now runs it.
-        interval_s: The time between polls.
-        runtime: The clock and the output.
+        log: Receives progress.
+
+    Attributes:
+        error: Why the hosts do not run the branch's commit, or None.
 
     Raises:
-        FleetError: The first poll failed, which suggests a wrong URL or branch.
+        FleetError: The branch cannot be read, which suggests a wrong URL or branch.
     """
-    head: str | None = find_head()
-    finished: str | None = None
-    build = lru_cache(maxsize=1)(build)
-    while True:
+
+    def __init__(
+        self,
+        find_head: Callable[[], str],
+        build: Callable[[str], Release],
+        upgrade: Callable[[Release], bool],
+        log: Callable[[str], None],
+    ) -> None:
+        self._find_head = find_head
+        self._build = lru_cache(maxsize=1)(build)
+        self._upgrade = upgrade
+        self._log = log
+        self._first_head: str | None = find_head()
+        self._finished: str | None = None
+        self._rejection: str | None = None
+        self.error: str | None = None
+
+    def poll(self) -> None:
+        """Read the branch, and upgrade unless its commit was already rolled out or rejected."""
+        head, self._first_head = self._first_head, None
         try:
-            head = head or find_head()
-            if head != finished:
-                runtime.log(f"Upgrading to commit {head[:7]}")
-                if upgrade(build(head)):
-                    finished = head
+            head = head or self._find_head()
+            if head != self._finished:
+                self._log(f"Upgrading to commit {head[:7]}")
+                if not self._upgrade(self._build(head)):
+                    raise FleetError(f"Some hosts do not run commit {head[:7]}")
+                self._finished, self._rejection = head, None
+            self.error = self._rejection
         except FleetError as error:
-            is_final = head is not None and isinstance(error, BadReleaseError | RefusedRequestError)
-            finished = head if is_final else finished
-            runtime.log(str(error))
-            runtime.log("Waiting for a new commit" if is_final else f"Retrying in {interval_s:g} s")
-        head = None
+            self.error = str(error)
+            self._log(self.error)
+            if head is not None and isinstance(error, BadChangeError | RefusedRequestError):
+                self._finished, self._rejection = head, self.error
+                self._log("Waiting for a new commit")
+            else:
+                self._log("Retrying at the next poll")
+
+
+def follow_branch(follower: BranchFollower, interval_s: float, runtime: Runtime) -> NoReturn:
+    """Poll a branch until interrupted."""
+    while True:
+        follower.poll()
         runtime.sleep(interval_s)

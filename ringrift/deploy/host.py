@@ -36,19 +36,25 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     """What the agent observed on a host.
 
     Attributes:
-        service: The state of the systemd service, or `manual` if the node runs outside it.
+        service: The state of the service, or `manual` if the node runs outside it.
+        supervisor: What runs the service. Without systemd, nothing starts it at boot.
+        needs_linger: Whether it is a user service that would stop at logout.
         data: The data directory.
         installed: The installed releases.
         release: The release that the service starts.
         previous: The release before the last upgrade.
+        previous_format: The newest state format that `previous` supports.
         running: The release that the service is running.
         trial: The release of a switch that is neither confirmed nor undone.
+        rejected: The ID of the last change that was undone because the node failed on it.
         node_id: The member's ID, or None if the host has not joined.
         cluster: The member's cluster ID.
         votes: Whether the member starts as a voter.
         signs: Whether it has a signing certificate.
         has_root_key: Whether the root key of a new cluster is still on the host.
         configured: Whether the service matches the inventory.
+        differences: The fields and variables that differ from the inventory, without values.
+        rebuilt: Whether the release got another PyTorch build that no restart has confirmed.
         stale: Whether the node has been running since before its configuration changed.
         held: Whether the host holds the state format.
         obstacle: Why the host cannot be managed as the inventory describes.
@@ -56,18 +62,24 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     service: Literal["missing", "stopped", "failed", "running", "manual"] = "missing"
+    supervisor: Literal["systemd", "sentinel"] = "systemd"
+    needs_linger: bool = False
     data: str = ""
     installed: tuple[str, ...] = ()
     release: str | None = None
     previous: str | None = None
+    previous_format: int | None = None
     running: str | None = None
     trial: str | None = None
+    rejected: str | None = None
     node_id: str | None = None
     cluster: str | None = None
     votes: bool = False
     signs: bool = False
     has_root_key: bool = False
     configured: bool = False
+    differences: tuple[str, ...] = ()
+    rebuilt: bool = False
     stale: bool = False
     held: bool = False
     obstacle: str | None = None
@@ -77,6 +89,12 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     def has_process(self) -> bool:
         """Whether a node is running, even if it does not respond."""
         return self.service in ("running", "manual") or self.status is not None
+
+    @property
+    def kinds(self) -> tuple[str, ...]:
+        """The kinds of jobs that the node runs. Empty if it does not respond."""
+        nodes = () if self.status is None else self.status.nodes
+        return next((node.kinds or () for node in nodes if node.id == self.node_id), ())
 
     @property
     def readiness(self) -> str:

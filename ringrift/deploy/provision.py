@@ -7,9 +7,10 @@ from typing import Final
 from ringrift.base.bounded import MIB
 from ringrift.base.text import read_text
 from ringrift.base.writing import write_private_file
+from ringrift.deploy.change import RECONFIGURE
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
-from ringrift.deploy.host_rollout import await_ready, restart_hosts
+from ringrift.deploy.host_rollout import HostRollout, RolloutOptions, resume_interrupted
 from ringrift.deploy.inventory import Inventory
 from ringrift.deploy.preflight import check_hosts
 from ringrift.deploy.provision_plan import (
@@ -19,13 +20,18 @@ from ringrift.deploy.provision_plan import (
     find_obstacle,
     plan_deployment,
 )
+from ringrift.deploy.reconcile import check_members, list_replaced, retire_replaced
 from ringrift.deploy.release import Release
+from ringrift.deploy.root_key import exclude_from_git
 from ringrift.deploy.staging import fetch_release, install_release, repair_releases
+from ringrift.deploy.startup import await_ready
 from ringrift.wire.actions import CreateToken
 
 TOKEN_LIFETIME_S: Final = 900
 JOIN_RETRY_S: Final = 3.0
 RETRYABLE_EXIT_CODE: Final = 1
+MIN_UPTIME_S: Final = 5.0
+"""A node that exits soon after it becomes ready must not pass with its new configuration."""
 
 
 class Deployment:
@@ -50,6 +56,7 @@ class Deployment:
         self._fleet, self._inventory, self._timeout_s = fleet, inventory, timeout_s
         self._release, self._build_default = release, build_default
         self._specs = {host.name: host for host in inventory.hosts}
+        self._options = RolloutOptions(timeout_s + MIN_UPTIME_S, MIN_UPTIME_S)
 
     def preview(self) -> None:
         """Record the steps as pending, without changing anything. Raises `FleetError`."""
@@ -58,22 +65,30 @@ class Deployment:
         new, kept = self._assign_releases(states, plan)
         outdated = [host for host in check_hosts(self._fleet, new | kept) if host in kept]
         self._fleet.defer(outdated, "install another PyTorch build and restart")
+        for member in list_replaced(self._fleet, states):
+            self._fleet.defer([member.name], f"retire its former identity {member.id}")
         for host, steps in plan.steps.items():
-            for step in steps:
-                self._fleet.defer([host], step.value)
+            if states[host].trial is not None:
+                self._fleet.defer([host], "confirm or undo the interrupted switch")
+            for change in (*states[host].differences, *(step.value for step in steps)):
+                self._fleet.defer([host], change)
 
     def run(self) -> None:
         """Deploy all hosts that can be deployed. Raises `FleetError`."""
         fleet = self._fleet
-        states = fleet.begin(lock=True)
+        states = resume_interrupted(fleet, fleet.begin(lock=True), self._options)
         plan = self._start(states)
         new, kept = self._assign_releases(states, plan)
-        repair_releases(fleet, kept, check_hosts(fleet, new | kept))
+        outdated = check_hosts(fleet, new | kept)
+        fleet.run_on([host for host in states if states[host].needs_linger], self._enable_linger)
+        repair_releases(fleet, kept, outdated)
         fleet.run_on(new, lambda host: self._install(host, new[host]))
 
         # Each phase is planned again, so that another voter signs if the chosen voter fails.
         plan = self._plan(fleet.observe())
         self._apply(plan, [host for host in plan.steps if host not in _select(plan, Step.JOIN)])
+        self._reconfigure(only_stopped=True)  # The next phases need a leader.
+        self._retire_replaced()
         for role in ("voter", "node"):  # A token holds only the addresses of the current voters.
             plan = self._plan(fleet.observe())
             if _select(plan, Step.CREATE):
@@ -83,13 +98,38 @@ class Deployment:
         plan = self._plan(fleet.observe())
         self._apply(plan, _select(plan, Step.AUTHORIZE))
 
-        restart_hosts(fleet, _select(plan, Step.RESTART), self._timeout_s)
+        self._reconfigure(only_stopped=False)
         fleet.run_on(plan.steps, self._await_member)
+
+    def _reconfigure(self, *, only_stopped: bool) -> None:
+        """Roll out the inventory's configuration to the services that already exist."""
+        states = self._fleet.observe()
+        hosts = _select(self._plan(states), Step.RESTART)
+        if only_stopped:
+            hosts = [host for host in hosts if not states[host].has_process]
+        for host in hosts:
+            if differences := states[host].differences:
+                self._fleet.runtime.log(f"{host}: to do: {', '.join(differences)}")
+        HostRollout(self._fleet, RECONFIGURE, self._options).run(hosts)
+
+    def _retire_replaced(self) -> None:
+        fleet = self._fleet
+        states = fleet.observe()
+        for _ in fleet.poll(self._timeout_s):  # Voters that have just started elect a leader.
+            if find_cluster_status(states) or not any(s.has_process for s in states.values()):
+                break
+            states = fleet.observe()
+        retire_replaced(fleet, states, self._timeout_s)
+
+    def _enable_linger(self, host: str) -> None:
+        self._fleet.call(host, "enable_linger")
+        self._fleet.record(host, "enabled lingering")
 
     def _start(self, states: Mapping[str, HostState]) -> Plan:
         for host, state in states.items():
             if obstacle := find_obstacle(state):
                 self._fleet.fail(host, HostError(obstacle))
+        check_members(self._fleet, states)
         plan = self._plan(states)
         directory = self._inventory.root_key.parent
         if _select(plan, Step.SAVE_ROOT_KEY) and not os.access(directory, os.W_OK | os.X_OK):
@@ -128,6 +168,7 @@ class Deployment:
 
     def _install(self, host: str, release: Release) -> None:
         install_release(self._fleet, host, release)
+        self._fleet.runtime.log(f"{host}: running the self-test")
         self._fleet.call(host, "self_test", release=release.name, state_format=1)
         if self._fleet.inspect(host).node_id is not None:  # The member ran other code until now.
             self._fleet.call(host, "hold_format", build=release.build)
@@ -149,7 +190,7 @@ class Deployment:
                 self._join(host, tokens[host])
             if Step.CONFIGURE in steps:
                 fleet.call(host, "configure")
-                fleet.record(host, "configured the service")
+                self._report_service(host)
             try:
                 if Step.AUTHORIZE in steps:
                     self._authorize(host)
@@ -161,6 +202,17 @@ class Deployment:
         fleet.run_on(hosts, apply)
         fleet.run_on(joining, self._await_member)
 
+    def _report_service(self, host: str) -> None:
+        if self._fleet.inspect(host).supervisor == "systemd":
+            self._fleet.record(host, "configured the service")
+            return
+        self._fleet.record(host, "configured the service without systemd")
+        script = f"{self._specs[host].install_dir}/start"
+        self._fleet.runtime.log(
+            f"{host}: warning: the node does not start at boot. Run `ringrift fleet watch`, or "
+            f"add {script} to the host's start command."
+        )
+
     def _create_cluster(self, host: str) -> None:
         self._fleet.call(host, "create_cluster", timing=self._inventory.timing)
         self._fleet.record(host, "created the cluster")
@@ -169,9 +221,13 @@ class Deployment:
         key, path = self._fleet.call(host, "read_root_key"), self._inventory.root_key
         if not os.path.lexists(path):
             try:
+                if exclude := exclude_from_git(path):
+                    self._fleet.runtime.log(f"Added {path.name} to {exclude}.")
                 write_private_file(path, key.encode())
             except OSError as error:
-                raise HostError(f"cannot write {path}: {error.strerror}") from None
+                raise HostError(
+                    f"cannot write {error.filename or path}: {error.strerror}"
+                ) from None
         elif self._read_root_key() != key:
             raise HostError(f"{path} holds another root key; move it away or set cluster.root_key")
         self._fleet.call(host, "delete_root_key")

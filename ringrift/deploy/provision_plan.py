@@ -5,11 +5,15 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from ringrift.base.format import join_names
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
 from ringrift.deploy.host import HostState, find_cluster_status
 from ringrift.deploy.inventory import Inventory
+from ringrift.deploy.membership import compare_members
+from ringrift.node.runtime.variables import variable_name
 
 MIN_SIGNERS: Final = 2
+SHARED_PREFIXES: Final = (variable_name("pipeline", ""), variable_name("promotion", ""))
 
 
 class Step(StrEnum):
@@ -23,6 +27,7 @@ class Step(StrEnum):
     CONFIGURE = "configure the service"
     START = "start"
     RESTART = "restart"
+    """Goes through the rollout, which also applies the configuration of an existing service."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,8 +40,6 @@ class Plan:
 
 def find_obstacle(state: HostState) -> str | None:
     """Return why a deployment must leave a host alone, or None."""
-    if state.trial is not None:
-        return "an upgrade was interrupted; run `ringrift fleet upgrade` to finish it"
     if state.service == "manual" and state.node_id is None:
         return f"a standalone node is running in {state.data}; stop it, or change `data`"
     if state.service == "manual":
@@ -70,14 +73,14 @@ def plan_deployment(
         and (states[host.name].votes if states[host.name].node_id else host.role == "voter")
     ]
     wanted = sum(host.role == "voter" for host in inventory.hosts)
-    signers = _count_signers(states) + (founder is not None)
+    signers = _count_signers(inventory, states) + (founder is not None)
     # Every quorum then includes a signer, provided that the number of voters is odd.
     missing = max(min(MIN_SIGNERS, wanted), (wanted + 1) // 2) - signers
     candidates = [host for host in voters if host in usable and host != founder]
     candidates = [host for host in candidates if not states[host].signs]
     candidates.sort(key=lambda host: states[host].has_process)  # A running node must restart.
     new_signers = candidates[: max(0, missing)]
-    warnings = _describe_role_changes(inventory, states)
+    warnings = _describe_role_changes(inventory, states) + _describe_shared_settings(states)
     key_is_coming = founder is not None or any(state.has_root_key for state in states.values())
     if new_signers and not (has_root_key or key_is_coming):
         if signers < MIN_SIGNERS:
@@ -106,15 +109,17 @@ def find_fleet_release(states: Mapping[str, HostState]) -> str | None:
 
 
 def _plan_host(state: HostState, *, creates: bool, authorizes: bool) -> list[Step]:
+    is_deployed = state.node_id is not None and state.service != "missing"
+    is_outdated = is_deployed and (state.rebuilt or not state.configured)
     needed = {
         Step.INSTALL: state.release is None,
         Step.CREATE: creates,
         Step.SAVE_ROOT_KEY: creates or (state.has_root_key and state.node_id is not None),
         Step.JOIN: state.node_id is None and not creates,
         Step.AUTHORIZE: authorizes,
-        Step.CONFIGURE: not state.configured,
-        Step.START: not state.has_process,
-        Step.RESTART: state.has_process and (state.stale or authorizes or not state.configured),
+        Step.CONFIGURE: not state.configured and not is_deployed,
+        Step.START: not state.has_process and not is_outdated,
+        Step.RESTART: is_outdated or (state.has_process and (state.stale or authorizes)),
     }
     return [step for step in Step if needed[step]]
 
@@ -143,11 +148,25 @@ def _choose_founder(
     return candidates[0]
 
 
-def _count_signers(states: Mapping[str, HostState]) -> int:
+def _count_signers(inventory: Inventory, states: Mapping[str, HostState]) -> int:
     signers = {state.node_id for state in states.values() if state.signs and state.votes}
     if view := find_cluster_status(states):
         signers |= {node.id for node in view[1].nodes if node.signer and node.votes}
+    if membership := compare_members([host.name for host in inventory.hosts], states):
+        signers -= {member.id for member in membership.replaced}
     return len(signers)
+
+
+def _describe_shared_settings(states: Mapping[str, HostState]) -> list[str]:
+    changes = (change.split() for state in states.values() for change in state.differences)
+    names = sorted({name for _, name in changes if name.startswith(SHARED_PREFIXES)})
+    if not names:
+        return []
+    warning = (
+        f"Changing {join_names(names)} on a host may have no effect on the cluster. Use "
+        "`ringrift config set` for the pipeline and promotion settings."
+    )
+    return [warning]
 
 
 def _describe_role_changes(inventory: Inventory, states: Mapping[str, HostState]) -> list[str]:

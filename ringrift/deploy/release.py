@@ -19,7 +19,7 @@ from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.subprocesses import RunError, RunTimeoutError, run_command
 from ringrift.build import COMMIT_FILE
 from ringrift.deploy.agent.builds import find_torch_version
-from ringrift.deploy.agent.releases import CONSTRAINTS
+from ringrift.deploy.agent.releases import CONSTRAINTS, FORMATS, parse_newest_format
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
 
 MAX_WHEEL_BYTES: Final = 256 * MIB
@@ -174,14 +174,13 @@ def _describe_wheel(archive: zipfile.ZipFile, content: bytes, label: str) -> Rel
     commit = re.fullmatch(r"[0-9a-z.]{1,50}", read(f"ringrift/{COMMIT_FILE}").strip())
     build = f"{metadata[1]}+{commit[0] if commit else 'unknown'}"
     python = re.match(r"cp3(\d+)-", tag[1])
-    newest = re.search(r"^NEWEST\b.*= (\d+)$", read("ringrift/node/state/formats.py"), re.MULTILINE)
     return Release(
         name=f"{build}-{hashlib.sha256(content).hexdigest()[:6]}",
         build=build,
         filename=f"ringrift-{metadata[1]}-{tag[1]}.whl",
         content=content,
         python=f"3.{python[1]}" if python else None,
-        newest_format=int(newest[1]) if newest else None,
+        newest_format=parse_newest_format(read(FORMATS)),
         torch=find_torch_version(read(CONSTRAINTS)),
     )
 

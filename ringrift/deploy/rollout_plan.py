@@ -18,12 +18,14 @@ class Observation:
         status: The view of a node that has a leader, or None if there is no such view.
         node_ids: The node of each target that can be restarted. It is None before a join.
         silent: The targets whose node does not respond, but which a restart may bring back.
+        stopped: The silent targets that are known not to run. The others may only be stalled.
         problem: Why `status` is None.
     """
 
     status: StatusView | None
     node_ids: Mapping[str, str | None]
     silent: Collection[str] = ()
+    stopped: Collection[str] = ()
     problem: str = NO_LEADER
 
 
@@ -81,8 +83,8 @@ def plan_step(
     status = observation.status
     if status is None:
         # A node becomes ready only with a quorum, which may need all of these nodes.
-        silent = tuple(sorted(target for target in pending if target in observation.silent))
-        return Restart(silent) if silent else Wait(observation.problem)
+        stopped = tuple(sorted(target for target in pending if target in observation.stopped))
+        return Restart(stopped) if stopped else Wait(observation.problem)
     order = order_targets(observation, pending)
     target = order[0]
     node_id = observation.node_ids[target] or ""

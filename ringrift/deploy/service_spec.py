@@ -42,6 +42,7 @@ class ServiceSpec:
         account: The account of a system service. A user service runs as its owner.
         profile: The name or path of a profile, or None to let the node choose.
         env_file: A file of variables in the syntax of systemd's `EnvironmentFile=`.
+        task: The arguments of a command to run instead of a node. `data` then only holds its log.
     """
 
     name: str
@@ -53,10 +54,13 @@ class ServiceSpec:
     port_offset: int = 0
     join_file: Path | None = None
     env_file: Path | None = None
+    task: tuple[str, ...] = ()
 
     @property
     def arguments(self) -> list[str]:
         """The full command line. A service never creates a cluster, even on an empty disk."""
+        if self.task:
+            return [*self.command, *self.task]
         arguments = [*self.command, "node", "--no-create", "--data", str(self.data)]
         if self.profile is not None:
             arguments += ["--profile", self.profile]

@@ -18,7 +18,7 @@ def render_unit(spec: ServiceSpec) -> str:
     lines = [
         "# Written by `ringrift service install`. Use `systemctl edit` to override settings.",
         "[Unit]",
-        "Description=RingRift node",
+        f"Description=RingRift {' '.join(spec.task[:2]) or 'node'}",
         f"{_DATA_KEY}={quote(str(spec.data))}",
         "StartLimitIntervalSec=0",
     ]
@@ -27,7 +27,8 @@ def render_unit(spec: ServiceSpec) -> str:
         # This directive has no escape for control characters, so use the nearest plain ancestor.
         mount = next(p for p in (spec.data, *spec.data.parents) if not _CONTROL.search(str(p)))
         lines.append(f"RequiresMountsFor={_quote_word(str(mount))}")
-    lines += ["", "[Service]", "Type=notify", f"ExecStart={_format_command(spec.arguments)}"]
+    kind = "exec" if spec.task else "notify"  # Only the sentinel notifies systemd.
+    lines += ["", "[Service]", f"Type={kind}", f"ExecStart={_format_command(spec.arguments)}"]
     if is_system:
         lines.append(f"User={_format_verbatim(spec.account, 'account name')}")
     if spec.env_file is not None:
@@ -36,7 +37,7 @@ def render_unit(spec: ServiceSpec) -> str:
     lines += [
         f"SyslogIdentifier={spec.name}",
         f"TimeoutStartSec={START_TIMEOUT_S}",
-        f"WatchdogSec={WATCHDOG_TIMEOUT_S}",
+        *([] if spec.task else [f"WatchdogSec={WATCHDOG_TIMEOUT_S}"]),
         "Restart=on-failure",
         "RestartSec=5",
         "# Exit code 2 means that the node cannot run until the cause is fixed.",

@@ -9,8 +9,8 @@ import shlex
 import subprocess
 import tempfile
 import threading
-from collections.abc import Generator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cache
 from importlib import resources
 from typing import IO, Any, Final
@@ -20,6 +20,7 @@ import msgspec
 from ringrift.base.bounded import KIB, MIB
 from ringrift.deploy import agent
 from ringrift.deploy.agent.server import GREETING
+from ringrift.deploy.fleet import Fleet, Runtime
 from ringrift.deploy.host import HostError, UnreachableError
 from ringrift.deploy.inventory import HostSpec
 
@@ -58,6 +59,11 @@ def build_ssh_command(host: HostSpec) -> list[str]:
     for flag, value in (("-l", host.user), ("-p", host.port), ("-i", host.identity_file)):
         command += [] if value is None else [flag, str(value)]
     return [*command, "--", host.address, REMOTE_COMMAND]
+
+
+def open_fleet(hosts: Sequence[HostSpec], runtime: Runtime) -> closing[Fleet]:
+    """Return a context manager for some hosts, which are contacted on first use."""
+    return closing(Fleet({host.name: SshTransport(host) for host in hosts}, runtime))
 
 
 class SshTransport:
@@ -106,7 +112,11 @@ class _Connection:
         self._errors = self._files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
         try:
             self._process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors
+                command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._errors,
+                start_new_session=True,  # Otherwise Ctrl-C would look like a lost connection.
             )
         except OSError as error:
             self._files.close()

@@ -61,7 +61,9 @@ def test_silent_host_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
         transport.call("inspect", {}, 60)
 
 
-@pytest.mark.parametrize("command", ["status", "deploy", "restart down", "finalize"])
+@pytest.mark.parametrize(
+    "command", ["status", "deploy", "restart down", "finalize", "stop", "remove down", "destroy"]
+)
 def test_unreachable_host_is_reported(command: str) -> None:
     result = ringrift("fleet", *command.split(), "--json")
     report = json.loads(result.stdout)
@@ -80,6 +82,14 @@ def test_unreachable_host_is_reported(command: str) -> None:
         "restart down --all",
         "restart unknown",
         "upgrade hosts.toml",
+        "stop unknown",
+        "remove unknown",
+        "destroy missing.toml",
+        "watch missing.toml",
+        "watch --follow hosts.toml",
+        "watch --pool missing.toml",
+        "watch --install --uninstall",
+        "watch --env-file hosts.toml",
         "upgrade missing.whl --follow",
     ],
 )

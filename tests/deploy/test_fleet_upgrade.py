@@ -5,14 +5,18 @@ from contextlib import nullcontext
 
 import pytest
 
+from ringrift.deploy.finalize import finalize_format
 from ringrift.deploy.fleet import Fleet, FleetError, RefusedRequestError, Runtime
-from ringrift.deploy.follow import follow_branch
-from ringrift.deploy.host import HostError, UnreachableError
-from ringrift.deploy.host_rollout import build_observation, restart_fleet
+from ringrift.deploy.follow import BranchFollower, follow_branch
+from ringrift.deploy.host import HostError, HostState, UnreachableError
+from ringrift.deploy.host_observation import build_observation
+from ringrift.deploy.host_rollout import BadChangeError, RolloutOptions
 from ringrift.deploy.release import Release
+from ringrift.deploy.restart import restart_fleet
 from ringrift.deploy.rollout_plan import Restart, plan_step
-from ringrift.deploy.upgrade import BadReleaseError, Upgrade, UpgradeOptions, finalize_format
+from ringrift.deploy.upgrade import describe_hold, upgrade_fleet
 from tests.support.deploy.fake_fleet import (
+    KINDS,
     NEW,
     OLD,
     Interrupted,
@@ -24,9 +28,10 @@ from tests.support.deploy.fake_fleet import (
 
 def upgrade(world: World, release: Release = NEW, raises: type | None = None, **options) -> Fleet:
     fleet = world.open_fleet()
-    settings = UpgradeOptions(timeout_s=8, min_uptime_s=3, **options)
+    dry_run = options.pop("dry_run", False)
+    settings = RolloutOptions(timeout_s=8, min_uptime_s=3, **options)
     with pytest.raises(raises) if raises else nullcontext():
-        Upgrade(fleet, release, settings).run(fleet.begin(lock=True))
+        upgrade_fleet(fleet, release, settings, dry_run=dry_run)
     return fleet
 
 
@@ -55,7 +60,7 @@ def test_canary_restarts_alone_and_voters_never_restart_together() -> None:
     assert plan_step(observation, "abyz", max_workers=9) == Restart(("y", "z"))
     assert plan_step(observation, "abc", max_workers=9) == Restart(("b",))
     world.crashes.add(NEW.name)
-    upgrade(world, raises=BadReleaseError, max_workers=9)
+    upgrade(world, raises=BadChangeError, max_workers=9)
     assert set(world.restarts) == {"x"}
 
 
@@ -64,7 +69,7 @@ def test_canary_restarts_alone_and_voters_never_restart_together() -> None:
 def test_bad_release_stops_at_the_canary(defect: str, workers: str, outcomes: str) -> None:
     world = World.deployed(workers=workers)
     getattr(world, defect).add(NEW.name)
-    assert list_outcomes(upgrade(world, raises=BadReleaseError)) == outcomes
+    assert list_outcomes(upgrade(world, raises=BadChangeError)) == outcomes
     assert len(set(world.restarts)) == (defect != "fails_self_test")
     assert list_running(world) == {OLD.name}
     assert not any(host.held or host.trial for host in world)
@@ -84,9 +89,9 @@ def test_stopped_voter_is_noticed_before_gossip_reports_it() -> None:
     world = World.deployed(workers="")
     world["c"].stop()
     with pytest.raises(FleetError):
-        restart_fleet(world.open_fleet(), ["b"], 8, force=False)
+        restart_fleet(world.open_fleet(), ["b"], RolloutOptions(8))
     assert world.restarts == []
-    restart_fleet(world.open_fleet(), ["b", "c"], 8, force=False)
+    restart_fleet(world.open_fleet(), ["b", "c"], RolloutOptions(8))
     assert (world.restarts, world.outages) == (["c", "b"], [])
 
 
@@ -128,7 +133,7 @@ def test_interruption_at_every_step_is_recovered(scenario: str) -> None:
         if scenario == "bad release":
             world.crashes.add(NEW.name)
         try:
-            upgrade(world, raises=BadReleaseError if world.crashes else None)
+            upgrade(world, raises=BadChangeError if world.crashes else None)
             break
         except Interrupted:
             target = NEW if scenario == "resume" else OLD
@@ -167,16 +172,17 @@ def test_cluster_without_a_quorum_is_started_together() -> None:
     for host in world:
         host.stop()
     fleet = world.open_fleet()
-    restart_fleet(fleet, list(world.hosts), 8, force=False)
+    restart_fleet(fleet, list(world.hosts), RolloutOptions(8))
     assert (list_outcomes(fleet), list_running(world)) == ("ccccc", {OLD.name})
 
 
 def test_restart_stops_when_a_node_does_not_return() -> None:
     world = World.deployed()
     world.crashes.add(OLD.name)
-    with pytest.raises(FleetError):
-        restart_fleet(world.open_fleet(), list(world.hosts), 8, force=False)
-    assert world.restarts == ["x"]
+    for _ in range(2):
+        with pytest.raises(FleetError):
+            restart_fleet(world.open_fleet(), list(world.hosts), RolloutOptions(8))
+    assert set(world.restarts) == {"x"}
 
 
 def test_concurrent_command_is_waited_for_then_refused() -> None:
@@ -189,7 +195,7 @@ def test_concurrent_command_is_waited_for_then_refused() -> None:
 
 def test_follow_retries_outages_but_not_bad_commits() -> None:
     heads = ["1", "1", FleetError("network"), "bad", "bad", "blocked", "blocked", "blocked"]
-    results = [True, BadReleaseError("canary"), FleetError("quorum"), True]
+    results = [True, BadChangeError("canary"), FleetError("quorum"), True]
     built, attempts = [], []
 
     def take(items: list):
@@ -208,7 +214,7 @@ def test_follow_retries_outages_but_not_bad_commits() -> None:
 
     runtime = Runtime(lambda: 0.0, lambda _: None, lambda _: None)
     with pytest.raises(Interrupted):
-        follow_branch(lambda: take(heads), build, roll_out, 60, runtime)
+        follow_branch(BranchFollower(lambda: take(heads), build, roll_out, print), 60, runtime)
     assert (built, attempts) == (["1", "bad", "blocked"], ["1", "bad", "blocked", "blocked"])
 
 
@@ -225,3 +231,92 @@ def test_installed_release_with_the_wrong_pytorch_build_is_installed_again() -> 
     world["x"].installed[NEW.name], world["x"].build = NEW, "cu126"
     upgrade(world)
     assert world["x"].builds[NEW.name] == "cu126"
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_release_whose_jobs_fail_stops_at_the_canary_on_every_attempt(kind: str) -> None:
+    world = World.deployed()
+    world.broken_jobs.add((NEW.name, kind))
+    for _ in range(2):
+        assert list_outcomes(upgrade(world, raises=BadChangeError, max_workers=9)) == "pppfp"
+    assert (list_running(world), set(world.restarts)) == ({OLD.name}, {"x"})
+
+
+def test_release_whose_queued_jobs_fail_stops_at_the_canary() -> None:
+    world = World.deployed()
+    world.broken_workers.add(NEW.name)
+    assert list_outcomes(upgrade(world, raises=BadChangeError)) == "pppfp"
+    world.broken_workers.add(OLD.name)  # A fault that predates the release does not block it.
+    assert list_outcomes(upgrade(world)) == "ccccc"
+
+
+def test_each_kind_of_job_is_tested_on_the_first_host_that_runs_it() -> None:
+    world = World.deployed(workers="xyz")
+    world["x"].kinds = ("selfplay",)
+    upgrade(world, max_workers=9)
+    assert world.tested == [("x", "selfplay"), ("y", "training"), ("y", "evaluation")]
+
+
+@pytest.mark.parametrize("pause_s", [8, 60, 1_000])
+def test_stalled_voters_are_waited_for(pause_s: int) -> None:
+    world = World.deployed(workers="")
+    for host in world:
+        host.paused_until = pause_s
+    is_resumed = pause_s < 100
+    upgrade(world, raises=None if is_resumed else FleetError)
+    assert (world.restarts, world.outages) == (list("bca") if is_resumed else [], [])
+    assert (("a", "save_snapshot") in world.changes) == is_resumed
+
+
+def test_stalled_voter_is_not_restarted_while_another_is_catching_up() -> None:
+    world = World.deployed(workers="")
+    world["b"].started_at = world["c"].paused_until = 1_000
+    with pytest.raises(FleetError):
+        restart_fleet(world.open_fleet(), ["c"], RolloutOptions(8))
+    assert world.restarts == []
+
+
+@pytest.mark.parametrize("operation", ["inspect", "lock", "check_host", "self_test"])
+def test_lost_connection_is_retried(operation: str) -> None:
+    world = World.deployed()
+    world["x"].failures[operation] = [UnreachableError("Connection reset")]
+    assert list_outcomes(upgrade(world)) == "ccccc"
+
+
+def test_calls_that_ctrl_c_ends_fail_no_host() -> None:
+    world = World.deployed()
+    fleet = world.open_fleet()
+    fleet.close()
+    world["b"].reachable = False
+    fleet.observe()
+    assert (list_outcomes(fleet), world.log) == ("uuuuu", [])
+
+
+def test_finalize_changes_nothing_while_an_unlisted_worker_is_outdated() -> None:
+    world = World.deployed()
+    outsider = world.unlist("y")
+    upgrade(world)
+    world.changes.clear()
+    with pytest.raises(FleetError, match="by y"):
+        finalize_format(world.open_fleet())
+    assert world.changes == []
+    outsider.stop()
+    world.sleep(10)
+    assert finalize_format(world.open_fleet()) == 15
+
+
+def test_failed_finalize_restores_the_holds() -> None:
+    world = World.deployed()
+    upgrade(world)
+    world["c"].failures["release_hold"] = [HostError("Read-only file system")]
+    with pytest.raises(FleetError):
+        finalize_format(world.open_fleet())
+    assert (all(host.held for host in world), world.format) == (True, 14)
+
+
+def test_downgrade_is_not_promised_if_the_previous_release_is_too_old() -> None:
+    world = World.deployed()
+    status = world.describe(world["a"])
+    for previous_format, is_possible in ((14, True), (13, False)):
+        state = HostState(held=True, previous_format=previous_format, status=status)
+        assert ("downgrade is possible" in describe_hold({"a": state})) == is_possible

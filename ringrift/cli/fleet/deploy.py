@@ -47,9 +47,9 @@ def deploy(
 ) -> None:
     """Install ringrift over SSH and run the hosts as one cluster.
 
-    Creates the cluster if needed, joins new hosts, installs their services and applies changed
-    settings. A second run changes nothing. Exits 1 if a host failed or is unreachable; the other
-    hosts are still deployed.
+    Creates the cluster if needed, joins new hosts and installs their services. Changed settings go
+    to one host at a time, and are undone if its node fails. A second run changes nothing. Exits 1
+    if a host failed or is unreachable; the other hosts are still deployed.
     """
     timeout_s = parse_timeout(timeout)
     hosts = load_inventory(inventory, print_note)

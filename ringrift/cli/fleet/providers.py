@@ -20,6 +20,14 @@ from ringrift.ops.providers import ProviderCheck, check_providers
 from ringrift.present.table import format_table
 from ringrift.wire.text import printable
 
+IgnoredInstances = Annotated[
+    tuple[str, ...],
+    Parameter(
+        negative="",
+        help="Name or ID of an unrelated instance, with optional wildcards. May be repeated.",
+    ),
+]
+
 
 def providers(
     *,
@@ -30,13 +38,7 @@ def providers(
             "dashboard and `ringrift health`."
         ),
     ] = None,
-    ignore: Annotated[
-        tuple[str, ...],
-        Parameter(
-            negative="",
-            help="Name or ID of an unrelated instance, with optional wildcards. May be repeated.",
-        ),
-    ] = (),
+    ignore: IgnoredInstances = (),
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:

@@ -27,13 +27,14 @@ from ringrift.cli.fleet.hosts import (
 from ringrift.cli.shared.options import AsJson, flag, number, parse_duration
 from ringrift.cli.shared.output import print_note
 from ringrift.cli.shared.paths import NameOrPath
+from ringrift.deploy.finalize import finalize_format
 from ringrift.deploy.fleet import Fleet
-from ringrift.deploy.follow import follow_branch
-from ringrift.deploy.host_rollout import restart_fleet
+from ringrift.deploy.follow import BranchFollower, follow_branch
+from ringrift.deploy.host_rollout import RolloutOptions
 from ringrift.deploy.inventory_file import load_inventory
 from ringrift.deploy.release import RELEASE_NAME, GitSource, Release, load_release
-from ringrift.deploy.staging import fetch_release
-from ringrift.deploy.upgrade import Upgrade, UpgradeOptions, finalize_format
+from ringrift.deploy.restart import restart_fleet
+from ringrift.deploy.upgrade import choose_followed_release, upgrade_fleet
 
 
 def restart(
@@ -53,14 +54,8 @@ def restart(
     timeout_s = parse_timeout(timeout)
     loaded = load_inventory(inventory, print_note)
     names = list(dict.fromkeys(hosts)) or [host.name for host in loaded.hosts]
-    failed = list[str]()
-
-    def run(fleet: Fleet) -> None:
-        restart_fleet(fleet, names, timeout_s, force=force)
-        failed.extend(set(names) - set(fleet.usable(names)))
-
-    run_and_report(loaded, run, as_json=as_json)
-    if failed:
+    command = partial(restart_fleet, hosts=names, options=RolloutOptions(timeout_s, force=force))
+    if not run_and_report(loaded, command, as_json=as_json, required=names):
         raise SystemExit(1)
 
 
@@ -87,23 +82,31 @@ def upgrade(
 ) -> None:
     """Upgrade all hosts without losing the quorum.
 
-    Installs side by side, then restarts a canary, the workers, the followers and the leader. A node
-    that does not become ready is switched back, and the upgrade stops. Run the command again to
-    resume. The state format is held until `ringrift fleet finalize`.
+    Installs side by side, then restarts a canary, the workers, the followers and the leader. The
+    canary must complete a real job of each kind that it runs. A node that fails is switched back,
+    and the upgrade stops. Run the command again to resume. The state format is held until
+    `ringrift fleet finalize`.
     """
     uptime_s = parse_duration(min_uptime, "--min-uptime", minimum="0s", maximum="1h")
     interval_s = parse_duration(interval, "--interval", minimum="1s", maximum="7d")
-    options = UpgradeOptions(parse_timeout(timeout) + uptime_s, uptime_s, parallel, dry_run)
+    options = RolloutOptions(parse_timeout(timeout) + uptime_s, uptime_s, parallel)
     loaded = load_inventory(inventory, print_note)
 
     def roll_out(release: Release | str) -> bool:
-        return run_and_report(loaded, partial(_upgrade, release, options), as_json=as_json)
+        def run(fleet: Fleet) -> None:
+            chosen = release
+            if follow and isinstance(release, Release):
+                chosen = choose_followed_release(fleet, release)
+            upgrade_fleet(fleet, chosen, options, dry_run=dry_run)
+
+        return run_and_report(loaded, run, as_json=as_json)
 
     if follow:
         git = GitSource.parse(source)
         if git is None or dry_run:
             raise UserError("--follow needs a git URL, and cannot be combined with --dry-run")
-        follow_branch(git.find_branch_head, git.build_commit, roll_out, interval_s, RUNTIME)
+        follower = BranchFollower(git.find_branch_head, git.build_commit, roll_out, print_note)
+        follow_branch(follower, interval_s, RUNTIME)
     is_name = RELEASE_NAME.fullmatch(source) and not os.path.lexists(source)
     if not roll_out(source if is_name else load_release(source)):
         raise SystemExit(1)
@@ -112,7 +115,8 @@ def upgrade(
 def finalize(inventory: InventoryFile = DEFAULT_INVENTORY, *, as_json: AsJson = False) -> None:
     """End an upgrade by adopting the newest state format.
 
-    Releases that do not support that format can no longer run in the cluster.
+    Releases that do not support that format can no longer run in the cluster. If a live member
+    prevents the new format, nothing is changed.
     """
 
     def run(fleet: Fleet) -> None:
@@ -120,15 +124,3 @@ def finalize(inventory: InventoryFile = DEFAULT_INVENTORY, *, as_json: AsJson = 
 
     if not run_and_report(load_inventory(inventory, print_note), run, as_json=as_json):
         raise SystemExit(1)
-
-
-def _upgrade(release: Release | str, options: UpgradeOptions, fleet: Fleet) -> None:
-    """Upgrade to a release, or to the installed release with a given name."""
-    states = fleet.begin(lock=not options.dry_run)
-    if isinstance(release, str):
-        release = fetch_release(fleet, states, release)
-    Upgrade(fleet, release, options).run(states)
-    if not options.dry_run and any(state.held for state in fleet.observe().values()):
-        print_note(
-            "The state format is held, so a downgrade is possible until `ringrift fleet finalize`."
-        )

@@ -15,9 +15,14 @@ MODULES: Final = (
     "software",
     "releases",
     "node",
+    "processes",
+    "systemd",
     "manual",
+    "detached",
     "service",
+    "jobs",
     "switch",
+    "erase",
     "server",
 )
 """The modules to send. Each imports only those before it."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from ringrift.deploy.agent.system import AgentError, read_json
+from ringrift.deploy.agent.system import AgentError, read_arguments, read_json, read_text
 
 DEFAULT_DATA_PARENT = "~/.local/share/ringrift"
 
@@ -25,19 +25,45 @@ class Layout:
         self.releases = self.root / "releases"  # one virtual environment for each release
         self.current = self.root / "current"  # a link to the release that the service starts
         self.previous = self.root / "previous"  # a link to the release before the last upgrade
+        self.finalized = self.root / "finalized"  # a link to the first or last finalized release
+        self.rebuilt = self.root / "rebuilt"  # a release being built with another PyTorch
+        self.replaced = self.root / "replaced"  # its predecessor, until a restart is confirmed
+        self.canary = self.root / "canary"  # the output of test jobs
         self.tools = self.root / "tools"  # uv, if the host has none
         self.snapshots = self.root / "snapshots"
         self.lock = self.root / "lock"
         self.env_file = self.root / "node.env"
         self.applied = self.root / "service.json"  # the options of the installed service
         self.trial = self.root / "trial.json"  # how to undo a switch that is not yet confirmed
+        self.rejected = self.root / "rejected"  # the last change that failed on a working node
+        self.start_script = self.root / "start"  # runs the node on a host without systemd
+        self.stopped = self.root / "stopped"  # marks that such a node was stopped on request
         self.stale = self.root / "restart-needed"  # the invocation that has outdated settings
         self.root_key = self.root / "root-key.pem"  # until the operator's machine has saved it
         self.executable = self.current / "bin" / "ringrift"
+        self.shortcut = Path.home() / ".local" / "bin" / "ringrift"
 
         data = config["data"] or read_json(self.applied).get("data")
         self.data = Path(data).expanduser() if data else _find_data_directory()
         self.format_hold = self.data / "format-hold"
+        self.output = self.data / "up.log"  # the sentinel rotates this file
+
+    def list_installed_paths(self) -> list[Path]:
+        """Return every entry that a deployment may create in `root`."""
+        paths = [value for value in vars(self).values() if isinstance(value, Path)]
+        return [path for path in paths if path.parent == self.root and path != self.data]
+
+    def read_last_profile(self) -> str:
+        """Return the profile that the node last used, or the default profile."""
+        return (read_text(self.data / "profile") or "laptop").strip()
+
+    def find_release_of(self, pid: int) -> str | None:
+        """Return the release that a process runs, or None if it runs other code."""
+        for argument in read_arguments(pid)[:1]:
+            environment = Path(argument).parent.parent
+            if environment.parent.resolve() == self.releases.resolve():
+                return environment.name
+        return None
 
     def linked_release(self, link: Path) -> str | None:
         """Return the name of the release that `link` points to, if any."""

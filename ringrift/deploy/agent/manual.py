@@ -1,34 +1,21 @@
-"""Find, stop and restore a node that was started manually, so that an upgrade can take it over."""
+"""Find and restore a node that was started manually, so that an upgrade can take it over."""
 
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
-import time
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from ringrift.deploy.agent import processes, systemd
 from ringrift.deploy.agent.layout import Layout
-from ringrift.deploy.agent.system import AgentError, read_arguments, run
-
-SENTINEL = "ringrift.node.lifecycle.sentinel"
-STOP_TIMEOUT_S = 120
-POLLS_PER_S = 10
+from ringrift.deploy.agent.system import read_arguments, run
 
 
 def find_sentinel(layout: Layout, service_pid: int) -> int | None:
     """Return the PID of the data directory's sentinel, unless it belongs to the service."""
-    for process in Path("/proc").glob("[0-9]*"):
-        pid = int(process.name)
-        arguments = read_arguments(pid)
-        data = _find_option(arguments, "--data")
-        if pid != service_pid and SENTINEL in arguments and data is not None:
-            with suppress(OSError):
-                if (process / "cwd" / data).samefile(layout.data):
-                    return pid
-    return None
+    found = processes.find(processes.SENTINEL, layout.data)
+    return next((pid for pid in found if pid != service_pid), None)
 
 
 def describe(pid: int) -> dict[str, Any]:
@@ -48,28 +35,17 @@ def find_obstacle(layout: Layout, pid: int) -> str | None:
     """Return why the service cannot replace this sentinel, or None if it can."""
     if Path("/proc", str(pid)).stat().st_uid != os.getuid():
         return "the node runs as another user; set `user` to that user"
-    if unit := _find_unit(pid):
+    if systemd.is_available() and (unit := _find_unit(pid)):
         return f"the node belongs to {unit}; stop and disable it, then run `ringrift fleet deploy`"
     process = describe(pid)
     lost = {name for name in process["env"] if name.startswith("RINGRIFT_")} - layout.env.keys()
     if lost:
         names = ", ".join(sorted(lost))
         return f"the node was started with {names}, which the service would lack; add to `env`"
-    port_offset = int(_find_option(process["arguments"], "--port-offset") or 0)
+    port_offset = int(processes.find_option(process["arguments"], "--port-offset") or 0)
     if port_offset != layout.port_offset:
         return f"the node was started with another port offset; set `port_offset = {port_offset}`"
     return None
-
-
-def stop(pid: int) -> None:
-    """Stop a sentinel gracefully and wait until it has exited."""
-    with suppress(ProcessLookupError):
-        os.kill(pid, signal.SIGTERM)
-    for _ in range(STOP_TIMEOUT_S * POLLS_PER_S):
-        if not read_arguments(pid):
-            return
-        time.sleep(1 / POLLS_PER_S)
-    raise AgentError(f"the node (PID {pid}) did not stop within {STOP_TIMEOUT_S} s")
 
 
 def restore(process: dict[str, Any]) -> None:
@@ -84,10 +60,6 @@ def restore(process: dict[str, Any]) -> None:
             stderr=output,
             start_new_session=True,
         )
-
-
-def _find_option(arguments: list[str], name: str) -> str | None:
-    return arguments[arguments.index(name) + 1] if name in arguments[:-1] else None
 
 
 def _find_unit(pid: int) -> str | None:

@@ -10,7 +10,7 @@ from contextlib import closing
 from typing import Any
 
 from ringrift.deploy.agent.layout import Layout
-from ringrift.deploy.agent.system import AgentError, run, write_file
+from ringrift.deploy.agent.system import AgentError, read_json, run, write_file
 
 STATUS_TIMEOUT_S = 5
 REQUEST_TIMEOUT_S = 60
@@ -28,6 +28,20 @@ def read_status(layout: Layout) -> dict[str, Any] | None:
 def submit_action(layout: Layout, action: dict[str, Any]) -> dict[str, Any]:
     """Submit an operator action and return the reply."""
     return json.loads(_request(layout, "/actions", json.dumps(action)))
+
+
+def count_sole_files(layout: Layout) -> int:
+    """Return the number of needed files of which this node has the only available copy."""
+    node_id = read_json(layout.data / "identity.json")["node_id"]
+    count = json.loads(_request(layout, f"/nodes/{node_id}")).get("sole_files")
+    if count is None:
+        raise AgentError("the node has not counted its files yet; try again")
+    return count
+
+
+def report_fleet(layout: Layout, report: dict[str, Any]) -> None:
+    """Publish a fleet report through the node."""
+    _request(layout, "/fleet", json.dumps(report), STATUS_TIMEOUT_S)
 
 
 def save_snapshot(layout: Layout) -> str:
@@ -78,6 +92,6 @@ def _request(
             content = response.read()
         except (OSError, http.client.HTTPException) as error:
             raise AgentError(f"the node did not respond to {route}: {error}") from None
-    if response.status != http.client.OK:
+    if response.status not in (http.client.OK, http.client.NO_CONTENT):
         raise AgentError(f"the node refused {route}: {content.decode(errors='replace')[:500]}")
     return content

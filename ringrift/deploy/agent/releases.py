@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import os
+import re
 import shutil
 import sys
 import zipfile
@@ -20,10 +21,9 @@ from ringrift.deploy.agent.software import COMPLETE
 from ringrift.deploy.agent.system import AgentError, read_text, run, write_file, write_link
 
 INSTALL_TIMEOUT_S = 3600
-REBUILT = "rebuilt"
-"""The directory next to `releases` in which a release is built again with another PyTorch."""
 CONSTRAINTS = "ringrift/constraints.txt"
 SELF_TEST = "ringrift.node.lifecycle.self_test"
+FORMATS = "ringrift/node/state/formats.py"
 
 
 class _Wheel(NamedTuple):
@@ -69,7 +69,7 @@ def install(
     if installed == wanted.build:
         return {"build": installed, "warning": None}
     wheel = _Wheel(filename, base64.b64decode(content), python or wanted.python.specifier)
-    shutil.rmtree(layout.root / REBUILT, ignore_errors=True)
+    shutil.rmtree(layout.rebuilt, ignore_errors=True)
     if installed is not None:
         _rebuild(layout, release, wheel, wanted.build, before_replace)
         return {"build": wanted.build, "warning": None}
@@ -93,9 +93,22 @@ def read_wheel(layout: Layout, release: str) -> dict[str, str]:
     raise AgentError(f"the wheel of release {release} is missing from {layout.releases}")
 
 
+def parse_newest_format(source: str) -> int | None:
+    """Return the newest state format that the source of a release's `FORMATS` module declares."""
+    found = re.search(r"^NEWEST\b.*= (\d+)$", source, re.MULTILINE)
+    return int(found[1]) if found else None
+
+
+def read_newest_format(directory: Path) -> int | None:
+    """Return the newest state format that an installed release supports, if that is known."""
+    for module in directory.glob(f"lib/python*/site-packages/{FORMATS}"):
+        return parse_newest_format(read_text(module) or "")
+    return None
+
+
 def run_self_test(layout: Layout, release: str, state_format: int) -> None:
     """Check that a release imports, accepts the settings and state format, and uses the GPUs."""
-    profile = layout.profile or (read_text(layout.data / "profile") or "laptop").strip()
+    profile = layout.profile or layout.read_last_profile()
     python = layout.releases / release / "bin" / "python"
     command = [python, "-P", "-m", SELF_TEST, profile, str(state_format)]
     run("The self-test", command, env=layout.env)
@@ -110,10 +123,21 @@ def check_gpus(layout: Layout, release: str) -> None:
 def select(layout: Layout, release: str) -> None:
     """Make `release` the one that the service starts, and that `~/.local/bin/ringrift` runs."""
     write_link(layout.current, Path(layout.releases.name, release))
-    shortcut = Path.home() / ".local" / "bin" / "ringrift"
     with suppress(OSError):  # An existing command is kept, and the home may be read-only.
-        shortcut.parent.mkdir(parents=True, exist_ok=True)
-        shortcut.symlink_to(layout.executable)
+        layout.shortcut.parent.mkdir(parents=True, exist_ok=True)
+        layout.shortcut.symlink_to(layout.executable)
+
+
+def restore_replaced(layout: Layout, release: str) -> None:
+    """Put back the installation that a rebuilt release replaced."""
+    shutil.rmtree(layout.releases / release, ignore_errors=True)
+    (layout.replaced / release).rename(layout.releases / release)
+    discard_replaced(layout)
+
+
+def discard_replaced(layout: Layout) -> None:
+    """Delete the installation that a rebuilt release replaced, if any."""
+    shutil.rmtree(layout.replaced, ignore_errors=True)
 
 
 def _build(layout: Layout, directory: Path, wheel: _Wheel, build: str) -> None:
@@ -147,8 +171,11 @@ def _rebuild(
     layout: Layout, release: str, wheel: _Wheel, build: str, before_replace: Callable[[], None]
 ) -> None:
     """Replace an installed release, which may be running, once its replacement works."""
-    directory, rebuilt = layout.releases / release, layout.root / REBUILT / release
+    directory, rebuilt = layout.releases / release, layout.rebuilt / release
     replaced = rebuilt.with_name("replaced")
+    # The build that the node last started with is kept until its restart is confirmed.
+    if release == layout.linked_release(layout.current) and not layout.replaced.exists():
+        replaced = layout.replaced / release
     try:
         _build(layout, rebuilt, wheel, build)
         software.check_gpus(layout, rebuilt)
@@ -159,6 +186,7 @@ def _rebuild(
                 script.write_bytes(script.read_bytes().replace(old, new))
         run("Flushing the installation to disk", ["sync", "--file-system", rebuilt])
         before_replace()
+        replaced.parent.mkdir(exist_ok=True)
         directory.rename(replaced)
         rebuilt.rename(directory)
     finally:
@@ -170,7 +198,7 @@ def _rebuild(
 def _remove_unused(layout: Layout) -> None:
     if layout.trial.exists():
         return
-    kept = {layout.linked_release(layout.current), layout.linked_release(layout.previous)}
+    kept = set(map(layout.linked_release, (layout.current, layout.previous, layout.finalized)))
     for directory in layout.releases.glob("*"):
         if directory.name not in kept:
             (directory / COMPLETE).unlink(missing_ok=True)

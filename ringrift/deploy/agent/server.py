@@ -12,10 +12,10 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from ringrift.deploy.agent import manual, node, releases, software, switch
+from ringrift.deploy.agent import erase, jobs, manual, node, releases, software, switch, systemd
 from ringrift.deploy.agent.layout import Layout, is_member
 from ringrift.deploy.agent.service import Service
-from ringrift.deploy.agent.system import AgentError, read_json
+from ringrift.deploy.agent.system import AgentError, read_json, read_text
 
 GREETING = "ringrift-agent"
 """The first line of output. Shell startup files may print other lines before it."""
@@ -29,19 +29,25 @@ def inspect(layout: Layout) -> dict[str, Any]:
     obstacle = None if sentinel is None else manual.find_obstacle(layout, sentinel)
     return {
         "service": service.state if sentinel is None else "manual",
+        "supervisor": service.supervisor.name,
+        "needs_linger": service.supervisor.needs_linger,
         "data": str(layout.data),
         "installed": releases.list_installed(layout),
         "release": layout.linked_release(layout.current),
         "previous": layout.linked_release(layout.previous),
+        "previous_format": releases.read_newest_format(layout.previous),
         "running": service.running_release,
         "trial": read_json(layout.trial).get("release"),
+        "rejected": read_text(layout.rejected),
         "node_id": identity.get("node_id"),
         "cluster": identity.get("incarnation"),
         "votes": bool(identity) and identity.get("votes", True),
         "signs": (layout.data / "tls" / "signer.pem").exists(),
         "has_root_key": layout.root_key.exists(),
         "configured": service.is_configured,
+        "differences": service.list_differences(),
         "stale": service.is_stale,
+        "rebuilt": layout.replaced.exists(),
         "held": layout.format_hold.exists(),
         "obstacle": obstacle or service.find_obstacle(),
         "status": node.read_status(layout),
@@ -65,7 +71,7 @@ def authorize_signer(layout: Layout, root_key: str) -> None:
 
 
 def explain(layout: Layout, problem: str) -> str:
-    """Append the end of the service's journal to a message."""
+    """Append the end of the service's output to a message."""
     return Service(layout).explain(problem)
 
 
@@ -75,7 +81,11 @@ READS: dict[str, Callable[..., object]] = {
     "read_wheel": releases.read_wheel,
     "check_host": software.check_host,
     "check_gpus": releases.check_gpus,
+    "count_sole_files": node.count_sole_files,
+    "report_fleet": node.report_fleet,
+    "submit_action": node.submit_action,
 }
+"""The operations that need no lock, because they change nothing on the host itself."""
 CHANGES: dict[str, Callable[..., object]] = {
     "install": install,
     "select": releases.select,
@@ -83,7 +93,9 @@ CHANGES: dict[str, Callable[..., object]] = {
     "create_cluster": node.create_cluster,
     "join_cluster": node.join_cluster,
     "authorize_signer": authorize_signer,
-    "submit_action": node.submit_action,
+    "check_jobs": jobs.check_jobs,
+    "erase": erase.erase,
+    "finalize": switch.finalize,
     "save_snapshot": node.save_snapshot,
     "hold_format": switch.hold_format,
     "begin_switch": switch.begin,
@@ -95,6 +107,8 @@ SHORT_CHANGES: dict[str, Callable[[Layout], object]] = {
     "delete_root_key": lambda layout: layout.root_key.unlink(missing_ok=True),
     "configure": lambda layout: Service(layout).configure(),
     "restart": lambda layout: Service(layout).restart(),
+    "stop": lambda layout: Service(layout).stop(),
+    "enable_linger": lambda _: systemd.enable_linger(),
     "release_hold": lambda layout: layout.format_hold.unlink(missing_ok=True),
 }
 
@@ -119,7 +133,7 @@ class Session:
 
     def _try_lock(self, layout: Layout) -> bool:
         if not self._is_locked:
-            Service(layout).check_privileges()
+            Service(layout).supervisor.check_privileges()
             layout.releases.mkdir(parents=True, exist_ok=True)
             descriptor = os.open(layout.lock, os.O_RDWR | os.O_CREAT, 0o600)
             try:

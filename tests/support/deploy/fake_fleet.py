@@ -4,20 +4,25 @@ import base64
 import io
 import zipfile
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import cache
+from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
 from ringrift.deploy.fleet import Fleet, Runtime
 from ringrift.deploy.host import HostError, UnreachableError
+from ringrift.deploy.inventory import HostSpec, Inventory
 from ringrift.deploy.release import Release, read_release
+from ringrift.wire.views import CircuitView, MemberView
 from tests.support import dashboard
 
 CATCH_UP_S = 2.0
 GOSSIP_DELAY_S = 5.0
-READS = ("inspect", "explain", "read_wheel", "lock", "check_host", "check_gpus")
+READS = ("inspect", "explain", "read_wheel", "lock", "check_host", "check_gpus", "report_fleet")
+KINDS = ("selfplay", "training", "evaluation")
 EMPTY_STATUS = replace(
     dashboard.STATUS,
     **dict.fromkeys(("stages", "loops", "members", "configs", "work", "problems", "circuits"), ()),
@@ -55,19 +60,32 @@ class Interrupted(BaseException):
 class FakeHost:
     world: "World"
     name: str
+    node_id: str = ""
     reachable: bool = True
     service: str = "missing"
     installed: dict[str, Release] = field(default_factory=dict)
     release: str | None = None
     running: str | None = None
     trial: dict | None = None
+    rejected: str | None = None
     cluster: str | None = None
+    role: str = "node"
     votes: bool = False
+    revoked: bool = False
     signs: bool = False
     root_key: str | None = None
-    configured: bool = False
+    settings: str | None = None
+    """The installed settings. `wanted` are those in the inventory."""
+    wanted: str = "good"
     stale: bool = False
+    rebuilt: bool = False
     held: bool = False
+    needs_linger: bool = False
+    paused_until: float = 0.0
+    mode: str = "active"
+    sole_files: int = 0
+    kinds: tuple[str, ...] = KINDS
+    """The kinds of jobs that it runs unless it is a voter."""
     build: str = "default"
     """The PyTorch build that the host needs."""
     builds: dict[str, str] = field(default_factory=dict)
@@ -78,6 +96,9 @@ class FakeHost:
     stopped_at: float = -100.0
     failures: dict[str, list[HostError]] = field(default_factory=dict)
     """Errors that the next calls of an operation raise."""
+
+    def __post_init__(self) -> None:
+        self.node_id = self.node_id or self.name
 
     def call(self, operation: str, arguments: Mapping[str, object], timeout_s: float) -> object:
         if not self.reachable:
@@ -96,11 +117,13 @@ class FakeHost:
         pass
 
     @property
+    def responds(self) -> bool:
+        return bool(self.running) and self.world.time >= self.paused_until
+
+    @property
     def is_caught_up(self) -> bool:
         is_stuck = self.running in self.world.never_ready
-        return (
-            bool(self.running) and self.world.time >= self.started_at + CATCH_UP_S and not is_stuck
-        )
+        return self.responds and self.world.time >= self.started_at + CATCH_UP_S and not is_stuck
 
     def stop(self, service: str = "stopped") -> None:
         self.running, self.service, self.stopped_at = None, service, self.world.time
@@ -112,20 +135,24 @@ class FakeHost:
         return problem
 
     def inspect(self) -> dict:
-        names = ("service", "release", "running", "cluster", "votes", "signs", "configured", "held")
-        return {name: getattr(self, name) for name in names} | {
+        names = ("service", "release", "running", "cluster", "votes", "signs", "held", "rejected")
+        is_changed = self.settings not in (None, self.wanted)
+        return {name: getattr(self, name) for name in (*names, "rebuilt", "needs_linger")} | {
             "installed": list(self.installed),
             "trial": self.trial and self.trial["release"],
-            "node_id": self.cluster and self.name,
+            "node_id": self.cluster and self.node_id,
             "has_root_key": self.root_key is not None,
+            "configured": self.settings == self.wanted,
+            "differences": ["change RINGRIFT_PIPELINE_CONFIGS"] if is_changed else [],
             "stale": self.stale and bool(self.running),
-            "status": self.running and msgspec.to_builtins(self.world.describe(self)),
+            "status": msgspec.to_builtins(self.world.describe(self)) if self.responds else None,
         }
 
     def install(self, release: str, filename: str, content: str, python: str | None) -> dict:
         self.installed[release] = read_release(base64.b64decode(content), filename)
         self.builds[release] = self.build
         self.stale |= release == self.release
+        self.rebuilt |= release == self.release
         return {"build": self.build, "warning": None}
 
     def check_host(self, release: str, filename: str | None, torch: str | None) -> dict:
@@ -142,6 +169,30 @@ class FakeHost:
         if release in self.world.fails_self_test:
             raise HostError("SyntaxError")
 
+    def check_jobs(self, kinds: list[str]) -> list[str]:
+        for kind in kinds:
+            self.world.tested.append((self.name, kind))
+            if {(self.release, kind), (self.settings, kind)} & self.world.broken_jobs:
+                raise HostError(f"a test job failed: {kind}")
+        return []
+
+    def enable_linger(self) -> None:
+        self.needs_linger = False
+
+    def count_sole_files(self) -> int:
+        return self.sole_files
+
+    def report_fleet(self, report: dict) -> None:
+        if not self.responds:
+            raise HostError("the node did not respond")
+        self.world.report = report
+
+    def erase(self, keep_data: bool) -> None:
+        self.world.wipe(self.name)
+
+    def finalize(self) -> None:
+        pass
+
     def select(self, release: str) -> None:
         assert release in self.installed
         self.release = release
@@ -149,6 +200,7 @@ class FakeHost:
     def create_cluster(self, timing: str) -> None:
         assert not any(host.cluster for host in self.world), "a second cluster was created"
         self.cluster, self.votes, self.signs, self.root_key = "cluster", True, True, "key"
+        self.role = "voter"
 
     def read_root_key(self) -> str | None:
         return self.root_key
@@ -159,54 +211,70 @@ class FakeHost:
     def join_cluster(self, token: str) -> None:
         if self.world.find_leader() is None:
             raise HostError("no leader", 1)
-        self.cluster, self.votes = "cluster", token == "voter"
+        self.cluster, self.role, self.votes = "cluster", token, token == "voter"
 
     def authorize_signer(self, root_key: str) -> None:
         assert root_key == "key" and self.votes
         self.signs = self.stale = True
 
     def configure(self) -> None:
-        self.configured = self.stale = True
+        self.settings, self.stale = self.wanted, True
         self.service = "running" if self.running else "stopped"
 
     def restart(self) -> None:
         self.world.record_restart(self)
         if self.running:
             self.stop()
-        if self.release in self.world.crashes:
+        self.paused_until = 0.0
+        if {self.release, self.settings, self.builds.get(self.release)} & self.world.crashes:
             self.service = "failed"
             raise HostError("systemctl restart failed")
         self.running, self.service, self.stale = self.release, "running", False
         self.started_at = self.world.time
 
     def submit_action(self, action: dict) -> dict:
-        if action["action"] == "transfer":
-            self.world.leader = action["to"]
+        self.world.apply(action)
         return {"index": 1, "text": "", "token": action.get("role")}
 
     def save_snapshot(self) -> str:
         return "snapshot"
 
-    def begin_switch(self, release: str, build: str) -> None:
+    def begin_switch(self, change: str, release: str, build: str | None, configure: bool) -> None:
         assert self.trial is None
-        self.trial = {"release": release, "previous": self.release, "held": self.held}
+        self.trial = {"change": change, "release": release, "previous": self.release}
+        self.trial |= {"held": self.held, "settings": self.settings, "boot": self.started_at}
+        self.stale = True
         self.world.pass_checkpoint()
-        self.held = True
+        self.held |= build is not None
         self.select(release)
+        if configure:
+            self.configure()
         self.world.pass_checkpoint()
         self.restart()
 
     def confirm_switch(self) -> None:
-        assert self.running == self.trial["release"]
-        self.trial = None
+        assert self.running == self.trial["release"] and not self.stale
+        self.trial, self.rejected, self.rebuilt = None, None, False
 
-    def undo_switch(self) -> None:
-        self.select(self.trial["previous"])
+    def undo_switch(self, reject: bool) -> None:
+        trial = self.trial
+        if trial is None:
+            return
+        if reject:
+            self.rejected = trial["change"]
+        if self.rebuilt:
+            self.builds[self.release], self.rebuilt = "default", False
+        self.select(trial["previous"])
+        self.settings = trial["settings"]
         self.world.pass_checkpoint()
-        if self.running != self.release:
-            self.restart()
-        self.world.pass_checkpoint()
-        self.held, self.trial = self.trial["held"], None
+        try:
+            if not self.running or self.started_at != trial["boot"]:
+                self.restart()
+            self.world.pass_checkpoint()
+        except HostError:
+            self.held, self.trial = trial["held"], None
+            raise
+        self.held, self.trial = trial["held"], None
 
     def hold_format(self, build: str) -> None:
         self.held = True
@@ -220,10 +288,14 @@ class World:
 
     def __init__(self, names: str) -> None:
         self.hosts = {name: FakeHost(self, name) for name in names}
+        self.unlisted: list[FakeHost] = []
+        """Members that are outside the inventory, or whose host was wiped."""
         self.time = self.locked_until = 0.0
         self.leader: str | None = None
         self.format = 14
         self.crashes, self.never_ready, self.fails_self_test = set(), set(), set()
+        self.broken_jobs, self.broken_workers = set(), set()
+        self.tested, self.audit, self.report = [], [], None
         self.changes: list[tuple[str, str]] = []
         self.restarts, self.outages, self.log = [], [], []
         self.checkpoints, self.interrupt_at = 0, None
@@ -233,7 +305,8 @@ class World:
         world = World(voters + workers)
         for host in world:
             host.installed, host.release, host.running = {OLD.name: OLD}, OLD.name, OLD.name
-            host.cluster, host.service, host.configured = "cluster", "running", True
+            host.cluster, host.service, host.settings = "cluster", "running", "good"
+            host.role = "voter" if host.name in voters else "node"
             host.votes, host.signs = host.name in voters, host.name in voters[:2]
         return world
 
@@ -243,12 +316,54 @@ class World:
     def __getitem__(self, name: str) -> FakeHost:
         return self.hosts[name]
 
-    def open_fleet(self) -> Fleet:
+    @property
+    def runtime(self) -> Runtime:
         def run_all(tasks) -> None:
             for task in tasks:
                 task()
 
-        return Fleet(self.hosts, Runtime(lambda: self.time, self.sleep, self.log.append, run_all))
+        return Runtime(lambda: self.time, self.sleep, self.log.append, run_all)
+
+    def open_fleet(self) -> Fleet:
+        return Fleet(self.hosts, self.runtime)
+
+    def open_hosts(self, specs, runtime: Runtime):
+        return nullcontext(Fleet({spec.name: self[spec.name] for spec in specs}, runtime))
+
+    def build_inventory(self, root_key: Path) -> Inventory:
+        """Return an inventory in which the hosts before `x` are voters."""
+        roles = {name: "voter" if name < "x" else "node" for name in self.hosts}
+        hosts = tuple(HostSpec(name=name, address=name, role=role) for name, role in roles.items())
+        return Inventory(hosts, "lan", root_key)
+
+    def unlist(self, name: str) -> FakeHost:
+        """Remove a host from the inventory. Its node keeps running."""
+        self.unlisted.append(self.hosts.pop(name))
+        return self.unlisted[-1]
+
+    def wipe(self, name: str) -> None:
+        """Replace a host with an empty one."""
+        self[name].stop()
+        self.unlisted.append(self[name])
+        self.hosts[name] = FakeHost(self, name, f"{name}2")
+
+    def apply(self, action: dict) -> None:
+        if self.find_leader() is None:
+            raise HostError("no leader")
+        members = {host.node_id: host for host in self.members}
+        member = members.get(action.get("member") or action.get("node"))
+        match action["action"]:
+            case "transfer":
+                self.leader = action["to"]
+            case "set_node_mode":
+                member.mode = action["mode"]
+            case "change_role":
+                member.role, member.votes = action["role"], False
+            case "revoke_member":
+                assert not member.votes
+                member.revoked = True
+            case "record_action":
+                self.audit.append(action["text"])
 
     def sleep(self, seconds: float) -> None:
         self.time += seconds
@@ -259,13 +374,17 @@ class World:
             raise Interrupted
 
     @property
+    def members(self) -> list[FakeHost]:
+        return [host for host in (*self, *self.unlisted) if host.cluster]
+
+    @property
     def voters(self) -> list[FakeHost]:
         """A new voter is added to the Raft configuration once it has started."""
-        return [host for host in self if host.votes and (host.running or host.configured)]
+        return [host for host in self.members if host.votes and (host.running or host.settings)]
 
     def find_leader(self) -> str | None:
         voters = [host for host in self.voters if host.running or host.stopped_at > -100]
-        running = [host.name for host in voters if host.running]
+        running = [host.node_id for host in voters if host.responds]
         if 2 * len(running) <= len(voters):
             return None
         if self.leader not in running:
@@ -276,40 +395,65 @@ class World:
         self.restarts.append(host.name)
         if host.votes and host.is_caught_up and len(self.voters) >= 3:
             others = sum(voter.is_caught_up for voter in self.voters if voter is not host)
-            if 2 * others <= len(self.voters) or self.find_leader() == host.name:
+            if 2 * others <= len(self.voters) or self.find_leader() == host.node_id:
                 self.outages.append(host.name)
 
     def describe(self, viewer: FakeHost):
         """Return a node's status, in which a stopped node still looks alive for a while."""
-        leader, members = self.find_leader(), [host for host in self if host.cluster]
-        active = [host for host in members if host.release and (host.running or host.votes)]
+        leader = None if viewer.revoked else self.find_leader()
+        current = [host for host in self.members if not host.revoked]
+        active = [host for host in current if host.release and (host.running or host.votes)]
         if leader and not any(host.held for host in active):
             supported = min(host.installed[host.release].newest_format for host in active)
             self.format = max(self.format, supported)
-        nodes = (
-            replace(
-                dashboard.NODE,
-                id=host.name,
-                name=host.name,
-                votes=host.votes,
-                signer=host.signs and not host.stale,
-                alive=bool(host.running) or self.time < host.stopped_at + GOSSIP_DELAY_S,
-                age_s=self.time - host.started_at,
-            )
-            for host in members
-        )
         readiness = "ready" if viewer.is_caught_up else "catching_up"
+        is_failing = viewer.running in self.broken_workers and not viewer.votes
         return replace(
             EMPTY_STATUS,
-            node_id=viewer.name,
+            node_id=viewer.node_id,
             uptime_s=self.time - viewer.started_at,
             leader_id=leader,
             voter_quorum_ok=leader is not None,
-            voters=tuple(host.name for host in self.voters),
-            nodes=tuple(nodes),
+            voters=tuple(host.node_id for host in self.voters),
+            nodes=tuple(map(self._describe_node, current)),
+            members=tuple(map(self._describe_member, self.members)),
+            circuits=(CircuitView("training:hex8_2p", "open", 1, 0, 0, "KeyError"),) * is_failing,
             readiness=readiness if leader else "no_leader",
             active_format=self.format,
             supported_format=viewer.installed[viewer.running].newest_format,
+        )
+
+    def _is_alive(self, host: FakeHost) -> bool:
+        return bool(host.running) or self.time < host.stopped_at + GOSSIP_DELAY_S
+
+    def _describe_node(self, host: FakeHost):
+        is_drained = host.mode == "draining" and (host.running or not host.sole_files)
+        return replace(
+            dashboard.NODE,
+            id=host.node_id,
+            name=host.name,
+            votes=host.votes,
+            signer=host.signs and not host.stale,
+            alive=self._is_alive(host),
+            age_s=self.time - host.started_at,
+            kinds=() if host.role == "voter" else host.kinds,
+            mode="drained" if is_drained else host.mode,
+        )
+
+    def _describe_member(self, host: FakeHost) -> MemberView:
+        supported = host.release and host.installed[host.release].newest_format
+        return MemberView(
+            id=host.node_id,
+            name=host.name,
+            role=host.role,
+            machine=True,
+            votes=host.votes,
+            revoked=host.revoked,
+            alive=self._is_alive(host),
+            mode=host.mode,
+            version=host.release,
+            addresses=(),
+            supported_format=self.format if host.held else supported,
         )
 
 

@@ -59,8 +59,9 @@ def check_games_are_kept(servers: Servers) -> Iterator[None]:
     yield
     after = servers["voter1"].state().shards
     assert after.rows.keys() >= before.rows.keys()
+    directories = [server.data for server in servers if server.data is not None]
     for sha256 in after.rows:
-        assert any((server.data / "blobs" / sha256[:2] / sha256).exists() for server in servers)
+        assert any((data / "blobs" / sha256[:2] / sha256).exists() for data in directories)
     games = [shards.totals_for(CONFIG).games for shards in (before, after)]
     print(f"Registered games: {games[0]} before, {games[1]} after")
 

@@ -90,6 +90,9 @@ class Host:
         wait_for(f"{self.name} exits", lambda: self.process.poll() is not None)
         assert self.process.returncode == 0
 
+    def list_processes(self) -> list[int]:
+        return [int(pid) for pid in ip(f"netns pids {self._namespace}").split()]
+
     def signal_all(self, number: signal.Signals) -> None:
         _signal_namespace(self._namespace, number)
 

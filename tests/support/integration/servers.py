@@ -30,7 +30,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import StatusView
 from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
 from tests.support.integration.root_tree import cached_directory, debian_root
-from tests.support.integration.wheels import dependency_wheels
+from tests.support.integration.wheels import ROOT, dependency_wheels
 
 USER, UID = "alice", 1000
 SHARED = "/srv/shared"
@@ -61,16 +61,19 @@ grep -q "^{user}:" "$disk/root/etc/passwd" ||
     chroot "$disk/root" useradd --uid {uid} --no-create-home --home-dir "$home" -p '*' {user}
 exec unshare --cgroup --mount --pid --fork --mount-proc sh -ec '
     mount -t cgroup2 none /sys/fs/cgroup
-    exec systemd-nspawn --boot --register=no --keep-unit --link-journal=no --resolv-conf=off \\
+    exec systemd-nspawn --register=no --keep-unit --link-journal=no --resolv-conf=off \\
         --console=read-only "$@"' - --directory "$disk/root" "$@"
 """
+WITHOUT_SYSTEMD = ("--as-pid2", "sh", "-c", "mkdir -p /run/sshd; exec /usr/sbin/sshd -D -e")
+"""Starts only sshd, as a rented container does."""
 
 
 class Server:
     """A host. `home` is its user's home directory, as seen from outside the container."""
 
-    def __init__(self, servers: "Servers", host: Host) -> None:
+    def __init__(self, servers: "Servers", host: Host, *, has_systemd: bool = True) -> None:
         self.name, self.address, self.host = host.name, host.address, host
+        self.has_systemd = has_systemd
         self.home = servers.shared / host.name
         self._servers, self._disk = servers, host.home
         for directory in ("upper", "work", "root"):
@@ -103,6 +106,7 @@ class Server:
             f"--bind={servers.shared}:{SHARED}",
             f"--bind={_kernel_cache()}:{home}/.cache/ringrift/numba",
             f"--bind-ro={dependency_wheels()}:/srv/wheels",
+            *(["--boot"] if self.has_systemd else WITHOUT_SYSTEMD),
         )
 
     def wait_for_ssh(self) -> None:
@@ -123,6 +127,14 @@ class Server:
         wait_for(f"{self.name} shuts down", lambda: self.host.process.poll() is not None)
         self.power_on()
         self.wait_for_ssh()
+
+    def signal_node(self, number: signal.Signals) -> None:
+        """Signal the sentinel, the node and its jobs, but not sshd or systemd."""
+        prefix = f"{SHARED}/{self.name}/".encode()
+        for pid in self.host.list_processes():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                if Path(f"/proc/{pid}/cmdline").read_bytes().startswith(prefix):
+                    os.kill(pid, number)
 
     def ssh(self, script: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
         result = self._servers.run("ssh", "-l", USER, self.address, script)
@@ -157,7 +169,7 @@ class Server:
 class Servers:
     """The hosts by name, and the operator's machine with its own key and `known_hosts`."""
 
-    def __init__(self, network: Network, names: Sequence[str]) -> None:
+    def __init__(self, network: Network, names: Sequence[str], containers: Sequence[str]) -> None:
         self.shared = network.directory / "shared"
         _make_user_directory(self.shared)
         self._cgroup, self._boots = f"{_own_cgroup()}/{network.directory.name}", 0
@@ -165,7 +177,10 @@ class Servers:
         self.operator = network.add_host("operator")
         home = self.operator.home
         self.public_key = _generate_key(home / "key")
-        self.hosts = {name: Server(self, network.add_host(name)) for name in names}
+        self.hosts = {
+            name: Server(self, network.add_host(name), has_systemd=name not in containers)
+            for name in names
+        }
         self.known_hosts = home / "known_hosts"
         self.known_hosts.write_text("".join(f"{s.address} {s.public_key}" for s in self))
         (home / "ssh_config").write_text(
@@ -179,6 +194,7 @@ class Servers:
         wrapper.write_text(f'#!/bin/sh\nexec {ssh} "$@"\n')
         wrapper.chmod(0o755)
         self.operator.env["PATH"] = f"{wrapper.parent}:{os.environ['PATH']}"
+        self.operator.env["PYTHONPATH"] = str(ROOT)  # The environment may be another checkout's.
         for server in list(self)[:-1]:  # The last host has no uv, so the deployment installs it.
             server.write_system_file("usr/local/bin/uv", _read_uv(), 0o755)
 
@@ -231,11 +247,16 @@ class Servers:
 
 
 @contextmanager
-def open_servers(logs: Path, names: Sequence[str]) -> Iterator[Servers]:
-    """Boot the hosts, and destroy them afterwards. Their consoles are logged in `logs`."""
+def open_servers(
+    logs: Path, names: Sequence[str], containers: Sequence[str] = ()
+) -> Iterator[Servers]:
+    """Boot the hosts, and destroy them afterwards. Their consoles are logged in `logs`.
+
+    The hosts that are also listed in `containers` have no systemd.
+    """
     # Data directories need a short path, because they contain a Unix socket.
     with tempfile.TemporaryDirectory(prefix="rr-") as directory, ExitStack() as stack:
-        servers = Servers(Network(Path(directory), logs, stack), names)
+        servers = Servers(Network(Path(directory), logs, stack), names, containers)
         for server in servers:
             server.power_on()
         for server in servers:

@@ -12,6 +12,11 @@ from tests.support.integration.root_tree import cached_directory
 from tests.support.paths import ROOT
 
 PIP = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
+JOB_ENTRY_POINTS = {
+    "selfplay": ("ringrift/train/games/selfplay.py", "run_selfplay"),
+    "training": ("ringrift/train/training/trainer.py", "train_model"),
+    "evaluation": ("ringrift/train/games/evaluation.py", "run_evaluation"),
+}
 
 
 def dependency_wheels() -> Path:
@@ -48,3 +53,10 @@ def modify_wheel(wheel: Path, commit: str, edits: Mapping[str, tuple[str, str]])
         for name, content in contents.items():
             target.writestr(name, content)
     return copy
+
+
+def break_jobs(kind: str) -> dict[str, tuple[str, str]]:
+    """Return the edit that makes one kind of job crash, although every module still imports."""
+    module, function = JOB_ENTRY_POINTS[kind]
+    crash = f'def {function}(*_):\n    raise RuntimeError("broken {kind}")\n\n\ndef _unused('
+    return {module: (f"def {function}(", crash)}

@@ -1,0 +1,95 @@
+"""Restart hung and dead hosts through the rollout, and describe the hosts that need attention."""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
+
+from ringrift.base.format import plural
+from ringrift.deploy.change import RESTART
+from ringrift.deploy.fleet import Fleet, FleetError
+from ringrift.deploy.host import HostState
+from ringrift.deploy.host_observation import build_observation
+from ringrift.deploy.host_rollout import HostRollout, RolloutOptions, resume_interrupted
+from ringrift.deploy.membership import compare_members
+from ringrift.deploy.repair_plan import Fault, RepairPlanner
+from ringrift.deploy.rollout_plan import Wait, plan_step
+from ringrift.wire.fleet import WatchProblem
+from ringrift.wire.problems import kinds
+
+READY_TIMEOUT_S: Final = 180.0
+CAUSES: Final[dict[Fault, str]] = {
+    "dead": "its node was not running",
+    "hung": "its node did not respond",
+    "interrupted": "a change was interrupted",
+}
+
+
+class HostRepairer:
+    """Checks the hosts in rounds. `record` receives each action, for the audit log."""
+
+    def __init__(self, record: Callable[[str], None]) -> None:
+        self._record = record
+        self._planner = RepairPlanner()
+
+    def run_round(self, fleet: Fleet) -> list[WatchProblem]:
+        """Restart the hosts that are due, and return the problems that health should show."""
+        states = fleet.observe()
+        blocked = dict[str, str]()
+        if self._plan(fleet, states, blocked) and fleet.try_lock(states):
+            states = fleet.observe()  # Another command may have ended just before the lock.
+            self._repair(fleet, states, self._plan(fleet, states, blocked))
+        return list(self._list_problems(fleet, states, blocked))
+
+    def _plan(
+        self, fleet: Fleet, states: Mapping[str, HostState], blocked: dict[str, str]
+    ) -> dict[str, Fault]:
+        """Return the restarts that are safe now, and put the reasons for the rest in `blocked`."""
+        faults = self._planner.plan(states, fleet.runtime.now())
+        membership = compare_members(fleet.reports, states)
+        revoked = () if membership is None else membership.revoked_hosts
+        observation = build_observation(states, faults, _select(faults, "hung"))
+        blocked.clear()
+        for host, fault in faults.items():
+            if fault != "interrupted" and isinstance(step := plan_step(observation, [host]), Wait):
+                blocked[host] = step.reason
+        safe = [host for host in fleet.usable(faults) if host not in (*blocked, *revoked)]
+        return {host: faults[host] for host in safe}
+
+    def _repair(
+        self, fleet: Fleet, states: Mapping[str, HostState], faults: Mapping[str, Fault]
+    ) -> None:
+        options = RolloutOptions(READY_TIMEOUT_S, hung=_select(faults, "hung"))
+        interrupted = {host: states[host] for host in _select(faults, "interrupted")}
+        try:
+            resume_interrupted(fleet, interrupted, options)
+            HostRollout(fleet, RESTART, options).run([h for h in faults if h not in interrupted])
+        except FleetError as error:
+            fleet.runtime.log(str(error))
+        for host, fault in faults.items():
+            report = fleet.reports[host]
+            if report.error is None and not report.changes:
+                continue  # The rollout stopped before its turn, so the next round tries it.
+            error = report.error and report.error.splitlines()[0]
+            self._planner.record_attempt(host, fault, error, fleet.runtime.now())
+            outcome = f"restart failed: {error}" if error else ", ".join(report.changes)
+            self._record(f"{host}: {outcome} ({CAUSES[fault]})")
+
+    def _list_problems(
+        self, fleet: Fleet, states: Mapping[str, HostState], blocked: Mapping[str, str]
+    ) -> Iterator[WatchProblem]:
+        for host, report in fleet.reports.items():
+            attempts = self._planner.attempts.get(host)
+            obstacle = states[host].obstacle if host in states else None
+            if host in blocked:
+                yield WatchProblem(kinds.WATCH_RESTART_FAILS.code, host, blocked[host])
+            elif host in states and attempts is not None and attempts.error is not None:
+                because = f"{attempts.error} ({plural(attempts.count, 'attempt')})"
+                yield WatchProblem(kinds.WATCH_RESTART_FAILS.code, host, because)
+            elif error := report.error or obstacle:
+                yield WatchProblem(kinds.WATCH_HOST_UNMANAGED.code, host, error.splitlines()[0])
+            elif attempts is not None:
+                because = f"{CAUSES[attempts.fault]} ({plural(attempts.count, 'recent restart')})"
+                yield WatchProblem(kinds.WATCH_RESTARTED.code, host, because)
+
+
+def _select(faults: Mapping[str, Fault], fault: Fault) -> list[str]:
+    return [host for host, found in faults.items() if found == fault]

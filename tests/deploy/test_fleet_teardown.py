@@ -1,0 +1,107 @@
+"""Stopping, removing and destroying simulated hosts."""
+
+from pathlib import Path
+
+import pytest
+
+from ringrift.base.errors import UserError
+from ringrift.deploy.fleet import FleetError
+from ringrift.deploy.teardown import TeardownOptions, destroy_cluster, remove_host, stop_hosts
+from tests.support.deploy.fake_fleet import World
+
+OPTIONS, FORCE = TeardownOptions(10), TeardownOptions(10, force=True)
+
+
+def decline(summary: str) -> None:
+    raise UserError("Cancelled")
+
+
+def list_operations(world: World, *names: str) -> list[tuple[str, str]]:
+    return [change for change in world.changes if change[1] in names]
+
+
+def test_whole_cluster_stops_workers_first_and_keeps_only_earlier_drains() -> None:
+    world = World.deployed()
+    world["y"].mode = "draining"
+    stop_hosts(world.open_fleet(), [], OPTIONS)
+    assert "".join(host for host, _ in list_operations(world, "stop")) == "xyabc"
+    assert world.changes[0] == ("a", "submit_action")
+    assert [host.name for host in world if host.mode == "draining"] == ["y"]
+
+
+def test_stop_protects_the_quorum_unless_forced() -> None:
+    world = World.deployed()
+    stop_hosts(world.open_fleet(), ["a"], OPTIONS)
+    with pytest.raises(FleetError, match="quorum"):
+        stop_hosts(world.open_fleet(), ["b"], OPTIONS)
+    assert world["b"].running
+    stop_hosts(world.open_fleet(), ["b"], FORCE)
+    assert not world["b"].running
+
+
+@pytest.mark.parametrize("name", "ax")
+def test_removed_host_is_revoked_before_it_is_erased(name: str) -> None:
+    world = World.deployed()
+    member = world[name]
+    remove_host(world.open_fleet(), name, OPTIONS, print)
+    assert (member.revoked, member.mode, world.changes[-1]) == (True, "draining", (name, "erase"))
+    assert world.find_leader() is not None
+    remove_host(world.open_fleet(), name, OPTIONS, print)
+
+
+@pytest.mark.parametrize("obstacle", ["quorum", "signer", "only voter", "declined", "unreachable"])
+def test_refused_removal_changes_nothing(obstacle: str) -> None:
+    world = World.deployed("a" if obstacle == "only voter" else "abc")
+    if obstacle == "quorum":
+        world["c"].stop()
+    if obstacle == "signer":
+        world["b"].signs = False
+    world["a"].reachable = obstacle != "unreachable"
+    with pytest.raises(UserError):
+        remove_host(world.open_fleet(), "a", OPTIONS, decline if obstacle == "declined" else print)
+    assert world.changes == []
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_host_with_the_only_copy_of_a_file_is_kept(is_running: bool) -> None:
+    world = World.deployed()
+    world["x"].sole_files = 1
+    if not is_running:
+        world["x"].stop()
+    with pytest.raises(FleetError, match="only copy"):
+        remove_host(world.open_fleet(), "x", OPTIONS, print)
+    assert (world["x"].revoked, world["x"].mode, world["x"].cluster) == (False, "active", "cluster")
+
+
+def test_force_revokes_an_unreachable_host_only_once_its_node_is_down() -> None:
+    world = World.deployed()
+    world["c"].reachable = False
+    with pytest.raises(FleetError, match="still running"):
+        remove_host(world.open_fleet(), "c", FORCE, print)
+    world["c"].stop()
+    world.sleep(10)
+    remove_host(world.open_fleet(), "c", FORCE, print)
+    assert (world["c"].revoked, len(world.voters)) == (True, 2)
+
+
+def test_root_key_is_deleted_only_with_the_last_host(tmp_path: Path) -> None:
+    world, root_key = World.deployed(), tmp_path / "root.pem"
+    root_key.write_text("key")
+    with pytest.raises(UserError):
+        destroy_cluster(world.open_fleet(), root_key, OPTIONS, decline)
+    world["y"].reachable = False
+    with pytest.raises(FleetError):
+        destroy_cluster(world.open_fleet(), root_key, OPTIONS, print)
+    assert world.changes == []
+    destroy_cluster(world.open_fleet(), root_key, FORCE, print)
+    assert ([host.name for host in world if host.cluster], root_key.exists()) == (["y"], True)
+    world["y"].reachable = True
+    destroy_cluster(world.open_fleet(), root_key, OPTIONS, print)
+    assert (any(host.cluster for host in world), root_key.exists()) == (False, False)
+
+
+def test_kept_data_is_drained_first_and_keeps_the_root_key(tmp_path: Path) -> None:
+    world, root_key = World.deployed(), tmp_path / "root.pem"
+    root_key.write_text("key")
+    destroy_cluster(world.open_fleet(), root_key, TeardownOptions(10, keep_data=True), print)
+    assert (world.changes[0], root_key.exists()) == (("a", "submit_action"), True)

@@ -1,0 +1,125 @@
+"""`ringrift fleet watch` against simulated hosts, in virtual time."""
+
+import itertools
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from ringrift.base.errors import UserError
+from ringrift.capacity.api_keys import KEY_VARIABLES
+from ringrift.deploy.repair_plan import HUNG_AFTER_S, STABLE_AFTER_S
+from ringrift.ops.watch import ROUND_INTERVAL_S, Watcher, WatchSettings
+from tests.support.deploy.fake_fleet import NEW, OLD, World, make_release
+
+FOREVER = 1e9
+
+
+class Site:
+    """A deployed cluster with a watcher that follows `head`."""
+
+    def __init__(self, inventory: Path) -> None:
+        self.world, self.inventory, self.head = World.deployed(), inventory, "old"
+        self.world.format = 15
+        for host in self.world:
+            host.installed[OLD.name] = NEW  # The same name, but it supports the newest format.
+        roles = {host.name: host.role for host in self.world}
+        inventory.write_text("".join(f'hosts.{n}.role = "{role}"\n' for n, role in roles.items()))
+        self.start()
+
+    def start(self) -> None:
+        branch = SimpleNamespace(
+            find_branch_head=lambda: self.head, build_commit=lambda head: make_release(head, 15)
+        )
+        settings = WatchSettings(self.inventory, (self.head != "old" and branch) or None, 60)
+        self.watcher = Watcher(settings, None, self.world.runtime, self.world.open_hosts)
+
+    def run(self, seconds: float = 1) -> set[tuple[str, str]]:
+        """Run rounds, and return the reported problems."""
+        end = self.world.time + seconds
+        while self.world.time < end:
+            self.watcher.run_round()
+            self.watcher.publish()
+            self.world.sleep(ROUND_INTERVAL_S)
+        return {(each["kind"], each["name"]) for each in self.world.report["watch"]["problems"]}
+
+
+@pytest.fixture
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    for variable in KEY_VARIABLES.values():
+        monkeypatch.delenv(variable, raising=False)
+        monkeypatch.delenv(f"{variable}_FILE", raising=False)
+    return Site(tmp_path / "hosts.toml")
+
+
+def test_dead_host_is_restarted_and_a_stopped_host_is_not(site: Site) -> None:
+    site.world["x"].stop("failed")
+    site.world["y"].stop()
+    assert site.run() == {("watch_restarted", "x")}
+    assert site.world.audit == ["fleet watch: x: restarted (its node was not running)"]
+    site.world.sleep(STABLE_AFTER_S)
+    assert (site.run(), site.world.restarts) == (set(), ["x"])
+
+
+@pytest.mark.parametrize("names", ["x", "b", "abc"])
+def test_silent_nodes_are_restarted_only_after_the_sentinel_had_its_turn(site, names) -> None:
+    site.run()
+    for name in names:
+        site.world[name].paused_until = FOREVER
+    site.run(HUNG_AFTER_S - ROUND_INTERVAL_S)
+    assert site.world.restarts == []
+    site.run(3 * ROUND_INTERVAL_S)
+    assert (site.world.restarts, len(site.world.audit)) == (list(names), len(names))
+
+
+def test_failing_restarts_back_off(site: Site) -> None:
+    world, times = site.world, []
+    world["x"].settings = "bad"
+    world.crashes.add("bad")
+    world["x"].stop("failed")
+    while len(times) < 4:
+        problems = site.run()
+        times += [world.time] * (len(world.audit) - len(times))
+    assert [later - earlier for earlier, later in itertools.pairwise(times)] == [60, 120, 240]
+    assert (problems, set(world.restarts)) == ({("watch_restart_fails", "x")}, {"x"})
+
+
+def test_hosts_that_another_command_holds_are_left_alone(site: Site) -> None:
+    site.world["x"].stop("failed")
+    site.world.locked_until = 100
+    site.run(90)
+    assert site.world.restarts == []
+    site.run()
+    assert site.world.restarts == ["x"]
+
+
+def test_unreachable_host_and_invalid_inventory_are_reported(site: Site) -> None:
+    site.world["a"].reachable = False
+    site.inventory.write_text("[hosts")
+    assert site.run() == {("watch_host_unmanaged", "a"), ("watch_task_fails", "inventory")}
+    with pytest.raises(UserError):
+        site.start()
+
+
+def test_broken_commit_is_tried_once_even_if_the_watcher_restarts(site: Site) -> None:
+    world, site.head = site.world, "bad"
+    world.broken_jobs.add((make_release("bad", 15).name, "training"))
+    for _ in range(2):
+        site.start()
+        assert site.run(100) == {("watch_upgrade_fails", "branch")}
+    assert world.restarts == ["x", "x"]
+    assert "rejected 0.2.0+bad" in world.audit[0]
+    site.head = "new"
+    assert (site.run(100), {host.running for host in world}) == (set(), {NEW.name})
+    assert f"fleet watch: a: upgraded to {NEW.name}" in world.audit
+
+
+def test_actions_wait_for_a_format_with_an_audit_command(site: Site) -> None:
+    world = site.world
+    world.format, world["a"].held = 14, True
+    world["x"].stop("failed")
+    site.run(60)
+    assert (world.audit, sum("audit log needs" in line for line in world.log)) == ([], 1)
+    world["a"].held = False
+    site.run()
+    assert len(world.audit) == 1
