@@ -1,18 +1,22 @@
 """Upgrade a fleet whenever a git branch moves."""
 
+from collections import deque
 from collections.abc import Callable
 from functools import lru_cache
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from ringrift.deploy.fleet import FleetError, RefusedRequestError, Runtime
 from ringrift.deploy.host_rollout import BadChangeError
 from ringrift.deploy.release import Release
 
+MAX_ATTEMPTS: Final = 2
+"""The failed rollouts of one commit. A host may crash during the first for an unrelated reason."""
+
 
 class BranchFollower:
     """Upgrades to each new commit of a branch.
 
-    A commit that fails on a node is not tried again, because every attempt restarts the canary.
+    A commit that keeps failing on a node is skipped, because every attempt restarts the canary.
     Other failures, such as an unreachable host or repository, are retried at the next poll.
 
     Args:
@@ -42,6 +46,7 @@ class BranchFollower:
         self._first_head: str | None = find_head()
         self._finished: str | None = None
         self._rejection: str | None = None
+        self._failed_heads = deque[str](maxlen=MAX_ATTEMPTS)
         self.error: str | None = None
 
     def poll(self) -> None:
@@ -58,11 +63,19 @@ class BranchFollower:
         except FleetError as error:
             self.error = str(error)
             self._log(self.error)
-            if head is not None and isinstance(error, BadChangeError | RefusedRequestError):
+            if head is not None and self._record_failure(head, error):
                 self._finished, self._rejection = head, self.error
                 self._log("Waiting for a new commit")
             else:
                 self._log("Retrying at the next poll")
+
+    def _record_failure(self, head: str, error: FleetError) -> bool:
+        """Record a failure, and return whether the commit must be skipped."""
+        if isinstance(error, BadChangeError):
+            self._failed_heads.append(head)
+        return (
+            isinstance(error, RefusedRequestError) or self._failed_heads.count(head) == MAX_ATTEMPTS
+        )
 
 
 def follow_branch(follower: BranchFollower, interval_s: float, runtime: Runtime) -> NoReturn:

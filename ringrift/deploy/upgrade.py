@@ -54,15 +54,8 @@ def choose_followed_release(fleet: Fleet, release: Release) -> Release | str:
     """Return what to roll out for a commit that an earlier process may have built too.
 
     Each build has its own name, so the hosts' copy of the same commit takes precedence.
-
-    Raises:
-        BadChangeError: The commit has already failed on a host.
     """
-    states = fleet.observe()
-    for host, state in states.items():
-        if state.rejected == plan_upgrade(release).id:
-            raise BadChangeError(f"{release.build} has already failed on {host}")
-    names = (state.release or "" for state in states.values())
+    names = (state.release or "" for state in fleet.observe().values())
     return next((name for name in names if name.rpartition("-")[0] == release.build), release)
 
 

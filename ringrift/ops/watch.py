@@ -81,7 +81,7 @@ class Watcher:
         self._settings = settings
         self._connect = connect
         self._runtime = runtime
-        self._quiet = replace(runtime, log=lambda _: None)  # The reporter logs each problem once.
+        self._quiet = replace(runtime, log=_discard)  # The reporter logs each problem once.
         self._open_hosts = open_hosts
         self._inventory = load_inventory(settings.inventory, runtime.log)
         self._pools = {file: load_pool(file).name for file in settings.pools}
@@ -121,7 +121,7 @@ class Watcher:
     def run_round(self) -> None:
         """Restart the hosts that need it, then follow the branch. Both need the hosts' locks."""
         try:
-            self._inventory = load_inventory(self._settings.inventory, self._quiet.log)
+            self._inventory = load_inventory(self._settings.inventory, _discard)
             self._set_error("inventory", None)
         except InventoryError as error:
             self._set_error("inventory", f"the previous inventory stays in use. {error}")
@@ -210,3 +210,7 @@ def retire_watcher(inventory: Inventory, runtime: Runtime) -> None:
 
 def _list_voters(inventory: Inventory) -> list[HostSpec]:
     return [host for host in inventory.hosts if host.role == "voter"]
+
+
+def _discard(message: str) -> None:
+    """Ignore a message that would be repeated in every round."""

@@ -193,9 +193,9 @@ def test_concurrent_command_is_waited_for_then_refused() -> None:
     assert list_outcomes(upgrade(world)) == "ccccc"
 
 
-def test_follow_retries_outages_but_not_bad_commits() -> None:
-    heads = ["1", "1", FleetError("network"), "bad", "bad", "blocked", "blocked", "blocked"]
-    results = [True, BadChangeError("canary"), FleetError("quorum"), True]
+def test_follow_retries_outages_and_skips_a_commit_that_fails_twice() -> None:
+    heads = ["1", "1", FleetError("network"), *["bad"] * 3, *["blocked"] * 3]
+    results = [True, *[BadChangeError("canary")] * 2, FleetError("quorum"), True]
     built, attempts = [], []
 
     def take(items: list):
@@ -215,7 +215,8 @@ def test_follow_retries_outages_but_not_bad_commits() -> None:
     runtime = Runtime(lambda: 0.0, lambda _: None, lambda _: None)
     with pytest.raises(Interrupted):
         follow_branch(BranchFollower(lambda: take(heads), build, roll_out, print), 60, runtime)
-    assert (built, attempts) == (["1", "bad", "blocked"], ["1", "bad", "blocked", "blocked"])
+    assert built == ["1", "bad", "blocked"]
+    assert attempts == ["1", "bad", "bad", "blocked", "blocked"]
 
 
 @pytest.mark.parametrize("dry_run", [False, True])

@@ -8,9 +8,10 @@ import pytest
 
 from ringrift.base.errors import UserError
 from ringrift.capacity.api_keys import KEY_VARIABLES
+from ringrift.deploy.release import read_release
 from ringrift.deploy.repair_plan import HUNG_AFTER_S, STABLE_AFTER_S
 from ringrift.ops.watch import ROUND_INTERVAL_S, Watcher, WatchSettings
-from tests.support.deploy.fake_fleet import NEW, OLD, World, make_release
+from tests.support.deploy.fake_fleet import NEW, OLD, World, make_release, make_wheel
 
 FOREVER = 1e9
 
@@ -19,7 +20,7 @@ class Site:
     """A deployed cluster with a watcher that follows `head`."""
 
     def __init__(self, inventory: Path) -> None:
-        self.world, self.inventory, self.head = World.deployed(), inventory, "old"
+        self.world, self.inventory, self.head = World.deployed(), inventory, None
         self.world.format = 15
         for host in self.world:
             host.installed[OLD.name] = NEW  # The same name, but it supports the newest format.
@@ -31,7 +32,7 @@ class Site:
         branch = SimpleNamespace(
             find_branch_head=lambda: self.head, build_commit=lambda head: make_release(head, 15)
         )
-        settings = WatchSettings(self.inventory, (self.head != "old" and branch) or None, 60)
+        settings = WatchSettings(self.inventory, branch if self.head else None, 60)
         self.watcher = Watcher(settings, None, self.world.runtime, self.world.open_hosts)
 
     def run(self, seconds: float = 1) -> set[tuple[str, str]]:
@@ -101,17 +102,26 @@ def test_unreachable_host_and_invalid_inventory_are_reported(site: Site) -> None
         site.start()
 
 
-def test_broken_commit_is_tried_once_even_if_the_watcher_restarts(site: Site) -> None:
+def test_broken_commit_disturbs_only_the_canary_until_it_is_replaced(site: Site) -> None:
     world, site.head = site.world, "bad"
     world.broken_jobs.add((make_release("bad", 15).name, "training"))
-    for _ in range(2):
-        site.start()
-        assert site.run(100) == {("watch_upgrade_fails", "branch")}
-    assert world.restarts == ["x", "x"]
+    site.start()
+    assert site.run(300) == {("watch_upgrade_fails", "branch")}
+    assert world.restarts == ["x"] * 4  # Two attempts, each of which is undone.
     assert "rejected 0.2.0+bad" in world.audit[0]
     site.head = "new"
     assert (site.run(100), {host.running for host in world}) == (set(), {NEW.name})
     assert f"fleet watch: a: upgraded to {NEW.name}" in world.audit
+
+
+def test_commit_that_the_hosts_run_is_not_rolled_out_again(site: Site) -> None:
+    release = read_release(make_wheel("new", 16), "an earlier build of the same commit")
+    for host in site.world:
+        host.installed[release.name] = release
+        host.release = host.running = release.name
+    site.head = "new"
+    site.start()
+    assert (site.run(), site.world.restarts) == (set(), [])
 
 
 def test_actions_wait_for_a_format_with_an_audit_command(site: Site) -> None:
