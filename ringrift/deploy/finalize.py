@@ -59,7 +59,7 @@ def find_obstacle(states: Mapping[str, HostState], status: StatusView) -> str | 
     behind = [
         member.name
         for member in status.members
-        if member.id in live - managed and (member.supported_format or 1) < target
+        if member.id in live - managed and (member.supported_format or target) < target
     ]
     if behind:
         return (

@@ -115,8 +115,11 @@ class Deployment:
     def _retire_replaced(self) -> None:
         fleet = self._fleet
         states = fleet.observe()
-        for _ in fleet.poll(self._timeout_s):  # Voters that have just started elect a leader.
-            if find_cluster_status(states) or not any(s.has_process for s in states.values()):
+        is_joining = any(states[host].node_id is None for host in fleet.usable(states))
+        is_running = any(state.has_process for state in states.values())
+        # Voters that have just started need a moment to elect the leader that lists the members.
+        for _ in fleet.poll(self._timeout_s if is_joining and is_running else 0):
+            if find_cluster_status(states):
                 break
             states = fleet.observe()
         retire_replaced(fleet, states, self._timeout_s)

@@ -73,9 +73,14 @@ class SshTransport:
         self._host = host
         self._connection: _Connection | None = None
         self._is_closed = False
+        self._lock = threading.Lock()  # Cleanup after Ctrl-C may overlap a call that still runs.
 
     def call(self, operation: str, arguments: Mapping[str, object], timeout_s: float) -> Any:
         """Run one of the agent's operations. Raises `HostError`."""
+        with self._lock:
+            return self._call(operation, arguments, timeout_s)
+
+    def _call(self, operation: str, arguments: Mapping[str, object], timeout_s: float) -> Any:
         if self._is_closed:
             raise UnreachableError("the command was interrupted")
         try:

@@ -11,6 +11,8 @@ from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.service import Service
 from ringrift.deploy.agent.system import AgentError
 
+MARKERS = ("identity.json", "intent")
+"""The files that identify a data directory, even if its join was interrupted."""
 CREDENTIALS = ("tls", "tls.pending", "token.sha256")
 """The entries of the data directory that identify the member to its cluster."""
 
@@ -18,7 +20,7 @@ CREDENTIALS = ("tls", "tls.pending", "token.sha256")
 def erase(layout: Layout, keep_data: bool) -> None:
     """Stop the node and delete what a deployment created. This can be repeated."""
     data = layout.data
-    has_node = (data / "identity.json").exists()
+    has_node = any((data / name).exists() for name in MARKERS)
     if has_node and not keep_data and Path.home().resolve().is_relative_to(data.resolve()):
         raise AgentError(f"{data} also holds the home directory; pass --keep-data")
     service = Service(layout)
@@ -27,8 +29,8 @@ def erase(layout: Layout, keep_data: bool) -> None:
     if sentinel is not None:
         processes.stop([sentinel])
     if has_node and not keep_data:
-        # The identity goes last, because it shows a repeated call that the directory is a node's.
-        for path in sorted(data.iterdir(), key=lambda path: path.name == "identity.json"):
+        # The markers go last, so that a repeated call still recognizes the directory.
+        for path in sorted(data.iterdir(), key=lambda path: path.name in MARKERS):
             if path.name != "lost+found":
                 _delete(path)
         _delete_if_empty(data)

@@ -1,0 +1,162 @@
+"""The agent's switches on a host without systemd, with a stand-in for the sentinel and the jobs."""
+
+import json
+import os
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+
+from ringrift.deploy.agent import erase, jobs, processes, releases, server, switch, systemd
+from ringrift.deploy.agent.layout import Layout
+from ringrift.deploy.agent.service import Service
+from ringrift.deploy.agent.system import AgentError
+from tests.support.waiting import wait_until
+
+pytestmark = [
+    pytest.mark.skipif(sys.platform != "linux", reason="fleet hosts run Linux"),
+    # The agent exits without waiting for a detached sentinel.
+    pytest.mark.filterwarnings("ignore:subprocess .* is still running:ResourceWarning"),
+]
+
+SECRET = 'a\\b $HOME "q" `id`'
+RINGRIFT = f"""#!/bin/bash
+release=$(cd -P "$(dirname "$0")/.." && pwd)
+if [ -n "$CRASH" ] || [ -e "$release/broken" ]; then echo "cannot start"; exit 2; fi
+exec -a "$release/bin/python" bash -c 'sleep 60; :' {processes.SENTINEL} "$@"
+"""
+PYTHON = """#!/bin/bash
+[ "$2" = -c ] && echo [] && exit
+read -r spec
+case $spec in *"\\"$FAULTY\\""*) eval "$FAULT" ;; esac
+echo '{"line": "shard", "games": 8, "full_rows": 9, "sha256": "0", "path": "p"}'
+echo '{"line": "finished", "result": {"parameters_changed": true, "sha256": "0", "path": "p",' \\
+    '"blocks": [1]}}'
+"""
+
+
+def install(layout: Layout, name: str) -> Path:
+    directory = layout.releases / name
+    (directory / "bin").mkdir(parents=True)
+    for program, script in (("ringrift", RINGRIFT), ("python", PYTHON)):
+        (directory / "bin" / program).write_text(script)
+        (directory / "bin" / program).chmod(0o755)
+    return directory
+
+
+def read_environment(layout: Layout) -> list[str]:
+    return Path(f"/proc/{Service(layout).pid}/environ").read_text().split("\0")
+
+
+@pytest.fixture
+def layout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(systemd, "RUNTIME_DIRECTORY", tmp_path / "no-systemd")
+    monkeypatch.setattr(processes, "POLL_INTERVAL_S", 0.01)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    config = {"name": "a", "service": "system", "port_offset": 0, "profile": None}
+    config |= {
+        "env": {"KEY": SECRET},
+        "install_env": {},
+        "install_dir": "~/a b's",
+        "data": "~/data",
+    }
+    layout = Layout(config)
+    (layout.data / "tls").mkdir(parents=True)
+    for name in ("identity.json", "tls/node.pem", "games"):
+        (layout.data / name).write_text("{}")
+    install(layout, "one")
+    releases.select(layout, "one")
+    Service(layout).configure()
+    assert Service(layout).state == "stopped"
+    Service(layout).restart()
+    yield layout
+    Service(layout).stop()
+
+
+def test_sentinel_gets_literal_variables_and_a_crash_differs_from_a_stop(layout: Layout) -> None:
+    assert f"KEY={SECRET}" in read_environment(layout)
+    Service(layout).mark_stale()
+    state = server.inspect(layout)
+    assert (state["running"], state["configured"], state["stale"]) == ("one", True, True)
+    os.killpg(Service(layout).pid, signal.SIGKILL)
+    wait_until(lambda: Service(layout).state == "failed", lambda: "the exit")
+    Service(layout).restart()
+    os.killpg(Service(layout).pid, signal.SIGSTOP)
+    assert not Service(layout).is_stale
+    Service(layout).stop()
+    assert Service(layout).state == "stopped"
+
+
+def test_bad_setting_is_named_without_values_and_undone(layout: Layout) -> None:
+    layout.env, layout.port_offset = {"CRASH": "1"}, 5
+    assert Service(layout).list_differences() == ["change port_offset", "add CRASH", "remove KEY"]
+    with pytest.raises(AgentError, match="cannot start"):
+        switch.begin(layout, "settings", "one", None, configure=True)
+    switch.undo(layout, reject=True)
+    state = server.inspect(layout)
+    assert (state["rejected"], state["trial"], state["configured"]) == ("settings", None, False)
+    assert f"KEY={SECRET}" in read_environment(layout)
+    assert json.loads(layout.applied.read_text())["port-offset"] == 0
+
+
+def test_rebuilt_release_is_restored_if_it_cannot_start(layout: Layout) -> None:
+    layout.replaced.mkdir()
+    (layout.releases / "one").rename(layout.replaced / "one")
+    (install(layout, "one") / "broken").touch()
+    with pytest.raises(AgentError):
+        switch.begin(layout, "settings", "one", None, configure=True)
+    switch.undo(layout, reject=True)
+    assert (Service(layout).state, layout.replaced.exists()) == ("running", False)
+
+
+def test_finalized_release_outlives_later_upgrades(layout: Layout) -> None:
+    def upgrade(name: str) -> list[str]:
+        install(layout, name)
+        switch.begin(layout, name, name, "build", configure=False)
+        switch.confirm(layout)
+        releases._remove_unused(layout)
+        return sorted(path.name for path in layout.releases.iterdir())
+
+    assert [upgrade(name) for name in "xyz"][-1] == ["one", "y", "z"]
+    switch.finalize(layout)
+    assert [upgrade(name) for name in "ab"][-1] == ["a", "b", "z"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "fault", "message"),
+    [
+        ("selfplay", """echo '{"line": "failed", "reason": "oops"}'; exit 1""", "oops"),
+        ("training", "echo Segmentation fault >&2; exit 139", "139. Segmentation fault"),
+        ("evaluation", """echo '{"line": "finished", "partial": true}'; exit""", "complete"),
+        ("evaluation", "echo hello", "invalid output"),
+        ("evaluation", "exec sleep 60", "did not finish"),
+    ],
+)
+def test_failed_test_job_is_reported(layout, monkeypatch, kind, fault, message) -> None:
+    layout.env = {"FAULTY": kind, "FAULT": fault}
+    Service(layout).configure()
+    if kind != "selfplay":
+        assert jobs.check_jobs(layout, ["selfplay"]) == []
+    monkeypatch.setattr(jobs, "JOB_TIMEOUT_S", 1 if "sleep" in fault else 60)
+    with pytest.raises(AgentError, match=message):
+        jobs.check_jobs(layout, ["selfplay", "training", "evaluation"])
+    assert not layout.canary.exists()
+
+
+@pytest.mark.parametrize("keep_data", [False, True])
+def test_erase_deletes_only_its_own_files(layout: Layout, tmp_path: Path, keep_data: bool) -> None:
+    (layout.root / "notes.txt").touch()
+    pid = Service(layout).pid
+    for _ in range(2):
+        erase.erase(layout, keep_data)
+    left = {path.name for path in tmp_path.rglob("*") if path.is_symlink() or path.is_file()}
+    assert left == {"notes.txt", *(("games", "identity.json", "up.log") if keep_data else ())}
+    assert processes.identify(pid) == ""
+
+
+def test_home_directory_is_never_erased(layout: Layout, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HOME", str(layout.data))
+    with pytest.raises(AgentError, match="home directory"):
+        erase.erase(layout, keep_data=False)
+    assert Service(layout).state == "running"
