@@ -1,10 +1,11 @@
 """Bad changes, stalls, lost disks, `fleet watch` and teardown on hosts that run real sshd.
 
-The worker has no systemd, and another worker is left out of the inventory after the deployment. The
-tests share one cluster and run in order.
+The worker has no systemd, and its `python3` is 3.10 if micromamba is installed. Another node is
+left out of the inventory after the deployment. The tests share one cluster and run in order.
 """
 
 import os
+import shutil
 import signal
 import time
 from collections.abc import Iterator
@@ -27,13 +28,23 @@ from tests.support.integration.fleet_checks import (
     wait_until_ready,
 )
 from tests.support.integration.hosts import RINGRIFT, wait_for
-from tests.support.integration.servers import SETTINGS, VOTER, WORKER, Servers, open_servers
+from tests.support.integration.root_tree import old_python
+from tests.support.integration.servers import (
+    SETTINGS,
+    UID,
+    VOTER,
+    WORKER,
+    Server,
+    Servers,
+    open_servers,
+)
 from tests.support.integration.wheels import ROOT, break_jobs, build_wheel, modify_wheel
 
 SECRET = 'hunter2 $HOME "q" \\ `id`'
 LISTED = {**dict.fromkeys(VOTERS, VOTER), "worker": {**WORKER, "env": {"API_KEY": SECRET}}}
 ALL_HOSTS = {**LISTED, "outsider": {"profile": "voter"}}
 QUICKLY = ("--min-uptime", "2s")
+RESTART_TIMEOUT_S = 420.0
 
 # A node can stop between `Server.is_listening` and the connection.
 pytestmark = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")
@@ -43,6 +54,8 @@ pytestmark = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     logs = tmp_path_factory.mktemp("consoles")
     with open_servers(logs, list(ALL_HOSTS), containers=["worker"]) as servers:
+        if (python := old_python()) is not None:
+            servers["worker"].replace_python(python)
         yield servers
 
 
@@ -53,6 +66,11 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def list_restarted(servers: Servers, before: dict[str, int | None]) -> list[str]:
     return [name for name, pid in read_pids(servers).items() if pid != before[name]]
+
+
+def read_audit_log(server: Server) -> str:
+    with Client(server.data / "node.sock") as client:
+        return "\n".join(line.action for line in client.audit())
 
 
 def list_problems(servers: Servers) -> set[str]:
@@ -73,6 +91,13 @@ def test_host_without_systemd_is_deployed_and_plays(servers: Servers, wheel: Pat
     # The canary must notice broken jobs even if the cluster has no work for it.
     servers["voter1"].ssh(f".local/bin/ringrift pause {CONFIG}")
     assert not servers.fleet("deploy")["changed"]
+
+
+def test_system_python_may_be_older_than_ringrift_supports(servers: Servers) -> None:
+    if old_python() is None:
+        pytest.skip("Python 3.10 is installed with micromamba, which is missing")
+    assert "Python 3.10" in servers["worker"].ssh("python3 --version").stdout
+    assert servers["worker"].status().readiness == "ready"
 
 
 @pytest.mark.parametrize("kind", WORK_KINDS)
@@ -156,28 +181,30 @@ def test_wiped_voter_is_replaced_and_another_voter_may_then_fail(servers: Server
     wait_until_ready(*servers)
 
 
-def test_watch_restarts_a_dead_and_a_hung_host_and_is_missed(servers: Servers) -> None:
-    worker = servers["worker"]
-    with servers.spawn(RINGRIFT, "fleet", "watch") as process:
-        try:
-            for number in (signal.SIGKILL, signal.SIGSTOP):
-                before = worker.status().pid
-                worker.signal_node(number)
-                for line in process.stderr:
-                    print(line, end="")
-                    if "worker: restarted" in line:
-                        break
-                assert worker.status().pid != before
-            wait_for("a health problem", lambda: "watch_restarted" in list_problems(servers))
-            with Client(servers["voter3"].data / "node.sock") as client:
-                wait_for("an audit line", lambda: "did not respond" in str(client.audit()))
-        finally:
-            os.killpg(process.pid, signal.SIGTERM)
+def test_watch_service_restarts_a_dead_and_a_hung_host_and_is_missed(servers: Servers) -> None:
+    worker, watcher = servers["worker"], servers["outsider"]
+    files = {
+        "key": ".ssh/id_ed25519",
+        "known_hosts": ".ssh/known_hosts",
+        "hosts.toml": "hosts.toml",
+    }
+    for source, destination in files.items():
+        os.chown(shutil.copy(servers.operator.home / source, watcher.home / destination), UID, UID)
+    unit = watcher.ssh(".local/bin/ringrift fleet watch --install").stdout.partition(":")[0]
 
-    assert process.returncode == 0
+    for number, cause in ((signal.SIGKILL, "was not running"), (signal.SIGSTOP, "did not respond")):
+        before = worker.status().pid
+        worker.signal_node(number)
+        line = f"worker: restarted (its node {cause})"
+        wait_for(line, lambda line=line: line in read_audit_log(watcher), RESTART_TIMEOUT_S)
+        assert worker.status().pid != before
+    wait_for("a health problem", lambda: "watch_restarted" in list_problems(servers))
+
+    watcher.ssh(f"systemctl --user stop {unit}")
     wait_for("the watcher's absence", lambda: "watch_absent" in list_problems(servers))
-    assert servers.run(RINGRIFT, "fleet", "watch", "--uninstall").returncode == 0
+    assert unit in watcher.ssh(".local/bin/ringrift fleet watch --uninstall").stdout
     wait_for("its retirement", lambda: "watch_absent" not in list_problems(servers))
+    watcher.ssh(f"! systemctl --user cat {unit}")
 
 
 def test_stopped_cluster_starts_again_undrained(servers: Servers) -> None:

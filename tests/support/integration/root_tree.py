@@ -31,6 +31,16 @@ def debian_root() -> Path:
     return cached_directory(f"debian-{SUITE}", _bootstrap)
 
 
+def old_python() -> Path | None:
+    """Return an installation of Ubuntu 22.04's Python version, or None without micromamba."""
+
+    def install(directory: Path) -> None:
+        options = ["--yes", "--quiet", "--prefix", directory / "env", "--channel", "conda-forge"]
+        subprocess.run(["micromamba", "create", *options, "python=3.10"], check=True)
+
+    return cached_directory("python-3.10", install) / "env" if shutil.which("micromamba") else None
+
+
 def _bootstrap(root: Path) -> None:
     # The private mount namespace leaves no mounts behind if debootstrap is interrupted.
     command = ["debootstrap", "--variant=minbase", f"--include={PACKAGES}", SUITE, root]

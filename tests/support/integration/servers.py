@@ -73,7 +73,7 @@ class Server:
 
     def __init__(self, servers: "Servers", host: Host, *, has_systemd: bool = True) -> None:
         self.name, self.address, self.host = host.name, host.address, host
-        self.has_systemd = has_systemd
+        self.has_systemd, self._mounts = has_systemd, list[str]()
         self.home = servers.shared / host.name
         self._servers, self._disk = servers, host.home
         for directory in ("upper", "work", "root"):
@@ -97,6 +97,15 @@ class Server:
         file.write_bytes(content.encode() if isinstance(content, str) else content)
         file.chmod(mode)
 
+    def replace_python(self, installation: Path) -> None:
+        """Reboot with another `python3`. Debian's remains available to uv as `python3.11`."""
+        self.power_off()
+        self._mounts.append(f"--bind-ro={installation}:/opt/python")
+        script = '#!/bin/sh\nexec /opt/python/bin/python3 "$@"\n'
+        self.write_system_file("usr/local/bin/python3", script, 0o755)
+        self.power_on()
+        self.wait_for_ssh()
+
     def power_on(self) -> None:
         servers, home = self._servers, f"{SHARED}/{self.name}"
         self.host.start(
@@ -106,6 +115,7 @@ class Server:
             f"--bind={servers.shared}:{SHARED}",
             f"--bind={_kernel_cache()}:{home}/.cache/ringrift/numba",
             f"--bind-ro={dependency_wheels()}:/srv/wheels",
+            *self._mounts,
             *(["--boot"] if self.has_systemd else WITHOUT_SYSTEMD),
         )
 
