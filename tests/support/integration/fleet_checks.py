@@ -1,6 +1,7 @@
 """Observations of a deployed cluster that the fleet tests share."""
 
 import itertools
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -96,4 +97,6 @@ def measure_write_pauses(servers: Servers) -> Iterator[list[float]]:
 
 def list_upgraded(log: str) -> list[str]:
     """Return the hosts that an upgrade confirmed, in order."""
-    return [line.partition(":")[0] for line in log.splitlines() if ": upgraded to " in line]
+    return re.findall(
+        r"^(\S+): (?:upgraded|confirmed the interrupted switch) to ", log, re.MULTILINE
+    )
