@@ -9,8 +9,8 @@ import shlex
 import subprocess
 import tempfile
 import threading
-from collections.abc import Generator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cache
 from importlib import resources
 from typing import IO, Any, Final
@@ -20,6 +20,7 @@ import msgspec
 from ringrift.base.bounded import KIB, MIB
 from ringrift.deploy import agent
 from ringrift.deploy.agent.server import GREETING
+from ringrift.deploy.fleet import Fleet, Runtime
 from ringrift.deploy.host import HostError, UnreachableError
 from ringrift.deploy.inventory import HostSpec
 
@@ -60,6 +61,11 @@ def build_ssh_command(host: HostSpec) -> list[str]:
     return [*command, "--", host.address, REMOTE_COMMAND]
 
 
+def open_fleet(hosts: Sequence[HostSpec], runtime: Runtime) -> closing[Fleet]:
+    """Return a context manager for some hosts, which are contacted on first use."""
+    return closing(Fleet({host.name: SshTransport(host) for host in hosts}, runtime))
+
+
 class SshTransport:
     """A connection to one host's agent, which is opened on first use and again after a failure."""
 
@@ -67,9 +73,14 @@ class SshTransport:
         self._host = host
         self._connection: _Connection | None = None
         self._is_closed = False
+        self._lock = threading.Lock()  # Cleanup after Ctrl-C may overlap a call that still runs.
 
     def call(self, operation: str, arguments: Mapping[str, object], timeout_s: float) -> Any:
         """Run one of the agent's operations. Raises `HostError`."""
+        with self._lock:
+            return self._call(operation, arguments, timeout_s)
+
+    def _call(self, operation: str, arguments: Mapping[str, object], timeout_s: float) -> Any:
         if self._is_closed:
             raise UnreachableError("the command was interrupted")
         try:
@@ -106,7 +117,11 @@ class _Connection:
         self._errors = self._files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
         try:
             self._process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors
+                command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._errors,
+                start_new_session=True,  # Otherwise Ctrl-C would look like a lost connection.
             )
         except OSError as error:
             self._files.close()

@@ -1,6 +1,7 @@
 """Observations of a deployed cluster that the fleet tests share."""
 
 import itertools
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -59,8 +60,9 @@ def check_games_are_kept(servers: Servers) -> Iterator[None]:
     yield
     after = servers["voter1"].state().shards
     assert after.rows.keys() >= before.rows.keys()
+    directories = [server.data for server in servers if server.data is not None]
     for sha256 in after.rows:
-        assert any((server.data / "blobs" / sha256[:2] / sha256).exists() for server in servers)
+        assert any((data / "blobs" / sha256[:2] / sha256).exists() for data in directories)
     games = [shards.totals_for(CONFIG).games for shards in (before, after)]
     print(f"Registered games: {games[0]} before, {games[1]} after")
 
@@ -95,4 +97,6 @@ def measure_write_pauses(servers: Servers) -> Iterator[list[float]]:
 
 def list_upgraded(log: str) -> list[str]:
     """Return the hosts that an upgrade confirmed, in order."""
-    return [line.partition(":")[0] for line in log.splitlines() if ": upgraded to " in line]
+    return re.findall(
+        r"^(\S+): (?:upgraded|confirmed the interrupted switch) to ", log, re.MULTILINE
+    )
