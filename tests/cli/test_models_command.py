@@ -224,14 +224,19 @@ class ChampionLoaded(BaseException):
 @pytest.mark.extended
 @pytest.mark.parametrize("command", LOADERS.values(), ids=[" ".join(key) for key in LOADERS])
 def test_loaders_accept_every_kind_of_reference(
-    command: str, data: Path, instead: ObjectPatcher
+    command: str, data: Path, instead: ObjectPatcher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def load(path: Path, config: object, sha256: str) -> None:
         if inspect_model_file(path).sha256 == sha256 == CHAMPION:
             raise ChampionLoaded
 
+    def read_for_workers(path: Path, sha256: str) -> None:
+        load(path, None, sha256)
+        pytest.fail(f"serve loaded {path}")
+
     run("models export champion exported.safetensors", data)
     instead(load_validated_model, load)
+    monkeypatch.setattr("ringrift.serve.run.read_artifact", read_for_workers)
     for reference in REFERENCES:
         with pytest.RaisesGroup(ChampionLoaded, allow_unwrapped=True):
             run(command.format(reference), data)

@@ -24,7 +24,7 @@ PLANTED = [
     ),
     ("tui/planted.py", "import ringrift.engine.config", "client and dashboard depend only on wire"),
     ("ops/planted.py", "import cyclopts", "operations know nothing about the command line"),
-    ("cli/shared/planted.py", "import ringrift.cli.up", "commands and operations have no import"),
+    ("cli/shared/planted.py", "import ringrift.cli.up", "no package has an import cycle"),
     ("doctor/planted.py", "import ringrift.node.net.tls", "doctor does not import node services"),
     ("node/raft/timing.py", "import trio", "decision logic is pure"),
     ("node/net/planted.py", "import ringrift.node.sim", "node is layered"),

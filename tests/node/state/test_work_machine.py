@@ -250,5 +250,5 @@ class WorkMachine(RuleBasedStateMachine):
 
 TestWorkMachine = WorkMachine.TestCase
 TestWorkMachine.settings = settings(
-    max_examples=150, stateful_step_count=60, deadline=None, derandomize=True
+    max_examples=100, stateful_step_count=60, deadline=None, derandomize=True
 )

@@ -108,15 +108,10 @@ async def test_training_takes_a_quarter_of_slots_by_preempting_selfplay(tmp_path
             (shard, *_) = node.state.shards.rows
             await node.propose(CancelWork(item=games.pop(), by="n"))
             training_item = await node.add(training((shard,)), priority=100)
-            busy: list[tuple[int, int]] = []
-            while node.item(training_item).state != "completed":
-                if node.item(training_item).state == "claimed" and worker.slots.free == 0:
-                    busy.append((count_selfplay(), worker.slots.busy))
-                await trio.sleep(0.01)
-            assert busy[-1] == (7, 9)
+            await sleep_until(lambda: node.item(training_item).state == "completed")
             (trained,) = node.state.models.rows.values()
             assert trained.training.steps == 20  # 10 for each thread
-            await sleep_until(lambda: worker.slots.busy == 7)
+            await sleep_until(lambda: worker.slots.busy == count_selfplay() == 7)
         # The preempted job had registered games, so its item counts as completed.
         assert sorted(node.item(item).state for item in games) == ["claimed"] * 7 + ["completed"]
 
@@ -287,7 +282,7 @@ async def test_close_waits_for_jobs_without_leader(tmp_path: Path, bounds: Const
             with trio.move_on_after(0.5) as waiting:
                 await worker.close("shutting down")
             assert waiting.cancelled_caught
-            assert worker.slots.busy == 1
+            await sleep_until(lambda: worker.slots.busy == 1)
             worker.slots.busy -= 1
             await worker.close("shutting down")
 

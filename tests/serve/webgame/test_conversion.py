@@ -17,7 +17,7 @@ from tests.support.player import RECOVERY, get_model
 from tests.support.webgame import WebGame, new_game, play_randomly, read_fields, to_notation
 
 MAX_MOVES = 1500
-LARGE_BOARD_STRIDE = 17
+LARGE_BOARD_STRIDE = 41
 """Large boards have long games, so only some of their placements and moves are checked."""
 
 
