@@ -27,9 +27,9 @@ class Level:
 # Each level is about 125 Elo above the previous one on square8_2p, where the range is narrowest.
 LEVELS: Final = {
     1: Level(1, 5.0),
-    2: Level(1, 3.0),
-    3: Level(1, 2.0),
-    4: Level(1, 1.25),
+    2: Level(1, 2.7),
+    3: Level(1, 1.8),
+    4: Level(1, 1.15),
     5: Level(1, 0.25),
     6: Level(4, 0.5),
     7: Level(16, 0.5),

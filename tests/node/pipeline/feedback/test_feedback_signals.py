@@ -2,6 +2,7 @@
 
 import dataclasses
 import json
+from pathlib import Path
 from typing import get_args
 
 import pytest
@@ -29,9 +30,9 @@ from tests.support.node.pipeline.feedback import (
     FeedbackCluster,
 )
 from tests.support.node.state.cluster import CONFIG, join_command
-from tests.support.paths import ROOT
 
-RESULTS = ROOT / "docs/results"
+RECORDED_LOSSES = Path(__file__).with_name("validation_losses.json")
+"""The validation loss of each model of several real training runs."""
 
 
 def find_problems(cluster: FeedbackCluster, now_ms: int = 0) -> dict[str, ProblemView]:
@@ -40,15 +41,10 @@ def find_problems(cluster: FeedbackCluster, now_ms: int = 0) -> dict[str, Proble
 
 
 def test_losses_of_recorded_real_runs_are_not_anomalous() -> None:
-    paths = list(RESULTS.glob("*/course.json"))
-    assert paths
-    for path in paths:
-        losses = [
-            model["holdout_policy_loss"] + model["holdout_value_loss"]
-            for model in json.loads(path.read_text())["networks"]
-            if model["holdout_policy_loss"] is not None
-        ]
-        assert not any(is_loss_jump(loss, losses[:at]) for at, loss in enumerate(losses)), path
+    runs = json.loads(RECORDED_LOSSES.read_text())
+    assert runs
+    for name, losses in runs.items():
+        assert not any(is_loss_jump(loss, losses[:at]) for at, loss in enumerate(losses)), name
 
 
 def test_loss_jump_counts_only_after_five_comparable_jobs() -> None:
