@@ -48,6 +48,7 @@ from ringrift import (
 )
 from ringrift.builtin import ladder
 from ringrift.engine.config import CONFIGS
+from ringrift.player.first_turn import is_first_turn
 from ringrift.player.levels import MAX_LEVEL
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.process import retain_freed_memory
@@ -121,12 +122,15 @@ def post_move(connection: http.client.HTTPConnection, body: object) -> tuple[int
 
 
 def sample_decisions(count: int) -> list[tuple[Game, list[str]]]:
-    """Return one decision from each of `count` random games, so that no search tree is reused."""
+    """Return one decision from each of `count` random games, so that no search tree is reused.
+
+    The first turn is left out, because the server compares whole turns there.
+    """
     rng, samples = random.Random(1), []
     for _ in range(count):
         game, moves, decisions = Game.new(CONFIG.name), [], []
         while legal := game.legal():
-            if len(legal) > 1:
+            if len(legal) > 1 and not is_first_turn(game.tables, game.row):
                 decisions.append((game.copy(), list(moves)))
             moves.append(rng.choice(legal))
             game.play(moves[-1])
@@ -158,7 +162,7 @@ def measure_overhead(address: str, server_pid: int, model: Path, positions: int)
                 player.choose([position])
             for name, body in (("position", {"position": game.state}), ("moves", {"moves": moves})):
                 with measure(f"served, {name}", *server_clocks):
-                    status, reply = post_move(connection, body)
+                    status, reply = post_move(connection, {"config": CONFIG.name} | body)
                 assert status == 200, reply
     length = sum(len(moves) for _, moves in samples) / positions
     print(f"{positions} positions, {length:.0f} moves into the game on average")
@@ -228,7 +232,7 @@ def main() -> int:
     torch.set_num_threads(1)
     retain_freed_memory()
     configs = [config.name for config in islice(cycle(CONFIGS), options.games - 1)] + [CONFIG.name]
-    models = [ladder.MODEL_PATH, builtin.get_model_path(CONFIG.name)]
+    models = [builtin.get_model_path(CONFIG.name), ladder.MODEL_PATH]
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="rr-")))
         (folder / "profile.toml").write_text(PROFILE)
