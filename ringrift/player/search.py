@@ -50,6 +50,10 @@ class WinEvaluator:
     def evaluate_wanted(
         self, planes: Floats, wanted: NDArray[np.int64] | None
     ) -> tuple[Floats, Floats]:
+        if self._fused is not None and self.wins.shape[1] == 2:
+            # Utilities are then win probabilities, and this path creates no tensors.
+            logits, self.wins = self._fused.evaluate(planes, wanted, WIN_SHARE)
+            return logits, self.wins
         if self._fused is not None:
             outputs = self._fused(torch.as_tensor(planes), wanted)
         else:
