@@ -121,7 +121,7 @@ def to_notation(move):
                 words += ["2", join(move["collapsePositions"])]
             else:
                 words += ["1"] * (move["recoveryMode"] == "line") + move["extractionStacks"]
-        case "process_line":
+        case "process_line" | "choose_line_option":
             words = [join(move["formedLines"][0]["positions"])]
         case "choose_territory_option":
             words = [join(move["disconnectedRegions"][0]["spaces"])]

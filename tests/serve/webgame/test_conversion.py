@@ -1,5 +1,7 @@
 """Positions survive the web game's format, and every reply is legal."""
 
+import re
+
 import msgspec
 import pytest
 from hypothesis import given, settings
@@ -49,22 +51,19 @@ def check_position(web):
     if expected["pend"] == "line" and found["pend"] == "-":
         return  # The game pays once, after its last line, and never for an overlength one.
     assert found | {"lps": ""} == expected | {"lps": ""}
-    legal = position.game.legal()
-    if not legal[0].startswith("choose_line_option") and "process_line" not in legal[-1]:
-        try:
-            move = to_notation(ask(web))
-        except UnplayableError as error:
-            # The server never asks a seat whose only recoveries form no line.
-            assert (error.code, legal[-1], web.is_sandbox) == ("no_move", "skip_recovery", False)
-            return
-        is_pass = move in ("skip_placement", "no_placement_action")
-        assert (
-            move in legal
-            or (is_pass and web.game.phase == "ring_placement")
-            or (
-                move.startswith("recovery_slide line") and web.game.config in ("hex8_3p", "hex8_4p")
-            )
-        )
+    # The game asks separately how much of an overlength line to collapse.
+    legal = [re.sub(r"(?<=^choose_line_option) \d", "", move) for move in position.game.legal()]
+    try:
+        move = to_notation(ask(web))
+    except UnplayableError as error:
+        # The server never asks a seat whose only recoveries form no line.
+        assert (error.code, legal[-1], web.is_sandbox) == ("no_move", "skip_recovery", False)
+        return
+    if move in ("skip_placement", "no_placement_action") and web.game.phase == "ring_placement":
+        return  # The game lets a seat pass if it could only place several rings.
+    if move.startswith("recovery_slide line") and web.game.config in ("hex8_3p", "hex8_4p"):
+        return  # The server lists these by the standard line length.
+    assert move in legal
 
 
 def mark_large_boards(config):
@@ -126,6 +125,14 @@ def test_moves_that_form_an_overlength_line_are_avoided(is_sandbox):
         after.play(move)
         if after.phase == "line_processing":
             assert (move in playable) != after.legal()[0].startswith("choose_line_option")
+
+
+@pytest.mark.parametrize("markers", ["0,0:1;1,0:1;3,0:1", "0,0:1;1,0:1;3,0:1;4,0:1"])
+def test_line_gets_a_legal_reply(markers):
+    web = WebGame(compose(ph="movement", hand="16,17", S="2,0:1;6,7:2;7,4:1", M=markers))
+    web.play("move_stack 2,0 2,1")
+    assert web.game.phase == "line_processing"
+    check_position(web)
 
 
 def test_recovery_is_avoided_where_it_stalls():
