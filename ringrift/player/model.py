@@ -1,30 +1,23 @@
 """Load a trained model and get moves from it."""
 
-import copy
 import math
 import os
 import secrets
-import threading
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.game import Game
-from ringrift.engine.kernels import new_scratch, position_hash
+from ringrift.engine.kernels import new_scratch
 from ringrift.engine.notation import format_legal_moves, illegal_move_error
-from ringrift.engine.rng import seed_rng
-from ringrift.engine.state import Tables
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS, Analysis
-from ringrift.player.analyzer import Analyzer
+from ringrift.player.analyzer_cache import AnalyzerCache
 from ringrift.player.levels import Level, get_level
-from ringrift.player.options import Deadline, SearchOptions
+from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
 from ringrift.registry import ModelReferenceError, ModelRegistry, ResolvedModel
 from ringrift.train.network import Network
 from ringrift.train.network.weights import WeightsError
 from ringrift.train.training.validation import load_validated_model
-
-MAX_RULE_SETS = 4
-"""The search trees that a model keeps: for the standard rules, and the web game's two callers."""
 
 
 class Model:
@@ -49,9 +42,7 @@ class Model:
         self, network: Network, config: str, sha256: str, generation: int | None = None
     ) -> None:
         self.config, self.sha256, self.generation = config, sha256, generation
-        self._network = copy.deepcopy(network)
-        self._analyzers: dict[tuple[int, ...], Analyzer] = {}
-        self._lock = threading.Lock()
+        self.analyzers = AnalyzerCache(network)  # For `serve` and `play`; not in the Python API.
 
     def new_game(self, *, swap: bool = False) -> Game:
         """Start a game in this model's configuration.
@@ -150,43 +141,7 @@ class Model:
         if level is not None and seed is None:
             seed = secrets.randbits(63)
         codes = None if moves is None else _encode_moves(game, moves)
-        return self._search(game, strength, seed, Deadline(time_limit_s), codes)
-
-    def _search(
-        self,
-        game: Game,
-        strength: Level,
-        seed: int | None,
-        deadline: Deadline,
-        codes: Sequence[int] | None = None,
-    ) -> Analysis:
-        """Like `analyze`, but with move codes, and without checking the position or its rules.
-
-        `serve` and `play` call this. Its argument types are not part of the Python API.
-
-        Args:
-            game: The game, which is not modified.
-            strength: The search budget and temperature.
-            seed: Random seed, or None for no randomness.
-            deadline: Ends the search early.
-            codes: The engine's codes of the legal moves to choose from. The default is all.
-
-        Returns:
-            The moves, best first, and the win probabilities.
-        """
-        t, row = game.tables, game.row
-        rng = None if seed is None else seed_rng(seed ^ int(position_hash(t, row)))
-        options = SearchOptions(strength.simulations, rng, strength.temperature, deadline)
-        with self._lock:
-            return self._get_analyzer(t).analyze(row, options, codes)
-
-    def _get_analyzer(self, t: Tables) -> Analyzer:
-        rules = (t.rings, t.threshold, t.lps_rounds, t.pool, t.line, t.territory)
-        analyzer = self._analyzers.pop(rules, None) or Analyzer(self._network, t)
-        self._analyzers[rules] = analyzer  # The least recently used rules come first.
-        if len(self._analyzers) > MAX_RULE_SETS:
-            del self._analyzers[next(iter(self._analyzers))]
-        return analyzer
+        return self.analyzers.analyze(game, strength, seed, Deadline(time_limit_s), codes)
 
     def __repr__(self) -> str:
         return f"<Model {self.config} {self.sha256[:12]}>"

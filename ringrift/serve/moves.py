@@ -39,7 +39,9 @@ def compute_move(
     _play_moves(game, request.moves)
     model = models[game.config]
     seat = game.seat
-    analysis = model._search(game, Level(simulations, temperature=1.0), request.seed, deadline)
+    analysis = model.analyzers.analyze(
+        game, Level(simulations, temperature=1.0), request.seed, deadline
+    )
     move = analysis.moves[0].move if analysis.moves else None
     if move is not None:
         game.play(move)

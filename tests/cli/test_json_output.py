@@ -14,7 +14,7 @@ from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.fake_node import FakeNode, fake_node
 
-WITHOUT_JSON = {"up", "node", "play", "completion"}
+WITHOUT_JSON = {"up", "node", "play", "completion", "fleet watch"}
 """Commands that run until they are stopped, are interactive, or print a shell script."""
 
 

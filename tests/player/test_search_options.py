@@ -58,7 +58,9 @@ def test_time_limit_returns_the_best_move_so_far(start):
 
 def test_search_stops_when_its_deadline_passes():
     deadline = Deadline(20, clock=itertools.count().__next__)
-    analysis = get_model("hex8_2p")._search(get_middle_game(), Level(4096, 1.0), None, deadline)
+    analysis = get_model("hex8_2p").analyzers.analyze(
+        get_middle_game(), Level(4096, 1.0), None, deadline
+    )
     assert 10 < sum(move.visits for move in analysis.moves) <= 20
 
 

@@ -67,7 +67,7 @@ def choose_move(
         )
     strength = get_level(request.difficulty) if len(playable) > 1 else _FORCED_STRENGTH
     seed = secrets.randbits(63) if request.seed is None else request.seed
-    analysis = model._search(game, strength, seed, deadline, playable or None)
+    analysis = model.analyzers.analyze(game, strength, seed, deadline, playable or None)
     # The game treats a seat that could only place several rings as unable to place.
     move = analysis.moves[0].move if playable else "no_placement_action"
     return MoveReply(
@@ -114,7 +114,7 @@ def warm_up(model: "Model") -> None:
     """Load or compile the kernels that requests need, so that the first request is not slow."""
     game = model.new_game()
     row, t = game.row, game.tables
-    model._search(game, Level(simulations=2, temperature=1.0), 0, Deadline())
+    model.analyzers.analyze(game, Level(simulations=2, temperature=1.0), 0, Deadline())
     # Only rare positions need these three.
     has_move_or_capture(t, row, 0)
     next_choice_for_move(t, row, SKIP_PLACEMENT)
@@ -123,7 +123,7 @@ def warm_up(model: "Model") -> None:
     playable = WebReferee(
         WebPosition(game, is_sandbox=False, follows_payment=False)
     ).list_playable()
-    model._search(Game.from_text(game.state), _FORCED_STRENGTH, 0, Deadline(), playable)
+    model.analyzers.analyze(Game.from_text(game.state), _FORCED_STRENGTH, 0, Deadline(), playable)
 
 
 def _estimate_wins(
@@ -132,7 +132,9 @@ def _estimate_wins(
     if state.winner is not None:
         return tuple(float(seat == state.winner) for seat in range(1, len(state.players) + 1))
     model, position = _prepare(state, models)
-    return model._search(position.game, EVALUATION_STRENGTH, None, deadline).win_probabilities
+    return model.analyzers.analyze(
+        position.game, EVALUATION_STRENGTH, None, deadline
+    ).win_probabilities
 
 
 def _prepare(state: GameState, models: Mapping[str, "Model"]) -> tuple["Model", WebPosition]:
