@@ -85,7 +85,7 @@ def test_multiplayer_probabilities_are_wins_in_seat_order():
 def test_multiplayer_probabilities_agree_with_the_search_values():
     model = get_model("hex8_3p")  # Its rank head is uniform, and no game ends within the search.
     best = model.analyze(model.new_game(), simulations=32).moves[0]
-    forest = model._get_analyzer(model.new_game().tables)._search._forest
+    forest = model.analyzers._get_analyzer(model.new_game().tables)._search._forest
     children = [n for n in forest.child[0, : forest.choices[0, 0]] if n >= 0]
     values = [forest.total[0, n, 0] / forest.visits[0, n] for n in children]
     assert best.visits > 4

@@ -67,7 +67,7 @@ class Branch:
 
 
 class Drill:
-    """The faults, and the observations from which the result is judged."""
+    """The faults, and the observations that determine the result."""
 
     def __init__(self, servers: Servers, branch: Branch, rng: random.Random) -> None:
         self.servers, self.branch = servers, branch
@@ -90,7 +90,7 @@ class Drill:
                 time.sleep(POLL_INTERVAL_S)
             event()
 
-    def judge(self) -> list[str]:
+    def list_failures(self) -> list[str]:
         deadline = time.monotonic() + SETTLE_TIMEOUT_S
         while (failures := list(self._find_unsettled())) and time.monotonic() < deadline:
             time.sleep(POLL_INTERVAL_S)
@@ -198,7 +198,7 @@ def main() -> int:
         drill = Drill(servers, branch, random.Random(options.seed))
         try:
             drill.run(60 * options.minutes, options.every)
-            failures = drill.judge()
+            failures = drill.list_failures()
         finally:
             for server in servers:
                 shutil.copy(server.data / "node.jsonl", out / f"{server.name}.jsonl")

@@ -68,8 +68,8 @@ class Service:
         new = _split_assignments(format_env_file(self._layout.env))
         for name in sorted(old.keys() | new.keys()):
             if old.get(name) != new.get(name):
-                verb = "add" if name not in old else "remove" if name not in new else "change"
-                differences.append(f"{verb} {name}")
+                change = "add" if name not in old else "remove" if name not in new else "change"
+                differences.append(f"{change} {name}")
         return differences
 
     def find_obstacle(self) -> str | None:
