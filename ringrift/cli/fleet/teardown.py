@@ -21,7 +21,8 @@ from ringrift.cli.fleet.hosts import (
     run_and_report,
 )
 from ringrift.cli.shared.options import AsJson, flag
-from ringrift.cli.shared.output import Console, print_note
+from ringrift.cli.shared.output import print_note
+from ringrift.cli.shared.submit import ask_to_continue
 from ringrift.deploy.fleet import Fleet
 from ringrift.deploy.inventory_file import load_inventory
 from ringrift.deploy.teardown import TeardownOptions, destroy_cluster, remove_host, stop_hosts
@@ -109,5 +110,4 @@ def _confirm(yes: bool, summary: str) -> None:
         return
     if not sys.stdin.isatty():
         raise UserError("Nothing was changed. To confirm without a terminal, pass --yes")
-    if Console().ask("Continue? [y/N] ").lower() not in ("y", "yes"):
-        raise UserError("Cancelled; nothing was changed")
+    ask_to_continue()

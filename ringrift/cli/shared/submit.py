@@ -59,9 +59,13 @@ def confirm_warnings(warnings: Sequence[ActionWarning], *, yes: bool) -> None:
         warn(warning.message)
     needs_confirmation = any(warning.code == "quorum" for warning in warnings) and not yes
     if needs_confirmation and sys.stdin.isatty():
-        answer = Console().ask("Continue? [y/N] ")
-        if answer.lower() not in ("y", "yes"):
-            raise UserError("Cancelled; nothing was changed")
+        ask_to_continue()
+
+
+def ask_to_continue() -> None:
+    """Prompt on the terminal, and raise `UserError` unless the answer is yes."""
+    if Console().ask("Continue? [y/N] ").lower() not in ("y", "yes"):
+        raise UserError("Cancelled; nothing was changed")
 
 
 def submit_with_warnings(
