@@ -67,7 +67,7 @@ class RepairPlanner:
         self._silent_since.pop(host, None)
 
     def _diagnose(self, host: str, state: HostState, now: float) -> Fault | None:
-        # A stopped service is the operator's choice, and a host that is no member needs a deploy.
+        # A stopped service is the operator's choice, and a host that has not joined needs a deploy.
         if state.service not in ("running", "failed") or not state.node_id or state.obstacle:
             return None
         if state.trial is not None:
