@@ -27,7 +27,15 @@ from pathlib import Path
 from ringrift.wire.views import StatusView
 from tests.support.integration.fleet_checks import CONFIG, NAMES, VOTERS, wait_for_new_games
 from tests.support.integration.hosts import RINGRIFT
-from tests.support.integration.servers import VOTER, WORKER, Server, Servers, open_servers
+from tests.support.integration.root_tree import old_python
+from tests.support.integration.servers import (
+    SETTINGS,
+    VOTER,
+    WORKER,
+    Server,
+    Servers,
+    open_servers,
+)
 from tests.support.integration.wheels import ROOT, break_jobs
 
 HOSTS = {**dict.fromkeys(VOTERS, VOTER), "worker": WORKER}
@@ -35,6 +43,8 @@ OUTSIDER = "outsider"
 FAULTS = ("freeze", "kill", "reboot")
 POLL_INTERVAL_S = 5.0
 SETTLE_TIMEOUT_S = 1200.0
+FROM_SCRATCH = {**SETTINGS, "pipeline": {"initial_models": "random"}}
+"""Two CPU slots cannot improve on the built-in model within an hour."""
 PIPELINE = (
     "pipeline.games_per_shard=16 pipeline.evaluation_simulations=8 pipeline.undo_grace_s=86400"
 )
@@ -171,9 +181,9 @@ class Drill:
 
 def deploy(servers: Servers, branch: Branch) -> None:
     servers.operator.env["PIP_NO_BUILD_ISOLATION"] = "0"  # pip inverts this variable
-    servers.write_inventory({**HOSTS, OUTSIDER: WORKER})
+    servers.write_inventory({**HOSTS, OUTSIDER: WORKER}, settings=FROM_SCRATCH)
     servers.fleet("deploy", "--source", branch.url)
-    servers.write_inventory(HOSTS)
+    servers.write_inventory(HOSTS, settings=FROM_SCRATCH)
     servers[VOTERS[0]].ssh(f".local/bin/ringrift config set {PIPELINE}")
     wait_for_new_games(servers[VOTERS[0]])
 
@@ -192,6 +202,8 @@ def main() -> int:
     out.mkdir(parents=True, exist_ok=True)
     print(f"Logs are in {out}. The watcher's is operator.log.")
     with open_servers(out, (*NAMES, OUTSIDER), containers=["worker"]) as servers:
+        if (python := old_python()) is not None:
+            servers["worker"].replace_python(python)
         branch = Branch(servers.operator.home / "repository")
         deploy(servers, branch)
         servers.operator.start(RINGRIFT, "fleet", "watch", "--follow", branch.url, "--interval=20s")
