@@ -1,5 +1,6 @@
-"""`ringrift fleet scale` and `fleet providers`, with a fake node, Slurm and provider."""
+"""`ringrift fleet scale`, `providers` and `watch`, with a fake node, Slurm and provider."""
 
+import dataclasses
 import json
 import os
 import tempfile
@@ -17,12 +18,16 @@ from msgspec.structs import replace
 from ringrift.capacity.api_keys import KEY_VARIABLES
 from ringrift.capacity.cluster import ClusterConnection, JoinToken
 from ringrift.capacity.ledger_file import lock_ledger
+from ringrift.cli.shared.target import Target
 from ringrift.client import Client
+from ringrift.ops.watch import Watcher, WatchSettings
 from ringrift.wire.fleet import FleetReport
 from ringrift.wire.views import ProblemView
 from tests.support import dashboard
 from tests.support.cli import CommandResult, ringrift
+from tests.support.deploy.fake_fleet import NEW, OLD, World
 from tests.support.fake_node import FakeNode, fake_node
+from tests.support.waiting import DEADLINE_S
 
 POOL = """
 name = "cpu"
@@ -161,26 +166,62 @@ class ProviderHandler(BaseHTTPRequestHandler):
         pass
 
 
-@pytest.mark.extended
-def test_providers_are_checked_and_published(node: FakeNode, reports, monkeypatch) -> None:
-    def interrupt(_: float) -> None:
-        raise KeyboardInterrupt
-
-    relayed = ProblemView("tailscale_relayed", "warning", "Mostly relayed", "No direct path")
-    node.status = replace(dashboard.STATUS, problems=(relayed,))
+@pytest.fixture
+def providers(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     with HTTPServer(("127.0.0.1", 0), ProviderHandler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         for provider in ("RUNPOD", "VAST"):
             monkeypatch.setenv(f"{provider}_API_URL", f"http://127.0.0.1:{server.server_port}")
             monkeypatch.setenv(f"{provider}_API_KEY", "the-api-key")
         monkeypatch.setenv("no_proxy", "*")
-        text, as_json = fleet("providers"), fleet("providers", "--json")
-        assert not reports
-        replace_sleep(monkeypatch, interrupt, "providers")
-        fleet("providers", "--watch", "1m")
+        yield
         server.shutdown()
+
+
+@pytest.mark.extended
+def test_providers_are_checked_and_published(node, providers, reports, monkeypatch) -> None:
+    def interrupt(_: float) -> None:
+        raise KeyboardInterrupt
+
+    relayed = ProblemView("tailscale_relayed", "warning", "Mostly relayed", "No direct path")
+    node.status = replace(dashboard.STATUS, problems=(relayed,))
+    text, as_json = fleet("providers"), fleet("providers", "--json")
+    assert not reports
+    replace_sleep(monkeypatch, interrupt, "providers")
+    fleet("providers", "--watch", "1m")
     assert (text.returncode, "pod-1" in text.stdout, "\x1b" in text.stdout) == (1, True, False)
     kinds = ["provider_unreachable", "instance_not_joined"]
     assert [f["kind"] for f in json.loads(as_json.stdout)["findings"]] == [*kinds, relayed.kind]
     assert [finding.kind for finding in reports[0].findings] == kinds
     assert "the-api-key" not in f"{text}{as_json}{reports}"
+
+
+@pytest.mark.extended
+def test_watcher_scales_pools_and_checks_providers(providers, reports, monkeypatch) -> None:
+    first_rounds = threading.Barrier(4, timeout=DEADLINE_S)  # Hosts, reports, pool and providers.
+
+    def stop_after_first_round(_: float) -> None:
+        first_rounds.wait()
+        raise KeyboardInterrupt
+
+    world = World.deployed()
+    world.format = 15
+    for host in world:
+        host.installed[OLD.name] = NEW
+    Path("hosts.toml").write_text("".join(f'hosts.{h.name}.role = "{h.role}"\n' for h in world))
+    replace_sleep(monkeypatch, stop_after_first_round, "scaling")
+    replace_sleep(monkeypatch, stop_after_first_round, "providers")
+    watcher = Watcher(
+        WatchSettings(Path("hosts.toml"), pools=[Path("pool.toml")]),
+        Target(data=Path("data").resolve()).create_connection,
+        dataclasses.replace(world.runtime, sleep=stop_after_first_round),
+        world.open_hosts,
+    )
+    with pytest.raises(KeyboardInterrupt):
+        watcher.run()
+    watcher.publish()
+
+    assert len(Path("queue").read_text().splitlines()) == 2
+    assert sum("pool cpu: launch" in line for line in world.audit) == 2
+    assert "instance_not_joined" in {each.kind for report in reports for each in report.findings}
+    assert world.report["watch"]["problems"] == ()
