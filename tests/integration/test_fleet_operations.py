@@ -18,6 +18,7 @@ from ringrift.node.state.formats import NEWEST
 from ringrift.wire.work_kinds import WORK_KINDS
 from tests.support.integration.fleet_checks import (
     CONFIG,
+    JOB_TIMEOUT_S,
     NAMES,
     VOTERS,
     check_games_are_kept,
@@ -77,7 +78,9 @@ def list_problems(servers: Servers) -> set[str]:
     return {problem.kind for problem in servers["outsider"].status().problems}
 
 
-def test_host_without_systemd_is_deployed_and_plays(servers: Servers, wheel: Path) -> None:
+def test_host_without_systemd_is_deployed_and_a_model_is_promoted(
+    servers: Servers, wheel: Path
+) -> None:
     servers.write_inventory(ALL_HOSTS)
     servers.fleet("deploy", "--source", wheel)
     servers.write_inventory(LISTED)
@@ -87,9 +90,11 @@ def test_host_without_systemd_is_deployed_and_plays(servers: Servers, wheel: Pat
     assert [member["name"] for member in status["unlisted"]] == ["outsider"]
     environment = worker.ssh(f"cat /proc/{worker.status().pid}/environ").stdout
     assert f"API_KEY={SECRET}" in environment.split("\0")
-    wait_for_new_games(servers["voter1"])
+    first = servers["voter1"]
+    wait_for("a champion", lambda: first.state().configs.rows[CONFIG].champion, JOB_TIMEOUT_S)
+    wait_for_new_games(first)
     # The canary must notice broken jobs even if the cluster has no work for it.
-    servers["voter1"].ssh(f".local/bin/ringrift pause {CONFIG}")
+    first.ssh(f".local/bin/ringrift pause {CONFIG}")
     assert not servers.fleet("deploy")["changed"]
 
 

@@ -1,8 +1,6 @@
 """The documented upgrade of a cluster that was started manually with version 0.1.0."""
 
-import shlex
 import shutil
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,28 +17,24 @@ from tests.support.integration.fleet_checks import (
     wait_for_new_games,
 )
 from tests.support.integration.hosts import wait_for
-from tests.support.integration.servers import INSTALL_ENV, SHARED, Server, Servers, open_servers
-from tests.support.integration.wheels import ROOT, build_wheel, modify_wheel
+from tests.support.integration.servers import (
+    INSTALL_ENV,
+    NODE_ENV,
+    SHARED,
+    Server,
+    Servers,
+    open_servers,
+)
+from tests.support.integration.wheels import ROOT, build_wheel, export_commit, modify_wheel
 
 RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "93622d3", "0.1.0", 9
-ENV = {
-    "RINGRIFT_DISCOVERY_MDNS": "false",
-    "RINGRIFT_DISCOVERY_TAILSCALE": "false",
-    "RINGRIFT_NODE_DISK_FLOOR_BYTES": "0",
-    "RINGRIFT_NODE_MEMORY_TIERS": "96,97,98,99",
-    "RINGRIFT_WORKER_SLOTS": "1",
-}
 HOSTS = {name: {"role": "voter" if name in VOTERS else "node"} for name in NAMES}
-
-
-def export(env: dict[str, str]) -> str:
-    return f"export {shlex.join(f'{name}={value}' for name, value in env.items())}"
 
 
 def run_old(server: Server, arguments: str, suffix: str = "") -> str:
     profile = "voter" if server.name in VOTERS else "laptop"
     command = f"setsid old/bin/ringrift {arguments} --profile {profile} {suffix}"
-    return server.ssh(f"{export(ENV)}; {command}").stdout.strip()
+    return server.ssh(command, env=NODE_ENV).stdout.strip()
 
 
 def start_old(server: Server) -> None:
@@ -50,13 +44,7 @@ def start_old(server: Server) -> None:
 
 @pytest.fixture
 def servers(tmp_path: Path) -> Iterator[Servers]:
-    archive = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, capture_output=True)
-    if archive.returncode != 0:
-        pytest.skip(f"commit {RELEASE} is not available; use a clone with full history")
-    source = tmp_path / RELEASE
-    source.mkdir()
-    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=source, check=True)
-    wheel = build_wheel(source, tmp_path / "old")
+    wheel = build_wheel(export_commit(RELEASE, tmp_path), tmp_path / "old")
     with open_servers(tmp_path, NAMES) as servers:
         shutil.copy(wheel, servers.shared)
         first = servers["voter1"]
@@ -64,7 +52,7 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
             # The hosts share a mount and a Python version, so one host's uv serves them all.
             venv = f"{SHARED}/{server.name}/old"
             install = f"uv venv -q {venv} && uv pip install -q -p {venv} {SHARED}/{wheel.name}"
-            first.ssh(f"{export(INSTALL_ENV)}; {install}")
+            first.ssh(install, env=INSTALL_ENV)
             if server is first:
                 run_old(first, "init --root root.pem")
             else:
@@ -84,7 +72,7 @@ def test_manually_started_release_is_upgraded(servers: Servers, tmp_path: Path) 
     assert {host["service"] for host in servers.fleet("status")["hosts"].values()} == {"manual"}
     refused = servers.fleet("upgrade", wheel, "--dry-run", code=1)["hosts"]["worker"]
     assert "RINGRIFT_WORKER_SLOTS" in refused["error"]
-    servers.write_inventory(HOSTS, settings={}, env=ENV)
+    servers.write_inventory(HOSTS, settings={}, env=NODE_ENV)
 
     edit = {"ringrift/node/lifecycle/sentinel.py": ("import ", "import import ")}
     report = servers.fleet("upgrade", modify_wheel(wheel, "bad", edit), code=1)

@@ -3,7 +3,6 @@
 import hashlib
 import itertools
 import re
-import subprocess
 import tempfile
 import typing
 from collections.abc import Iterator
@@ -23,6 +22,7 @@ from ringrift.wire.actions import (
     ShareSettings,
 )
 from tests.support.integration.mixed_cluster import Build, Cluster
+from tests.support.integration.wheels import export_commit
 from tests.support.paths import ROOT
 
 RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "93622d3", "0.1.0", 9
@@ -55,13 +55,7 @@ def directory() -> Iterator[Path]:
 
 @pytest.fixture
 def old(directory: Path) -> Iterator[Build]:
-    archive = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, capture_output=True)
-    if archive.returncode != 0:
-        pytest.skip(f"commit {RELEASE} is not available; use a clone with full history")
-    source = directory / RELEASE
-    source.mkdir()
-    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=source, check=True)
-    with closing(Build("old", source, directory)) as build:
+    with closing(Build("old", export_commit(RELEASE, directory), directory)) as build:
         assert build.output("--version") == RELEASE_VERSION
         yield build
 

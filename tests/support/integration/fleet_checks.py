@@ -30,7 +30,8 @@ def read_builds(servers: Servers) -> set[str]:
 
 
 def find_leader(servers: Servers) -> str:
-    status = wait_for("a leader", lambda: (s := servers["worker"].status()) and s.leader_id and s)
+    observer = servers.hosts.get("worker") or servers["voter1"]
+    status = wait_for("a leader", lambda: (s := observer.status()) and s.leader_id and s)
     return next(node.name for node in status.nodes if node.id == status.leader_id)
 
 

@@ -16,7 +16,6 @@ import signal
 import socket
 import subprocess
 import tempfile
-import zipfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -30,7 +29,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import StatusView
 from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for
 from tests.support.integration.root_tree import cached_directory, debian_root
-from tests.support.integration.wheels import ROOT, dependency_wheels
+from tests.support.integration.wheels import ROOT, dependency_wheels, read_uv
 
 USER, UID = "alice", 1000
 SHARED = "/srv/shared"
@@ -48,6 +47,14 @@ SETTINGS = {
     "discovery": {"mdns": False, "tailscale": False},
     "node": {"disk_floor_bytes": 0, "memory_tiers": [96.0, 97.0, 98.0, 99.0]},
 }
+NODE_ENV = {
+    "RINGRIFT_DISCOVERY_MDNS": "false",
+    "RINGRIFT_DISCOVERY_TAILSCALE": "false",
+    "RINGRIFT_NODE_DISK_FLOOR_BYTES": "0",
+    "RINGRIFT_NODE_MEMORY_TIERS": "96,97,98,99",
+    "RINGRIFT_WORKER_SLOTS": "1",
+}
+"""The settings of a node that is started without an inventory."""
 
 # `ip netns exec` provides a private mount namespace, so these mounts end with the container.
 BOOT = """
@@ -146,7 +153,12 @@ class Server:
                 if Path(f"/proc/{pid}/cmdline").read_bytes().startswith(prefix):
                     os.kill(pid, number)
 
-    def ssh(self, script: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
+    def ssh(
+        self, script: str, *, check: bool = True, env: Mapping[str, str] | None = None
+    ) -> subprocess.CompletedProcess[str]:
+        if env:
+            assignments = (f"{name}={value}" for name, value in env.items())
+            script = f"export {shlex.join(assignments)}; {script}"
         result = self._servers.run("ssh", "-l", USER, self.address, script)
         assert result.returncode == 0 or not check, result.stdout + result.stderr
         return result
@@ -206,7 +218,7 @@ class Servers:
         self.operator.env["PATH"] = f"{wrapper.parent}:{os.environ['PATH']}"
         self.operator.env["PYTHONPATH"] = str(ROOT)  # The environment may be another checkout's.
         for server in list(self)[:-1]:  # The last host has no uv, so the deployment installs it.
-            server.write_system_file("usr/local/bin/uv", _read_uv(), 0o755)
+            server.write_system_file("usr/local/bin/uv", read_uv(), 0o755)
 
     def __iter__(self) -> Iterator[Server]:
         return iter(self.hosts.values())
@@ -282,12 +294,6 @@ def _generate_key(path: Path) -> str:
 def _make_user_directory(path: Path) -> None:
     path.mkdir()
     os.chown(path, UID, UID)
-
-
-def _read_uv() -> bytes:
-    (wheel,) = dependency_wheels().glob("uv-*.whl")
-    with zipfile.ZipFile(wheel) as archive:
-        return archive.read(next(n for n in archive.namelist() if n.endswith("/scripts/uv")))
 
 
 def _kernel_cache() -> Path:

@@ -8,6 +8,8 @@ import zipfile
 from collections.abc import Mapping
 from pathlib import Path
 
+import pytest
+
 from tests.support.integration.root_tree import cached_directory
 from tests.support.paths import ROOT
 
@@ -30,6 +32,24 @@ def dependency_wheels() -> Path:
         subprocess.run([*PIP, "download", *options, *requirements], check=True)
 
     return cached_directory(f"wheels-{key}", download)
+
+
+def read_uv() -> bytes:
+    """Return the uv executable."""
+    (wheel,) = dependency_wheels().glob("uv-*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        return archive.read(next(n for n in archive.namelist() if n.endswith("/scripts/uv")))
+
+
+def export_commit(commit: str, directory: Path) -> Path:
+    """Return a source tree of a commit inside `directory`. Skips the test in a shallow clone."""
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True)
+    if archive.returncode != 0:
+        pytest.skip(f"commit {commit} is not available; use a clone with full history")
+    source = directory / commit
+    source.mkdir()
+    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=source, check=True)
+    return source
 
 
 def build_wheel(source: Path, directory: Path) -> Path:
