@@ -3,7 +3,7 @@
     python -m benchmarks.experiments.promotion [--challengers 10000]
 
 Takes a minute or two on one core. Challengers are simulated as histograms of block scores. The
-games in a block share an opening, whose effect is modelled in several ways:
+games in a block share an opening, whose effect is modeled in several ways:
 
   independent    The opening has no effect.
   bias S         Each seat gets a normally distributed advantage with standard deviation S Elo.
@@ -124,7 +124,7 @@ def adversarial_distributions(seats: int, count: int) -> Iterator[Vector]:
 
 
 def build_test(attempt: int) -> SequentialTest:
-    """Return a node's test for an attempt, analysed as often as its smallest chunks allow."""
+    """Return a node's test for an attempt, analyzed as often as its smallest chunks allow."""
     return replace(promotion_test(attempt, SMALL_GAIN_TEST), every=MIN_CHUNK_BLOCKS)
 
 

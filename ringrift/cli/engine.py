@@ -137,10 +137,10 @@ def show(
         turn = {"seat": position.seat or None, "phase": position.phase, "winner": winner}
         print_json({"state": state, **turn, "legal_moves": choices})
         return
-    coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+    colored = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     columns = shutil.get_terminal_size((120, 40)).columns
     for line in render_position(state, tables, ("",) * tables.players, columns):
-        print(to_ansi(line, True) if coloured else to_plain_text(line))
+        print(to_ansi(line, True) if colored else to_plain_text(line))
     if choices:
         print(
             f"seat {position.seat}, {position.phase}: "

@@ -47,7 +47,7 @@ def sim(
         Literal["core", "driver", "pipeline"],
         Parameter(
             help="Code to simulate: core runs the state machines; driver adds their I/O drivers; "
-            "pipeline runs the controllers and panels with modelled jobs, but without Raft."
+            "pipeline runs the controllers and panels with modeled jobs, but without Raft."
         ),
     ] = "core",
     hours: Annotated[

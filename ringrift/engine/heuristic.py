@@ -280,7 +280,7 @@ NO_CUTOFF = np.inf
 """A cutoff value that never stops a turn search early."""
 
 _MAX_PLACEMENTS = 64
-# Region detection is slower with more than two border colours.
+# Region detection is slower with more than two border colors.
 _MAX_PLACEMENTS_MULTIPLAYER = 40
 _MAX_NODES = 6_000
 # A node costs several times as much on the large boards.

@@ -213,7 +213,7 @@ def spread_offsets(config: Config) -> Offsets:
     return () if config.board == "hexagonal" else _SQUARE_DIRECTIONS
 
 
-def _build_neighbour_table(cells: Offsets, offsets: Offsets) -> NDArray[np.int16]:
+def _build_neighbor_table(cells: Offsets, offsets: Offsets) -> NDArray[np.int16]:
     number = {cell: i for i, cell in enumerate(cells)}
     padding = [-1] * (8 - len(offsets))
     return _read_only_array(
@@ -366,7 +366,7 @@ def _build_tables(
         is_hex=int(board.is_hex),
         spreads=int(len(spread_offsets(config)) > 0),
         radius=board.radius,
-        nbr=_build_neighbour_table(cells, directions),
+        nbr=_build_neighbor_table(cells, directions),
         axis=_build_axis_table(directions, axes),
         xy=_read_only_array(cells),
         grid=grid,
@@ -400,7 +400,7 @@ def new_scratch(t: Tables) -> Scratch:
         queue=np.zeros(t.cells, dtype=np.int16),
         bits=np.zeros((13, t.height), dtype=np.uint64),
         areas=np.zeros((4, t.height), dtype=np.uint64),
-        # Areas with the same border colour are never adjacent, which bounds their number.
+        # Areas with the same border color are never adjacent, which bounds their number.
         regions=np.zeros(((t.players + 1) * (t.cells // 2 + 1), t.height), dtype=np.uint64),
         payers=np.zeros(t.cells, dtype=np.int16),
         moves=np.zeros(t.max_moves, dtype=np.int64),

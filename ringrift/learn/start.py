@@ -79,7 +79,7 @@ def build_node_settings(progress: Progress, cores: int, command: tuple[str, ...]
     run = progress.settings
     return node.Settings(
         profile="learn",
-        # This run is interactive, so favour progress over resource reserves.
+        # This run is interactive, so favor progress over resource reserves.
         node=node.NodeSettings(disk_floor_bytes=0, memory_tiers=(90.0, 95.0, 97.0, 99.0)),
         worker=node.WorkerSettings(
             slots=cores, command=command, heartbeat_timeout_s=120.0, stop_grace_s=60.0

@@ -36,7 +36,7 @@ def stop_node(
 ) -> bool:
     """Stop a node and its sentinel gracefully. Return False if neither was running.
 
-    `confirm` is called before the node is signalled, and cancels the stop by raising an error.
+    `confirm` is called before the node is signaled, and cancels the stop by raising an error.
     """
     sentinels, nodes = find_node_processes(directory)
     if not (sentinels or nodes):

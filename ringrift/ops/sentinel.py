@@ -109,10 +109,10 @@ class Sentinel:
             last = self.read_last_message() or f"no output; see {self.log}."
             raise UserError(f"The node exited with code {code}: {last}", 2 if code == 2 else 1)
 
-    def stop(self, on_signalled: Callable[[], None]) -> int:
+    def stop(self, on_signaled: Callable[[], None]) -> int:
         """Stop the node gracefully, and return the exit code. Ctrl-C ends only the wait."""
         self.process.terminate()
-        on_signalled()
+        on_signaled()
         node = f"The node (process {self.process.pid})"
         try:
             return self.process.wait(STOP_TIMEOUT_S)

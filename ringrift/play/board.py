@@ -20,11 +20,11 @@ BOLD = "1"
 DIM = "2"
 UNDERLINE = "4"
 REVERSE = "7"
-_MAX_NON_COLOUR_SGR = 9
+_MAX_NON_COLOR_SGR = 9
 
 
 def seat_style(seat: int) -> str:
-    """Return a seat's text colour. The colours differ in brightness for colour-blind users."""
+    """Return a seat's text color. The colors differ in brightness for color-blind users."""
     return ("96", "93", "95", "92")[seat - 1]
 
 
@@ -57,7 +57,7 @@ def to_ansi(line: Line, colour: bool) -> str:
     """Render a line with ANSI escapes. Bold, dim and reverse are kept even without `colour`."""
     out: list[str] = []
     for text, style in line:
-        numbers = [n for n in style.split(";") if n and (colour or int(n) <= _MAX_NON_COLOUR_SGR)]
+        numbers = [n for n in style.split(";") if n and (colour or int(n) <= _MAX_NON_COLOR_SGR)]
         out.append(f"\x1b[{';'.join(numbers)}m{text}\x1b[0m" if text and numbers else text)
     return "".join(out)
 
@@ -127,7 +127,7 @@ class Position:
 
 
 def cap_height(rings: str) -> int:
-    """Count the consecutive rings of one colour at the top of a stack."""
+    """Count the consecutive rings of one color at the top of a stack."""
     return len(rings) - len(rings.rstrip(rings[-1]))
 
 
@@ -214,7 +214,7 @@ def _paint_column_labels(canvas: Canvas, grid: _Grid) -> None:
 
 
 def _viewport_start(centre: int, available: int, size: int) -> int:
-    """Return the offset of a viewport centred on `centre` and clamped to `size`."""
+    """Return the offset of a viewport centered on `centre` and clamped to `size`."""
     return max(0, min(centre - available // 2, size - available))
 
 

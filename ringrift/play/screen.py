@@ -284,7 +284,7 @@ class View:
                 self._build_highlights(),
                 columns - MIN_PANEL_WIDTH - 1,
                 rows - 4,
-                centre=self._viewport_centre(),
+                centre=self._viewport_center(),
             )
             left = max(line_width(line) for line in board)
             panel = self._render_panel(p, columns - left - 1, rows - 4)
@@ -309,7 +309,7 @@ class View:
         over = "u undo · s FILE save · ? help · q quit"
         return [[(content, BOLD)], [(over if session.waiting_for == "over" else keys, DIM)]]
 
-    def _viewport_centre(self) -> str:
+    def _viewport_center(self) -> str:
         """Return the cell to keep visible when the board is larger than the screen."""
         if self.session.waiting_for == "person" and not self.listing:
             return self.cursor

@@ -5,7 +5,7 @@ from operator import itemgetter
 from typing import Final
 
 SEAT_SYMBOLS: Final = "●○▲△"
-"""The symbol of each seat's stacks, which distinguishes the seats without colour."""
+"""The symbol of each seat's stacks, which distinguishes the seats without color."""
 MARKER_SYMBOLS: Final = "•◦▴▵"
 _SUPERSCRIPTS: Final = str.maketrans("0123456789", "⁰¹²³⁴⁵⁶⁷⁸⁹")
 

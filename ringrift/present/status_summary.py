@@ -23,7 +23,7 @@ MAX_NODES_WITHOUT_TOTALS = 2
 
 
 class Topic(NamedTuple):
-    """A labelled list of facts, most important first."""
+    """A labeled list of facts, most important first."""
 
     label: str
     facts: list[str]

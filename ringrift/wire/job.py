@@ -89,7 +89,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
         opponent_share: The fraction of games that include `opponent`.
         teacher: A baseline that plays every seat instead. Its moves become the policy targets.
         seed: Replaces `run_id` as the random seed.
-        balanced_openings: Replace most random openings of several turns that favour one seat.
+        balanced_openings: Replace most random openings of several turns that favor one seat.
         branch_share: The fraction of finished games from which a new game branches at a close
             position. Games then also depend on `parallel_games`.
         shorten_decided: Use minimal search while one seat is almost certain to win.

@@ -42,7 +42,7 @@ def data() -> Iterator[Path]:
 
 @pytest.fixture
 def sentinel(monkeypatch) -> Mock:
-    """A stand-in for a sentinel process that exits when it is signalled."""
+    """A stand-in for a sentinel process that exits when it is signaled."""
     process = Mock(pid=7)
     process.is_running = lambda: not process.terminate.called
     found = NodeProcesses([process], [])
@@ -65,7 +65,7 @@ def test_stop_ends_the_node_and_its_sentinel(data: Path) -> None:
         assert node_processes.has_exited(node) and node_processes.has_exited(supervisor)
 
 
-def test_stale_pid_in_the_lock_file_is_not_signalled(data: Path) -> None:
+def test_stale_pid_in_the_lock_file_is_not_signaled(data: Path) -> None:
     command = [sys.executable, "-c", "input()", "-m", SENTINEL_MODULE, "--data", data]
     with subprocess.Popen(command, stdin=subprocess.PIPE) as bystander:
         (data / "lock").write_text(f"{bystander.pid}\n")

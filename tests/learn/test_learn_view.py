@@ -22,7 +22,7 @@ def test_new_run_shows_placeholders() -> None:
     assert "starting" in text
 
 
-def test_warm_start_is_labelled_with_its_teacher() -> None:
+def test_warm_start_is_labeled_with_its_teacher() -> None:
     settings = Settings(config="hex8_2p", seed=7, warm_start="heuristic-3")
     text = "\n".join(
         view.render_page(make_progress(shard_added(0), settings=settings), {}, 3, None)

@@ -120,20 +120,20 @@ async def test_time_limit_stops_run_and_saves_games(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    ("behaviour", "message"),
+    ("behavior", "message"),
     [
         ("refuse selfplay", "games must be positive"),
         ("refuse training", "training failed: .*games must be positive"),
         ("garbage training", "training failed: .*(invalid|malformed)"),
     ],
 )
-async def test_repeated_job_failures_stop_run(tmp_path: Path, behaviour: str, message: str) -> None:
+async def test_repeated_job_failures_stop_run(tmp_path: Path, behavior: str, message: str) -> None:
     with pytest.raises(LearnError, match=message):
-        await run_to_completion(make_run(tmp_path, behaviour, pace_s=0.1))
+        await run_to_completion(make_run(tmp_path, behavior, pace_s=0.1))
     shards = [event for event in read_journal(tmp_path) if isinstance(event, ShardAdded)]
-    assert bool(shards) == ("training" in behaviour)
+    assert bool(shards) == ("training" in behavior)
     assert any(isinstance(e, TrainingFailed) for e in read_journal(tmp_path)) == (
-        "training" in behaviour
+        "training" in behavior
     )
 
 
@@ -256,8 +256,8 @@ trio.run(run_with_signals, make_run(Path(sys.argv[1]), *sys.argv[2:]))
 """
 
 
-def start_learn_process(directory: Path, *behaviour: str) -> "subprocess.Popen[bytes]":
-    return subprocess.Popen([sys.executable, "-c", PARENT, str(directory), *behaviour])
+def start_learn_process(directory: Path, *behavior: str) -> "subprocess.Popen[bytes]":
+    return subprocess.Popen([sys.executable, "-c", PARENT, str(directory), *behavior])
 
 
 @pytest.mark.extended

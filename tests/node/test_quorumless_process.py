@@ -50,10 +50,10 @@ def test_node_without_quorum_plays_offline_and_submits_games_later() -> None:
         with survivor.running("ringrift.node") as node:
             survivor.until(lambda s: s.leader_id is None and "hex8_2p" in get_offline_status(s))
             survivor.until(lambda _: len(list_pending_shards(survivor)) >= 4)
-            signalled_at = time.monotonic()
+            signaled_at = time.monotonic()
             node.send_signal(signal.SIGTERM)
             assert node.wait(DEADLINE_S) == 0
-            assert time.monotonic() - signalled_at < MAX_SHUTDOWN_S
+            assert time.monotonic() - signaled_at < MAX_SHUTDOWN_S
         kept = list_pending_shards(survivor)
         assert len(kept) >= 4
 

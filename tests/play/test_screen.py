@@ -57,7 +57,7 @@ def test_board_scrolls_to_keep_the_cursor_visible() -> None:
         assert "[+]" in render_text(view)
 
 
-def test_board_is_readable_without_colour() -> None:
+def test_board_is_readable_without_color() -> None:
     session = new_session("square8_2p", "human", "human")
     for line in ("3,4 2", "3,4 3,6", "0,0 1", "0,0 0,1"):
         advance_to_human(session)

@@ -72,18 +72,18 @@ class Machine:
         directory.mkdir()
         self.name = directory.name
         self.data, self.profile = directory / "d", directory / "faults.toml"
-        self.behaviour, self.offset = directory / "behaviour", offset
-        self.set_behaviour("good")
+        self.behavior, self.offset = directory / "behavior", offset
+        self.set_behavior("good")
         self.configure()
         self.client = Client(self.data / "node.sock")
         self.sentinel: psutil.Process | None = None
 
-    def set_behaviour(self, behaviour: str) -> None:
-        """Set the behaviour of job processes that start from now on."""
-        self.behaviour.write_text(behaviour)
+    def set_behavior(self, behavior: str) -> None:
+        """Set the behavior of job processes that start from now on."""
+        self.behavior.write_text(behavior)
 
     def configure(self, tiers: str = NORMAL_TIERS) -> None:
-        child = f'exec "{sys.executable}" "{FAKE_JOB}" "$(cat "{self.behaviour}")" 2'
+        child = f'exec "{sys.executable}" "{FAKE_JOB}" "$(cat "{self.behavior}")" 2'
         command = json.dumps(["sh", "-c", child])
         self.profile.write_text(PROFILE.format(tiers=tiers, command=command))
 
@@ -281,17 +281,17 @@ def signal_jobs(method: str, *, all_jobs: bool = False) -> Callable[[Cluster, Ma
     return inject
 
 
-def fail_jobs(behaviour: str, *, everywhere: bool = False) -> Callable[[Cluster, Machine], Repair]:
+def fail_jobs(behavior: str, *, everywhere: bool = False) -> Callable[[Cluster, Machine], Repair]:
     """Return an injector that fails jobs. Its repair resets circuit breakers and retries work."""
 
     def inject(cluster: Cluster, target: Machine) -> Repair:
         targets = list(cluster.machines.values()) if everywhere else [target]
         for machine in targets:
-            machine.set_behaviour(behaviour)
+            machine.set_behavior(behavior)
 
         def repair() -> None:
             for machine in targets:
-                machine.set_behaviour("good")
+                machine.set_behavior("good")
                 status = machine.status()
                 assert status is not None
                 cluster.act(ResetCircuits(node=status.node_id))

@@ -92,7 +92,7 @@ def make_progress(*events: Event, settings: Settings = SETTINGS) -> Progress:
 
 
 def make_run(
-    directory: Path, behaviour: str = "good", *, once: bool = False, pace_s: float = 0.01
+    directory: Path, behavior: str = "good", *, once: bool = False, pace_s: float = 0.01
 ) -> LearningRun:
     journal = Journal(directory / "journal", time.sleep)
     return LearningRun(
@@ -104,5 +104,5 @@ def make_run(
         limit_s=None,
         on_change=lambda event: None,
         once=once,
-        command=(sys.executable, str(FAKE_JOB), behaviour, str(pace_s)),
+        command=(sys.executable, str(FAKE_JOB), behavior, str(pace_s)),
     )

@@ -11,7 +11,7 @@ from tests.support.tui.synthetic_cluster import SyntheticCluster
 
 
 @pytest.mark.parametrize("size", [(80, 24), (160, 50)])
-def test_each_promotion_is_labelled(size: tuple[int, int]) -> None:
+def test_each_promotion_is_labeled(size: tuple[int, int]) -> None:
     nodes = PanelCluster(3)
     nodes.run(nodes.publish(0.8))
     nodes.blocked.add("n2")

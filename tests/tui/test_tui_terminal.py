@@ -108,8 +108,8 @@ def capture_output(data: str, **environment: str) -> str:
     return output.decode(errors="ignore")
 
 
-def assert_colours(text: str, colours: str) -> None:
-    """Assert that the output uses only the given subset of the 16 ANSI colours."""
+def assert_colors(text: str, colors: str) -> None:
+    """Assert that the output uses only the given subset of the 16 ANSI colors."""
     codes = {
         code
         for sequence in re.findall(r"\x1b\[([\d;]*)m", text)
@@ -117,18 +117,18 @@ def assert_colours(text: str, colours: str) -> None:
         if len(code) > 1
     }
     assert codes
-    assert {code[-1] for code in codes} <= set(colours)
+    assert {code[-1] for code in codes} <= set(colors)
     assert {code[:-1] for code in codes} <= {"3", "4", "9", "10"}
 
 
 @pytest.mark.extended
-def test_16_colour_terminal_receives_only_ansi_colours(data: str) -> None:
-    assert_colours(capture_output(data, TERM="xterm"), "01234567")
+def test_16_color_terminal_receives_only_ansi_colors(data: str) -> None:
+    assert_colors(capture_output(data, TERM="xterm"), "01234567")
 
 
 @pytest.mark.extended
-def test_no_colour_mode_uses_only_greys(data: str) -> None:
-    assert_colours(capture_output(data, TERM="xterm", NO_COLOR="1"), "07")
+def test_no_color_mode_uses_only_greys(data: str) -> None:
+    assert_colors(capture_output(data, TERM="xterm", NO_COLOR="1"), "07")
 
 
 @pytest.mark.extended

@@ -18,7 +18,7 @@ from ringrift.wire.text import CONTROL_SEQUENCE, printable
 
 
 class _FilteredStream:
-    """A stream wrapper that filters only the given control sequences, so colours still work."""
+    """A stream wrapper that filters only the given control sequences, so colors still work."""
 
     def __init__(self, stream: TextIO, unwanted: set[str]) -> None:
         self._stream = stream

@@ -85,7 +85,7 @@ def _grow_row(t: Tables, inside: Bits, area: Bits, x: int, offset: int) -> bool:
     """Extend the area from row `x + offset` into row `x` and return whether it grew."""
     touched = area[x + offset]
     if t.is_hex == 1:
-        # Hex neighbours are shifted in opposite directions in the rows above and below.
+        # Hex neighbors are shifted in opposite directions in the rows above and below.
         touched |= touched >> ONE if offset < 0 else touched << ONE
     new = touched & inside[x] & ~area[x]
     if new == ZERO:
@@ -198,7 +198,7 @@ def push_top(t: Tables, s: Row, cell: int, seat: int) -> None:
 
 @kernel
 def count_cap(t: Tables, s: Row, cell: int) -> int:
-    """Count the consecutive rings of one colour at the top of the stack on `cell`."""
+    """Count the consecutive rings of one color at the top of the stack on `cell`."""
     ring = s[t.at_top + cell]
     owner = s[t.at_owner + ring]
     cap = 0

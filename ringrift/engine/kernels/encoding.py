@@ -9,7 +9,7 @@ has a unique index.
 | directions x distances | moves and captures, by direction and then landing distance | origin |
 | 1 | all eliminations | the stack |
 | 2 x axes | lines, by axis: the whole line or a window of it | first cell |
-| players + 1 | regions: no border colour, then by border seat relative to the mover | lowest cell |
+| players + 1 | regions: no border color, then by border seat relative to the mover | lowest cell |
 | directions | recovery slides (later parts use the line and elimination planes) | origin |
 | 6 | skip_placement, skip_capture, skip_recovery, skip_territory_processing, | cell 0 |
 | | swap_sides, and one plane for all forced no-ops | |

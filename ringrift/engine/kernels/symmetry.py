@@ -42,7 +42,7 @@ from ringrift.engine.state import (
 )
 
 Matrix = tuple[int, int, int, int]
-"""(a, b, c, d), which maps (x, y) to (a x + b y, c x + d y) around the centre of the board."""
+"""(a, b, c, d), which maps (x, y) to (a x + b y, c x + d y) around the center of the board."""
 
 _IDENTITY: Matrix = (1, 0, 0, 1)
 _MIRROR: Matrix = (0, 1, 1, 0)
@@ -54,7 +54,7 @@ class Symmetries(NamedTuple):
     """Lookup tables for the 8 square-board or 12 hex-board symmetries. Index 0 is the identity.
 
     `exact[k]` is true if the rules are invariant under symmetry k. On hex8, a claimed region's
-    border spreads to eight grid neighbours, two of which are not hex neighbours, so only 4 of the
+    border spreads to eight grid neighbors, two of which are not hex neighbors, so only 4 of the
     12 symmetries are exact. `exact` ignores one other asymmetry: when a recovery forms runs of
     equal length, the run on the earlier axis collapses.
     """
@@ -87,7 +87,7 @@ def _transform_point(m: Matrix, x: int, y: int) -> tuple[int, int]:
 def symmetries_for(config: Config) -> Symmetries:
     """Return the cached, read-only symmetry tables for a game configuration."""
     cells, is_hex = board_cells(config), config.board_spec.is_hex
-    # Double the centred coordinates so that they are integers on even-sized boards too.
+    # Double the centered coordinates so that they are integers on even-sized boards too.
     middle = 0 if is_hex else config.board_spec.side - 1
     number = {(2 * x - middle, 2 * y - middle): i for i, (x, y) in enumerate(cells)}
     directions, axes = board_directions(config), line_axes(config)

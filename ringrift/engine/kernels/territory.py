@@ -1,7 +1,7 @@
 """Find and claim lines and regions, and list the ways to pay for them.
 
 A line is a run of the mover's markers. A region is an area enclosed by collapsed cells and markers
-of one colour.
+of one color.
 """
 
 import numpy as np
@@ -190,7 +190,7 @@ def _is_claimable(t: Tables, area: Bits, active: int, scratch: Scratch) -> bool:
 
 @kernel
 def _is_duplicate_region(area: Bits, n: int, scratch: Scratch) -> bool:
-    """Return whether the same area was already found with an earlier border colour."""
+    """Return whether the same area was already found with an earlier border color."""
     for i in range(n):
         same = True
         for x in range(area.shape[0]):
@@ -234,8 +234,8 @@ def _pop_next_area(t: Tables, x: int, inside: Bits, left: Bits, area: Bits) -> b
 def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) -> int:
     """Write up to `limit` claimable regions to `out` and return the count.
 
-    Border colours are tried in order: none, the mover's, then those of the following seats. A
-    region found with several colours is listed only under the first. See docs/reference/rules.md,
+    Border colors are tried in order: none, the mover's, then those of the following seats. A
+    region found with several colors is listed only under the first. See docs/reference/rules.md,
     section 6.
     """
     seat = int64(s[SEAT])
@@ -252,13 +252,13 @@ def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) ->
     n = 0
     for k in range(t.players + 1):
         border = NO_BORDER
-        colour = 0
+        color = 0
         if k > 0:
             owner = (seat + k - 1) % t.players
             if s[MARKERS + owner] == 0:
                 continue
             border = MARKER + owner
-            colour = owner + 1
+            color = owner + 1
         write_open_cells(t, scratch.bits, border, inside)
         copy(inside, left)
         for x in range(t.height):
@@ -268,7 +268,7 @@ def list_regions(t: Tables, s: Row, out: Moves, scratch: Scratch, limit: int) ->
                     continue
                 if not _is_duplicate_region(area, n, scratch):
                     copy(area, scratch.regions[n])
-                    out[n] = encode(moves.REGION, _lowest_cell(t, area), colour)
+                    out[n] = encode(moves.REGION, _lowest_cell(t, area), color)
                     n += 1
                     if n >= limit:
                         return n

@@ -91,7 +91,7 @@ class Consensus:
             self.fame[x] = majority
 
     def _count_votes(self, y: int, x: int) -> tuple[bool, int]:
-        """Return how most of y's electors vote on x, with ties in favour, and how many do."""
+        """Return how most of y's electors vote on x, with ties in favor, and how many do."""
         yes = sum([self._get_vote(elector, x) for elector in self._electors[y]])
         no = len(self._electors[y]) - yes
         return yes >= no, max(yes, no)

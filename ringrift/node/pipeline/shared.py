@@ -1,6 +1,6 @@
 """Resolve effective settings: cluster settings take precedence over the node's profile.
 
-A change of leader must not change the cluster's behaviour. When a second node joins, the leader
+A change of leader must not change the cluster's behavior. When a second node joins, the leader
 therefore stores its profile as the cluster settings, which then change only through `ringrift
 config`. A standalone node follows its profile, so that editing the file works as expected.
 

@@ -133,7 +133,7 @@ def refill_seats(tables: Tables, command: c.RefillSeats, position: LogPosition) 
     if panel.current is None:
         tables.panels.put(panel)
     else:
-        # The tasks stay the same, so that leaving cannot redraw an unfavourable audit sample.
+        # The tasks stay the same, so that leaving cannot redraw an unfavorable audit sample.
         events += _begin_stage(tables, panel, panel.current.kind, panel.current.tasks, position)
     return Effect(Done.of("panel_updated", model=command.candidate[:12]), tuple(events))
 

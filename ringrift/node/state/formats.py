@@ -8,7 +8,7 @@ therefore wait until every node supports them:
 2. Append new fields as `field: T | UnsetType = UNSET`. Unset fields are not encoded, so existing
    rows keep their bytes. In an array-encoded row, all preceding fields must be set too, if only
    to None.
-3. Gate the field, command or behaviour: in this package on `parameters.current.format`, and
+3. Gate the field, command or behavior: in this package on `parameters.current.format`, and
    elsewhere on a name in `features.py`. The leader upgrades the format automatically
    (`raft/autopilot.py`) once all nodes support it.
 4. Migrate existing rows in `apply_members.raise_format`, which all nodes run at the same index.

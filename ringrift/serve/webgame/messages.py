@@ -103,7 +103,7 @@ class Line(_GameObject, frozen=True):
 
 
 class Region(_GameObject, frozen=True):
-    """A territory. `controlling_player` is the colour of its border, and not the mover."""
+    """A territory. `controlling_player` is the color of its border, and not the mover."""
 
     spaces: tuple[Cell, ...]
     controlling_player: int

@@ -13,9 +13,9 @@ Point = tuple[int, int]
 
 _NO_CELL = Cell(0, 0)
 """What the game sends for a move without a cell, even on hex boards."""
-# The order in which the game visits the neighbours of a region's cell, as (dx, dy).
-_SQUARE_NEIGHBOURS = ((0, 1), (1, 0), (0, -1), (-1, 0))
-_HEX_NEIGHBOURS = ((1, 0), (1, -1), (0, -1), (-1, 0), (-1, 1), (0, 1))
+# The order in which the game visits the neighbors of a region's cell, as (dx, dy).
+_SQUARE_NEIGHBORS = ((0, 1), (1, 0), (0, -1), (-1, 0))
+_HEX_NEIGHBORS = ((1, 0), (1, -1), (0, -1), (-1, 0), (-1, 1), (0, 1))
 
 
 class MoveWriter:
@@ -105,8 +105,8 @@ class MoveWriter:
         spaces = self._visit(points[0], set(points).__contains__)
         return Region(tuple(map(self._to_cell, spaces)), self.find_border_seat(names) or 0, True)
 
-    def _list_neighbours(self, point: Point) -> list[Point]:
-        offsets = _HEX_NEIGHBOURS if self._is_hex else _SQUARE_NEIGHBOURS
+    def _list_neighbors(self, point: Point) -> list[Point]:
+        offsets = _HEX_NEIGHBORS if self._is_hex else _SQUARE_NEIGHBORS
         points = ((point[0] + dx, point[1] + dy) for dx, dy in offsets)
         return [each for each in points if each in self._contents]
 
@@ -114,10 +114,10 @@ class MoveWriter:
         """Return the area around `first` in breadth-first order."""
         order, seen = [first], {first}
         for point in order:
-            for neighbour in self._list_neighbours(point):
-                if neighbour not in seen and is_inside(neighbour):
-                    seen.add(neighbour)
-                    order.append(neighbour)
+            for neighbor in self._list_neighbors(point):
+                if neighbor not in seen and is_inside(neighbor):
+                    seen.add(neighbor)
+                    order.append(neighbor)
         return order
 
     def find_border_seat(self, names: str) -> int | None:
@@ -127,7 +127,7 @@ class MoveWriter:
         are bounded only by collapsed cells and hold the stacks of a single seat.
         """
         inside = {self._point(name) for name in names.split(";")}
-        around = {each for point in inside for each in self._list_neighbours(point)} - inside
+        around = {each for point in inside for each in self._list_neighbors(point)} - inside
         border = _list_owners([self._contents[point] for point in around], MARKER, COLLAPSED)
         if border:
             return border[0]

@@ -137,7 +137,7 @@ def play_match(
         on_result: Called after each game with whether `lone` won it.
         concurrent_games: Maximum number of games in progress. By default, all games start together.
         keep_partial: If stopped, return the blocks before the first unfinished game. Later blocks
-            are discarded even if they are complete, because they favour short games.
+            are discarded even if they are complete, because they favor short games.
 
     Returns:
         The results, or None if `stopping` returned True and no block was kept.

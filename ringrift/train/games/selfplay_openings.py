@@ -20,7 +20,7 @@ def play_random_opening(referee: Referee, turns: int, rng: Rng) -> tuple[Row, Mo
     """Start a game with `turns` random turns. Return (position, next choices, moves played).
 
     An opening of one turn is drawn uniformly from all first turns. Drawing its two moves separately
-    would favour tall stacks and edge cells, which have fewer moves.
+    would favor tall stacks and edge cells, which have fewer moves.
     """
     t = referee.tables
     state = new_state(t)

@@ -28,7 +28,7 @@ _SHARED_POLICY_OUTPUTS = 2 + PLACE_PLANES + 1
 """Policy outputs that mean the same everywhere: origin, destination, placement and elimination."""
 _CONFIG_FIELDS = ("planes", "policy_planes", "height", "width", "players")
 _HEX_TAPS = 7
-_HEX_CENTRE = 3
+_HEX_CENTER = 3
 
 
 class TransferError(ValueError):
@@ -98,18 +98,18 @@ def _convert_stem(stem: Tensor, old: Tables, new: Tables) -> Tensor:
 def _convert_filter(name: str, weight: Tensor) -> tuple[str, Tensor]:
     """Convert a filter between the hexagonal and square layouts. Return other tensors unchanged.
 
-    The centre tap is kept, and the neighbours share the sum of the source's neighbour taps.
+    The center tap is kept, and the neighbors share the sum of the source's neighbor taps.
     """
     if name.endswith("filter.product.weight"):
         taps = weight.reshape(len(weight), _HEX_TAPS, -1)
-        centre = taps[:, _HEX_CENTRE]
-        square = ((taps.sum(1) - centre) / 8)[:, :, None, None].repeat(1, 1, 3, 3)
-        square[:, :, 1, 1] = centre
+        center = taps[:, _HEX_CENTER]
+        square = ((taps.sum(1) - center) / 8)[:, :, None, None].repeat(1, 1, 3, 3)
+        square[:, :, 1, 1] = center
         return name.replace("product.weight", "convolution.weight"), square
     if name.endswith("filter.convolution.weight"):
-        centre = weight[:, :, 1, 1]
-        taps = ((weight.sum((2, 3)) - centre) / 6)[:, None].repeat(1, _HEX_TAPS, 1)
-        taps[:, _HEX_CENTRE] = centre
+        center = weight[:, :, 1, 1]
+        taps = ((weight.sum((2, 3)) - center) / 6)[:, None].repeat(1, _HEX_TAPS, 1)
+        taps[:, _HEX_CENTER] = center
         return name.replace("convolution.weight", "product.weight"), taps.flatten(1)
     return name, weight
 

@@ -53,17 +53,17 @@ def new_areas(t: Tables) -> Areas:
 
 @cache
 def _build_cut_table(is_hex: bool) -> NDArray[np.bool_]:
-    """For each 3 x 3 window, return whether the centre's neighbours are not in exactly one area."""
+    """For each 3 x 3 window, return whether the center's neighbors are not in exactly one area."""
     offsets = np.array(list(product((-1, 0, 1), repeat=2)))
     steps = offsets[:, None] - offsets
     lengths = np.abs((steps if is_hex else np.abs(steps)).sum(axis=2))
     adjacent = (np.abs(steps).max(axis=2) <= 1) & (lengths <= 1)
-    centre = len(offsets) // 2
-    is_open = (np.arange(512)[:, None] >> np.arange(9) & 1 == 1) & (np.arange(9) != centre)
+    center = len(offsets) // 2
+    is_open = (np.arange(512)[:, None] >> np.arange(9) & 1 == 1) & (np.arange(9) != center)
     connected = np.linalg.matrix_power(adjacent & is_open[:, None] & is_open[:, :, None], 8)
-    neighbours = is_open & adjacent[centre]
-    apart = neighbours[:, None] & neighbours[:, :, None] & ~connected
-    return apart.any(axis=(1, 2)) | ~neighbours.any(axis=1)
+    neighbors = is_open & adjacent[center]
+    apart = neighbors[:, None] & neighbors[:, :, None] & ~connected
+    return apart.any(axis=(1, 2)) | ~neighbors.any(axis=1)
 
 
 @kernel

@@ -419,7 +419,7 @@ def _extract_weights(unit: nn.Module) -> tuple[Floats, Floats]:
     weight, bias = unit.product.weight.T.numpy(), unit.product.bias.numpy()
     if unit.near is None:
         return weight[None, None], bias
-    # On the skewed hex grid, the first and last of the nine taps are not neighbours.
+    # On the skewed hex grid, the first and last of the nine taps are not neighbors.
     taps = np.pad(weight.reshape(7, -1), ((1, 1), (0, 0)))
     return taps.reshape(3, 3, -1, len(bias)), bias
 

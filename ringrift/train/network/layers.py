@@ -43,8 +43,8 @@ class Board:
     def neighbour_indices(self, size: int) -> Tensor:
         """Return int64[cells, K]: the hex cells within (size - 1) / 2 steps of each cell.
 
-        Off-board neighbours have the index `cells`. The order is symmetric: if b is neighbour k of
-        a, then a is neighbour K - 1 - k of b.
+        Off-board neighbors have the index `cells`. The order is symmetric: if b is neighbor k of
+        a, then a is neighbor K - 1 - k of b.
         """
         radius = size // 2
         steps = range(-radius, radius + 1)
@@ -62,9 +62,9 @@ def build_board(tables: Tables) -> Board:
 
 
 def gather_neighbours(x: Tensor, near: Tensor) -> Tensor:
-    """Gather the neighbours `near` [cells, K] into `[B, cells, K * C]`, with 0 off the board."""
+    """Gather the neighbors `near` [cells, K] into `[B, cells, K * C]`, with 0 off the board."""
     batch, cells, channels = x.shape
-    # Append a zero cell for off-board neighbours.
+    # Append a zero cell for off-board neighbors.
     padded = functional.pad(x, (0, 0, 0, 1))
     return padded.index_select(1, near.flatten()).reshape(batch, cells, near.shape[1] * channels)
 
@@ -89,7 +89,7 @@ class _HexConvFunction(torch.autograd.Function):
         weight_grad = grad.flatten(0, 1).T @ gather_neighbours(x, near).flatten(0, 1)
         if not ctx.needs_input_grad[0]:
             return None, weight_grad, None
-        # Neighbour order is symmetric, so each cell can gather its gradient from its neighbours.
+        # Neighbor order is symmetric, so each cell can gather its gradient from its neighbors.
         mirrored = weight.reshape(outputs, size, -1).flip(1).permute(2, 1, 0).flatten(1)
         return functional.linear(gather_neighbours(grad, near), mirrored), weight_grad, None
 
@@ -100,7 +100,7 @@ def is_plain_float32(x: Tensor) -> bool:
 
 
 class HexFilter(nn.Module):
-    """A hexagonal convolution, computed as one matrix product over each cell's neighbourhood.
+    """A hexagonal convolution, computed as one matrix product over each cell's neighborhood.
 
     Compared with a 3 x 3 convolution on the skewed grid, this uses seven taps instead of nine and,
     on hex8, 61 positions instead of 81.

@@ -31,18 +31,18 @@ class Rays(NamedTuple):
 def build_rays(t: Tables) -> Rays:
     """Build the tables for a board."""
     cells = 0 if is_wide(t) else t.cells
-    neighbours = np.vstack([t.nbr[:, : t.directions], np.full(t.directions, -1)])
+    neighbors = np.vstack([t.nbr[:, : t.directions], np.full(t.directions, -1)])
     bits = np.append(np.int64(1) << np.arange(cells), 0)
     at_distance = np.zeros((MAX_DISTANCE + 2, cells, t.directions), np.int64)
     reached = np.arange(cells)[:, None]
     for distance in range(1, MAX_DISTANCE + 1):
-        reached = neighbours[reached, np.arange(t.directions)]
+        reached = neighbors[reached, np.arange(t.directions)]
         at_distance[distance] = bits[reached]
     # The bits are distinct, so a sum is a union.
     far = at_distance.sum(axis=2)[::-1].cumsum(axis=0)[::-1]
     spans = np.zeros((cells, _AXES), np.int64)
     spans[:, : t.axes] = at_distance[: t.line].sum(axis=0)[:, t.axis[: t.axes]].sum(axis=2)
-    rises = np.asarray((neighbours[:-1] > np.arange(t.cells)[:, None]).any(axis=0))
+    rises = np.asarray((neighbors[:-1] > np.arange(t.cells)[:, None]).any(axis=0))
     return Rays(at_distance.sum(axis=0), np.ascontiguousarray(far.T), spans, rises)
 
 

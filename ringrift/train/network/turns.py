@@ -70,7 +70,7 @@ LEAD_OFFSET = MAX_CELLS
 # bitboard of each seat's other stacks, with the mover as seat 0.
 # `PATH` is 0 if all cells that the step passes or lands on are quiet, except `TARGET`.
 # `DISTANCE` is set only for wide bitboards.
-# `MAY_CLAIM` is 0 only if no colour has more than one area.
+# `MAY_CLAIM` is 0 only if no color has more than one area.
 PARENT, DIRECTION, DISTANCE, CELL, TARGET, PATH = range(6)
 PILE, HEIGHT, ELIMINATED, FIRST_LANDING, MAY_CLAIM = range(6, 11)
 _STEP_SIZE = 11
@@ -79,8 +79,8 @@ _SEATS = 4  # loops of a known length are unrolled
 _MAX_PLACED = 2
 _LOW_BITS = (1 << 62) // 3  # of each ring in a pile
 
-# An area is bordered by walls and by the markers of at most one seat. Its *colour* is 1 + seat.
-_NO_COLOUR, _OWN_COLOUR = range(2)
+# An area is bordered by walls and by the markers of at most one seat. Its *color* is 1 + seat.
+_NO_COLOR, _OWN_COLOR = range(2)
 
 START = int64(0)
 """Index of the root step. It is an int64 to avoid extra specializations (see `tree.ROOT`)."""
@@ -118,7 +118,7 @@ class Turn(NamedTuple):
     pruning: Pruning
     line: int  # markers needed for a line
     spreads: int  # whether a claim's border extends through connected markers
-    ring: int  # the bits of a window that are neighbours of its centre
+    ring: int  # the bits of a window that are neighbors of its center
     squares: Integers  # [cells]
     grid: Integers  # [squares] index in a flattened plane
     neighbours: NDArray[np.int16]  # [squares, directions] the next square, -1 off the board
@@ -134,8 +134,8 @@ class Turn(NamedTuple):
     sight: NDArray[np.uint8]  # [squares] one bit for each direction that leads to a stack
     weakest: NDArray[np.uint8]  # [squares] lower bound on the cap needed to capture from there
     attackers: Bitboards  # [_MAX_PLACED + 1] the cells whose `weakest` is at most the index
-    insides: Bitboards  # [colours] the cells that are not borders
-    is_whole: NDArray[np.bool_]  # [colours] whether those cells form a single area
+    insides: Bitboards  # [colors] the cells that are not borders
+    is_whole: NDArray[np.bool_]  # [colors] whether those cells form a single area
     quiet: Bitboards  # [1] see `_find_quiet_cells`
     # Search buffers.
     steps: Integers  # [MAX_STEPS, _STEP_SIZE]
@@ -198,10 +198,10 @@ def begin_turn(turn: Turn) -> None:
     turn.steps[START, CELL], turn.steps[START, MAY_CLAIM] = -1, 0
     start[LINES] = _find_lines(turn, start[OWN_MARKERS], start[OWN_MARKERS])
     walls = start[WALLS] | start[LINES]
-    for colour in range(len(turn.insides)):
-        inside = turn.insides[colour] = _find_inside(turn, START, colour)
-        turn.is_whole[colour] = not inside or find_first_area(turn.areas, inside) == inside
-        turn.steps[START, MAY_CLAIM] |= not turn.is_whole[colour]
+    for color in range(len(turn.insides)):
+        inside = turn.insides[color] = _find_inside(turn, START, color)
+        turn.is_whole[color] = not inside or find_first_area(turn.areas, inside) == inside
+        turn.steps[START, MAY_CLAIM] |= not turn.is_whole[color]
     turn.quiet[0] = _find_quiet_cells(turn, walls, start[OWN_MARKERS])
     turn.sight.fill(0)
     turn.weakest.fill(2 * MAX_RINGS)
@@ -241,15 +241,15 @@ def _cap_height(pile: int, height: int) -> int:
 
 
 @kernel
-def _find_inside(turn: Turn, step: int, colour: int) -> Bitboard:
-    """Return the cells that do not border areas of `colour` if the turn ends at `step`."""
+def _find_inside(turn: Turn, step: int, color: int) -> Bitboard:
+    """Return the cells that do not border areas of `color` if the turn ends at `step`."""
     boards = turn.boards[step]
     inside = turn.board[0] & ~boards[WALLS] & ~boards[LINES]
-    if colour == _OWN_COLOUR:
+    if color == _OWN_COLOR:
         return inside & ~boards[OWN_MARKERS]
-    if colour == _NO_COLOUR:
+    if color == _NO_COLOR:
         return inside
-    return inside & ~(boards[OTHER_MARKERS] & turn.markers[colour - 1])
+    return inside & ~(boards[OTHER_MARKERS] & turn.markers[color - 1])
 
 
 @kernel
@@ -266,7 +266,7 @@ def find_enclosed_cells(turn: Turn, walls: Bitboard) -> Bitboard:
 
 @kernel
 def _find_quiet_cells(turn: Turn, walls: Bitboard, own_markers: Bitboard) -> Bitboard:
-    """Return the empty cells at `START` that are in the largest area of every seat's colour.
+    """Return the empty cells at `START` that are in the largest area of every seat's color.
 
     A *quiet* move stays within these cells. A placed stack's quiet moves are assumed to have equal
     gains.
@@ -387,15 +387,15 @@ def score_turn_end(turn: Turn, step: int) -> None:
     others_unchanged = not (
         walls ^ (start[WALLS] | start[LINES]) | boards[OTHER_MARKERS] ^ start[OTHER_MARKERS]
     )
-    for colour in range(len(turn.insides)):
-        if turn.is_whole[colour] and others_unchanged and colour != _OWN_COLOUR:
+    for color in range(len(turn.insides)):
+        if turn.is_whole[color] and others_unchanged and color != _OWN_COLOR:
             continue
-        inside, original = _find_inside(turn, step, colour), turn.insides[colour]
+        inside, original = _find_inside(turn, step, color), turn.insides[color]
         slot = find_whole_slot(inside)
         if turn.areas.whole[slot] == inside:
             continue
         rest = find_equivalent(turn.areas, inside, original)
-        if turn.is_whole[colour] and find_equivalent(turn.areas, original, rest) == rest:
+        if turn.is_whole[color] and find_equivalent(turn.areas, original, rest) == rest:
             turn.areas.whole[slot] = inside
             continue
         while rest:
@@ -577,16 +577,16 @@ def _assess_departure(turn: Turn, cell: int) -> tuple[Bitboard, int]:
         The quiet cells, and the distance within which a second marker could enclose an area or
         complete a line with this marker.
     """
-    start, inside = turn.boards[START], turn.insides[_OWN_COLOUR]
+    start, inside = turn.boards[START], turn.insides[_OWN_COLOR]
     window = read_window(inside, cell, turn.areas.windows)
-    if window & turn.ring == turn.ring and turn.is_whole[_OWN_COLOUR]:
+    if window & turn.ring == turn.ring and turn.is_whole[_OWN_COLOR]:
         return turn.quiet[0], 0
     marker = single_like(inside, cell)
     markers = start[OWN_MARKERS] | marker
     lines = _find_lines(turn, markers, marker)
     is_sharp = bool(lines) or may_cut(turn.areas, inside, cell)
     distance = MAX_CELLS if is_sharp else int64(window & turn.ring != turn.ring)
-    if turn.is_whole[_OWN_COLOUR] and not is_sharp:
+    if turn.is_whole[_OWN_COLOR] and not is_sharp:
         return turn.quiet[0], distance
     return _find_quiet_cells(turn, start[WALLS] | start[LINES] | lines, markers), distance
 

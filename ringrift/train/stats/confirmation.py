@@ -1,4 +1,4 @@
-"""Confirm a sequential test without the node whose results favour the candidate most.
+"""Confirm a sequential test without the node whose results favor the candidate most.
 
 The lowest of the leave-one-out ratios is at most the ratio without any particular node. The test's
 error bound therefore holds if one node lies, whichever it is. A node that hides wins can still
@@ -15,12 +15,12 @@ from ringrift.train.stats.scores import Histogram
 def run_confirmation(
     histograms: Sequence[Histogram], seats: int, test: SequentialTest
 ) -> SequentialResult:
-    """Run a test once without each node's histogram, and return the least favourable result.
+    """Run a test once without each node's histogram, and return the least favorable result.
 
     Args:
         histograms: One histogram for each node that played.
         seats: The number of players.
-        test: The test to run. It is analysed after every block, because the nodes' shares do not
+        test: The test to run. It is analyzed after every block, because the nodes' shares do not
             end at its scheduled analyses.
     """
     test = replace(test, every=1)

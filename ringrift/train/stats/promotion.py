@@ -3,11 +3,11 @@
 Self-play uses the newest candidate that is not significantly worse than its reference opponent
 (`is_eligible_for_selfplay`). Promotion requires the candidate to be significantly better and to
 pass every other check (`promotion_verdict`). Significance comes from either a fixed-length match
-that is analysed once or a sequential test. Mixing the two would invalidate the error rates.
+that is analyzed once or a sequential test. Mixing the two would invalidate the error rates.
 
 The sequential test is a generalised sequential probability ratio test on block scores (GSPRT; Van
 den Bergh, "A practical introduction to the GSPRT", 2019) with Wald's (1945) stopping bounds. The
-null hypothesis is an even score, 1/n; the alternative is an advantage of `elo`. Scores are modelled
+null hypothesis is an even score, 1/n; the alternative is an advantage of `elo`. Scores are modeled
 as normal with the variance estimated from the blocks, which accounts for correlation between the
 games of a block. `benchmarks/experiments/promotion.py` measures the actual error rates.
 
@@ -217,10 +217,10 @@ MAX_SUPERSEDED = 2
 
 
 def can_be_superseded(seen: SequentialResult, overtaken_before: int = 0) -> bool:
-    """Return whether a running test should be abandoned in favour of a newer candidate.
+    """Return whether a running test should be abandoned in favor of a newer candidate.
 
     Tests take longer than training jobs, so a model that is no better than the champion could block
-    newer ones for thousands of games. A test is kept if the results so far favour the candidate, or
+    newer ones for thousands of games. A test is kept if the results so far favor the candidate, or
     if the previous `MAX_SUPERSEDED` tests were abandoned.
     """
     return seen.verdict == "continue" and seen.ratio <= 0 and overtaken_before < MAX_SUPERSEDED

@@ -218,14 +218,14 @@ def head_to_head_difference(matches: Sequence[Match], a: str, b: str) -> Differe
 
 
 def _find_connected_players(matches: Sequence[Match], anchors: Iterable[str]) -> set[str]:
-    neighbours: dict[str, set[str]] = defaultdict(set)
+    neighbors: dict[str, set[str]] = defaultdict(set)
     for match in matches:
-        neighbours[match.a].add(match.b)
-        neighbours[match.b].add(match.a)
+        neighbors[match.a].add(match.b)
+        neighbors[match.b].add(match.a)
     found = set(anchors)
     frontier = list(found)
     while frontier:
-        fresh = neighbours[frontier.pop()] - found
+        fresh = neighbors[frontier.pop()] - found
         found |= fresh
         frontier.extend(fresh)
     return found

@@ -176,7 +176,7 @@ def confidence_interval(histogram: Histogram) -> tuple[float, float, float]:
         raise ValueError("Cannot compute a confidence interval: the histogram has no games.")
     n = effective_games(histogram)
     t = t_critical_95(summary.openings + 1)
-    centre = (share + t * t / (2 * n)) / (1 + t * t / n)
+    center = (share + t * t / (2 * n)) / (1 + t * t / n)
     half = t / (1 + t * t / n) * math.sqrt(share * (1 - share) / n + t * t / (4 * n * n))
     # At 0 and 100% rounding would put the bound on the wrong side of the score.
-    return share, min(share, max(0.0, centre - half)), max(share, min(1.0, centre + half))
+    return share, min(share, max(0.0, center - half)), max(share, min(1.0, center + half))

@@ -2,7 +2,7 @@
 
 A champion is a candidate whose test went well, partly by luck, and a maximum-likelihood fit adds
 that luck to every later rating. Each test's score is therefore replaced by its posterior mean under
-a prior that is learned from the neighbouring tests, including the failed ones (empirical Bayes;
+a prior that is learned from the neighboring tests, including the failed ones (empirical Bayes;
 Efron, "Tweedie's formula and selection bias", 2011). Neither early stopping nor selection biases a
 posterior mean, but an inaccurate prior does, so a test counts less than a fixed-length match.
 
@@ -38,12 +38,12 @@ test, so a smaller value would not cover a chain of several.
 """
 
 # A candidate's advantage over the champion, in Elo, follows a Student's t distribution. Its heavy
-# tails keep a single regression or breakthrough from widening the prior of its neighbours.
+# tails keep a single regression or breakthrough from widening the prior of its neighbors.
 _ADVANTAGES = np.arange(-1000.0, 1001.0, 10.0)
 _PRIOR_FREEDOM = 6
-_PRIOR_CENTRES = np.arange(-300.0, 501.0, 10.0)
+_PRIOR_CENTERS = np.arange(-300.0, 501.0, 10.0)
 _PRIOR_SCALES = np.geomspace(10.0, 240.0, 9)
-_CENTRE_SPREAD = 200.0
+_CENTER_SPREAD = 200.0
 _MIN_LOG_RATIO = -200.0
 """Smaller terms cannot affect a sum, and would lead to subnormal numbers, which are very slow."""
 
@@ -106,7 +106,7 @@ def _shrink_tests(tests: Sequence[Match]) -> list[Match]:
     likelihoods = _compute_likelihoods(tests)
     evidence = likelihoods @ priors.T
     means = (likelihoods * _ADVANTAGES) @ priors.T / evidence
-    log_posterior = _sum_neighbours(np.log(evidence)) + log_weights
+    log_posterior = _sum_neighbors(np.log(evidence)) + log_weights
     posterior = _scale_to_row_maximum(log_posterior)
     advantages = (posterior * means).sum(axis=1) / posterior.sum(axis=1)
     leads: list[float] = (advantages / ELO_PER_NAT).tolist()
@@ -126,11 +126,11 @@ def _with_lead(test: Match, lead: float) -> Match:
 @cache
 def _build_priors() -> tuple[Vector, Vector]:
     """Return the possible priors as a [priors, advantages] matrix, and their log weights."""
-    centres = np.repeat(_PRIOR_CENTRES, len(_PRIOR_SCALES))
-    scales = np.tile(_PRIOR_SCALES, len(_PRIOR_CENTRES))
-    distances = (_ADVANTAGES - centres[:, None]) / scales[:, None]
+    centers = np.repeat(_PRIOR_CENTERS, len(_PRIOR_SCALES))
+    scales = np.tile(_PRIOR_SCALES, len(_PRIOR_CENTERS))
+    distances = (_ADVANTAGES - centers[:, None]) / scales[:, None]
     densities = (1 + distances**2 / _PRIOR_FREEDOM) ** (-(_PRIOR_FREEDOM + 1) / 2)
-    log_weights = -((centres / _CENTRE_SPREAD) ** 2) / 2
+    log_weights = -((centers / _CENTER_SPREAD) ** 2) / 2
     return densities / densities.sum(axis=1, keepdims=True), log_weights
 
 
@@ -149,8 +149,8 @@ def _scale_to_row_maximum(logs: Vector) -> Vector:
     return np.exp(np.maximum(logs, _MIN_LOG_RATIO, out=logs), out=logs)
 
 
-def _sum_neighbours(rows: Vector) -> Vector:
-    """Sum each row with its neighbours. Near either end, the window shifts to keep its length."""
+def _sum_neighbors(rows: Vector) -> Vector:
+    """Sum each row with its neighbors. Near either end, the window shifts to keep its length."""
     length = min(len(rows), 2 * NEIGHBOURS + 1)
     starts = np.clip(np.arange(len(rows)) - NEIGHBOURS, 0, len(rows) - length)
     totals = np.zeros((len(rows) + 1, rows.shape[1]))

@@ -62,7 +62,7 @@ def propose_generated_commands(data: st.DataObject) -> None:
     """Change fields of some commands, and propose each several times so that values add up."""
     worker = Worker()
     fields = list_template_fields()
-    # Hypothesis favours the start of a list, but every field is equally likely to hide a bug.
+    # Hypothesis favors the start of a list, but every field is equally likely to hide a bug.
     rng = random.Random(data.draw(st.integers(0, 2**32), "seed"))
     for name, path, kind in rng.sample(fields, COMMANDS_PER_EXAMPLE):
         changes = [(path, kind)]

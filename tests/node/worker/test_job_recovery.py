@@ -209,11 +209,11 @@ def test_macos_permission_error_means_process_exited(
         process.communicate()
 
 
-async def test_unrelated_process_with_reused_pid_is_not_signalled(tmp_path: Path) -> None:
+async def test_unrelated_process_with_reused_pid_is_not_signaled(tmp_path: Path) -> None:
     workspace = FakeWorkspace(tmp_path)
     claim_dir = claim_directory(workspace.directory, 7, 12)
     claim_dir.create()
-    # Make it a process group leader, because only process groups are signalled.
+    # Make it a process group leader, because only process groups are signaled.
     with subprocess.Popen(
         ["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0
     ) as unrelated:

@@ -37,12 +37,12 @@ class OutputRecorder:
 
 def make_process(
     directory: Path,
-    behaviour: str,
+    behavior: str,
     limits: ProcessLimits,
     pace_s: float = 0.0,
     clock: SystemClock | None = None,
 ) -> JobProcess:
-    command = [sys.executable, str(FAKE_JOB), behaviour, str(pace_s)]
+    command = [sys.executable, str(FAKE_JOB), behavior, str(pace_s)]
     return JobProcess(command, job(directory), directory, limits, clock or SystemClock())
 
 
@@ -105,7 +105,7 @@ async def test_slow_handler_receives_all_output_after_exit(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    ("behaviour", "limits", "message"),
+    ("behavior", "limits", "message"),
     [
         ("garbage", LONG_TIMEOUTS, "'Loading model... done!'"),
         ("long-line", LONG_TIMEOUTS, f"more than {MAX_LINE_BYTES} bytes"),
@@ -121,9 +121,9 @@ async def test_slow_handler_receives_all_output_after_exit(tmp_path: Path) -> No
     ],
 )
 async def test_misbehaving_job_fails_with_reason(
-    tmp_path: Path, behaviour: str, limits: ProcessLimits, message: str
+    tmp_path: Path, behavior: str, limits: ProcessLimits, message: str
 ) -> None:
-    result, _ = await run(make_process(tmp_path, behaviour, limits))
+    result, _ = await run(make_process(tmp_path, behavior, limits))
     assert isinstance(result, Failed)
     assert message in result.reason
 

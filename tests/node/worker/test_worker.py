@@ -144,7 +144,7 @@ async def test_cancelling_item_stops_its_job(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    ("behaviour", "message"),
+    ("behavior", "message"),
     [
         ("crash", "simulated crash"),
         ("refuse", "games must be positive"),
@@ -152,11 +152,11 @@ async def test_cancelling_item_stops_its_job(tmp_path: Path) -> None:
     ],
 )
 async def test_item_fails_with_job_error_after_max_attempts(
-    tmp_path: Path, behaviour: str, message: str
+    tmp_path: Path, behavior: str, message: str
 ) -> None:
     async with open_node(tmp_path) as node:
         item = await node.queue()
-        async with node.run_worker(node.worker(behaviour, 0.0)):
+        async with node.run_worker(node.worker(behavior, 0.0)):
             await sleep_until(lambda: node.item(item).state == "failed")
         assert node.item(item).attempts == 2
         assert message in (node.item(item).error or "")

@@ -14,7 +14,7 @@ from tests.support.fake_node import fake_node
 
 
 @pytest.mark.parametrize(
-    ("given", "labelled", "expected"),
+    ("given", "labeled", "expected"),
     [
         ("old/", None, "directory"),
         ("old", None, "directory"),
@@ -25,7 +25,7 @@ from tests.support.fake_node import fake_node
     ],
 )
 def test_directory_selects_its_import_unless_it_is_a_label(
-    tmp_path, monkeypatch, given, labelled, expected
+    tmp_path, monkeypatch, given, labeled, expected
 ):
     monkeypatch.chdir(tmp_path)
     Path("old").mkdir()
@@ -37,7 +37,7 @@ def test_directory_selects_its_import_unless_it_is_a_label(
         def respond(method, target, body):
             reply = record(method, target, body)
             probe = node.actions[-1] if method == "POST" and node.actions[-1].dry_run else None
-            if probe and labelled != ("dropped" if probe.undo else "in use"):
+            if probe and labeled != ("dropped" if probe.undo else "in use"):
                 return 404, ErrorView(error="No games match")
             return reply
 

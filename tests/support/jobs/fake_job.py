@@ -1,8 +1,8 @@
 """A fake ``python -m ringrift.train.job`` that implements the job protocol without computing.
 
-Usage: fake_job.py BEHAVIOUR [SECONDS_PER_STEP]
+Usage: fake_job.py BEHAVIOR [SECONDS_PER_STEP]
 
-"good" succeeds, and the other behaviours each simulate a failure. Append a kind of work or a game
+"good" succeeds, and the other behaviors each simulate a failure. Append a kind of work or a game
 configuration, as in "garbage training", to fail only those jobs. Mixed-version tests run this file
 from older checkouts too, so its path must not change.
 """
@@ -172,40 +172,40 @@ def emit_decisions(spec: dict, decisions: int) -> None:
 
 
 def main() -> None:
-    behaviour, pace_s = sys.argv[1], float(sys.argv[2]) if len(sys.argv) > 2 else 0.05
-    signal.signal(signal.SIGTERM, signal.SIG_IGN if behaviour == "ignore-sigterm" else on_term)
+    behavior, pace_s = sys.argv[1], float(sys.argv[2]) if len(sys.argv) > 2 else 0.05
+    signal.signal(signal.SIGTERM, signal.SIG_IGN if behavior == "ignore-sigterm" else on_term)
     spec = json.loads(sys.stdin.readline())
-    word, _, kind = behaviour.partition(" ")
+    word, _, kind = behavior.partition(" ")
     if kind in ("selfplay", "training", "evaluation"):
-        behaviour = word if kind == spec["kind"] else "good"
+        behavior = word if kind == spec["kind"] else "good"
     elif "_" in kind:
-        behaviour = word if kind == spec["config"] else "good"
+        behavior = word if kind == spec["config"] else "good"
     emit(line="heartbeat")
-    if behaviour == "long-games":
+    if behavior == "long-games":
         for decisions in range(40):
             emit_decisions(spec, decisions)
             wait_for_stop(0.05)
-    if behaviour == "stall":
+    if behavior == "stall":
         emit_decisions(spec, 1)
         while not wait_for_stop(0.05):
             emit(line="heartbeat")
-    elif behaviour == "garbage":
+    elif behavior == "garbage":
         print("Loading model... done!", flush=True)
         wait_for_stop(60)
-    elif behaviour == "long-line":
+    elif behavior == "long-line":
         sys.stdout.write("x" * 3_000_000)
         sys.stdout.flush()
         wait_for_stop(60)
-    elif behaviour == "dying":
+    elif behavior == "dying":
         os.kill(os.getpid(), signal.SIGKILL)
-    elif behaviour == "crash":
+    elif behavior == "crash":
         raise SystemExit("simulated crash")
-    elif behaviour == "exception":
+    elif behavior == "exception":
         raise RuntimeError("[red]simulated[/] \x1b[2Jexception")
-    elif behaviour == "refuse":
+    elif behavior == "refuse":
         emit(line="failed", reason="spec: games must be positive")
         sys.exit(2)
-    elif behaviour in ("silent", "ignore-sigterm"):
+    elif behavior in ("silent", "ignore-sigterm"):
         while True:
             time.sleep(0.05)
             if stopped:

@@ -7,9 +7,9 @@ TorchDispatchMode checks every ATen operator, including those of the backward pa
 Detected: mixed devices, `.numpy()` on the device, host syncs (counted by source line), syncs during
 graph capture, asynchronous copies from pageable memory, results read before their event, a pending
 error after a failed cudaHostRegister, and graphs that outlive their cuBLAS workspace.
-Modelled: the pool of 32 streams, TF32 rounding, exclusive-process mode and the growth of graph
+Modeled: the pool of 32 streams, TF32 rounding, exclusive-process mode and the growth of graph
 pools, where a computation's memory is that of its largest tensor.
-Not modelled: CUDA kernels and their dtype support, CUDA's autocast lists, NCCL, speed.
+Not modeled: CUDA kernels and their dtype support, CUDA's autocast lists, NCCL, speed.
 
 Faults can be planted by name: `wrong_results`, `wrong_gradients`, `wrong_bfloat16`, `stale_graphs`,
 `graph_crash`, `nccl` and `busy` (another process holds the GPU in exclusive-process mode).

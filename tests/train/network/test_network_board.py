@@ -32,23 +32,23 @@ def random_features(cells: int, channels: int, *, batch: int = 3) -> Tensor:
 
 
 @pytest.mark.parametrize("name", ["hex8_2p", "hexagonal_2p"])
-def test_hex_neighbours_match_the_engine(name: str):
-    t, neighbours = tables_for(Config.parse(name)), make_board(name).neighbour_indices(3)
+def test_hex_neighbors_match_the_engine(name: str):
+    t, neighbors = tables_for(Config.parse(name)), make_board(name).neighbour_indices(3)
     for cell in range(t.cells):
         near = [t.cells if n < 0 else int(n) for n in t.nbr[cell][: t.directions]]
-        assert sorted(neighbours[cell].tolist()) == sorted([cell, *near])
+        assert sorted(neighbors[cell].tolist()) == sorted([cell, *near])
 
 
 @pytest.mark.parametrize("size", [3, 5, 7])
-def test_neighbour_order_is_symmetric(size: int):
+def test_neighbor_order_is_symmetric(size: int):
     layout = make_board("hex8_2p")
-    neighbours = layout.neighbour_indices(size)
-    count = neighbours.shape[1]
+    neighbors = layout.neighbour_indices(size)
+    count = neighbors.shape[1]
     assert count == {3: 7, 5: 19, 7: 37}[size]
     for cell in range(layout.cells):
-        assert neighbours[cell, count // 2] == cell
-        for k, other in enumerate(neighbours[cell].tolist()):
-            assert other == layout.cells or neighbours[other, count - 1 - k] == cell
+        assert neighbors[cell, count // 2] == cell
+        for k, other in enumerate(neighbors[cell].tolist()):
+            assert other == layout.cells or neighbors[other, count - 1 - k] == cell
 
 
 @pytest.mark.parametrize("size", [3, 5])

@@ -39,7 +39,7 @@ class UniformEvaluator(ConstantEvaluator):
 
 
 class ProgressEvaluator:
-    """An evaluator that favours the seat closer to an elimination or territory victory."""
+    """An evaluator that favors the seat closer to an elimination or territory victory."""
 
     def __init__(self, tables: Tables) -> None:
         self.tables = tables

@@ -44,14 +44,14 @@ def test_log_likelihood_ratio_matches_gaussian_formula():
     """The variance includes half a virtual block at each extreme, but the mean does not."""
     histogram = (4, 14, 10)
     s0, s1, mean = 0.5, expected_win_rate(50, 2), 17 / 28
-    centre = (0.5 * 14 + 1.0 * 10.5) / 29
-    squares = 4.5 * centre**2 + 14 * (0.5 - centre) ** 2 + 10.5 * (1 - centre) ** 2
+    center = (0.5 * 14 + 1.0 * 10.5) / 29
+    squares = 4.5 * center**2 + 14 * (0.5 - center) ** 2 + 10.5 * (1 - center) ** 2
     exact = 28 * ((mean - s0) ** 2 - (mean - s1) ** 2) / (2 * squares / 28)
     assert log_likelihood_ratio(histogram, 50) == pytest.approx(exact)
 
 
 @given(histograms)
-def test_log_likelihood_ratio_favours_nearer_hypothesis(histogram: tuple[int, ...]):
+def test_log_likelihood_ratio_favors_nearer_hypothesis(histogram: tuple[int, ...]):
     seats = len(histogram) - 1
     score = sum(k * n for k, n in enumerate(histogram)) / sum(histogram) / seats
     nearer_to_better = score - (1 / seats + expected_win_rate(50, seats)) / 2

@@ -64,8 +64,8 @@ def test_filters_keep_their_response_to_a_uniform_board():
     converted = transfer_network(network, SOURCE, square)
     restored = transfer_network(converted, square, SOURCE)
     before, middle, after = (
-        each.trunk.blocks[0].first.filter(torch.ones(1, each.cells, 32))[0, centre]
-        for each, centre in ((network, 30), (converted, 27), (restored, 30))
+        each.trunk.blocks[0].first.filter(torch.ones(1, each.cells, 32))[0, center]
+        for each, center in ((network, 30), (converted, 27), (restored, 30))
     )
     torch.testing.assert_close(middle, before)
     torch.testing.assert_close(after, before)

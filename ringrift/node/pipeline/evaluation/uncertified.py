@@ -207,7 +207,7 @@ class UncertifiedSource:
 
     @cached_property
     def _confirmation(self) -> SequentialResult | None:
-        """The test without the most favourable node, or None if it is not required or not due."""
+        """The test without the most favorable node, or None if it is not required or not due."""
         is_required = (
             self._pooled_result is not None
             and self._pooled_result.verdict == "accepted"

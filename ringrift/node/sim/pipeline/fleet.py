@@ -97,7 +97,7 @@ class Fleet:
         return worker
 
     def _inject_fault(self, replaced: Worker) -> None:
-        # Older formats have no defences against these faults, and can no longer change.
+        # Older formats have no defenses against these faults, and can no longer change.
         cluster = self._cluster
         if cluster.log.format < NEWEST:
             cluster.events.call_later(REPLACEMENT_DELAY_S, self._inject_fault, replaced)

@@ -1,6 +1,6 @@
 """The invariants that every log entry must preserve.
 
-Older state formats lack the defences that most of these rules describe, so they apply only from
+Older state formats lack the defenses that most of these rules describe, so they apply only from
 `formats.FROZEN_MATCHES`.
 """
 

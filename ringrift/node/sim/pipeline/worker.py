@@ -39,7 +39,7 @@ class Job:
 
 
 class Worker(Node):
-    """A node that runs modelled jobs.
+    """A node that runs modeled jobs.
 
     Attributes:
         task_results: The results of this boot's panel tasks, by stage and task number.

@@ -57,7 +57,7 @@ def collect_evidence(
         key = task.opponent, task.member
         totals[key] = _add_result(totals.get(key), task, result, terms.seats)
     excluded = tuple(sorted(excluded))
-    # A member could otherwise bias the test by withholding its unfavourable results.
+    # A member could otherwise bias the test by withholding its unfavorable results.
     is_incomplete = any(None in stage.results for stage in stages if stage.kind != "investigation")
     replays = [*iter_results(stages, "audit"), *iter_results(stages, "investigation")]
     return Evidence(

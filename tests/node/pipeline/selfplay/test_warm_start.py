@@ -1,4 +1,4 @@
-"""Warm start: a baseline plays until the first model is trained, and ratings are labelled."""
+"""Warm start: a baseline plays until the first model is trained, and ratings are labeled."""
 
 import pytest
 from msgspec import UNSET

@@ -8,7 +8,7 @@ results are noisy, and an occasional job causes a regression that its descendant
 slowly. Match results are sampled from the true strengths.
 
 Every feedback response has a cost. A higher temperature, a lower sample reuse and a lower learning
-rate all make a training job learn less. Overfitting is not modelled, so less training saves only
+rate all make a training job learn less. Overfitting is not modeled, so less training saves only
 time. A few healthy jobs report loss spikes, as false alarms. These problems can be planted:
 
 - `repetitive`: in alternating periods most games are duplicates, which teach nothing. A higher

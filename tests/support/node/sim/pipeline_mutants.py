@@ -1,4 +1,4 @@
-"""Planted bugs that the pipeline tier must catch. Each removes the defences against one fault."""
+"""Planted bugs that the pipeline tier must catch. Each removes the defenses against one fault."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

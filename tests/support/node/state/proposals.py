@@ -292,7 +292,7 @@ def set_field(value: Any, path: Path, new: object) -> Any:
 
 
 def generate_values(kind: inspect.Type) -> st.SearchStrategy[Any]:
-    """Return a strategy for a type, which favours its limits and the names in the state."""
+    """Return a strategy for a type, which favors its limits and the names in the state."""
     return st.one_of([_generate_option(option) for option in list_options(kind)])
 
 

@@ -75,7 +75,7 @@ class WorkerHarness:
 
     def worker(
         self,
-        behaviour: str,
+        behavior: str,
         pace_s: float,
         slots: int = 1,
         fetch: Fetch = fetch_without_peers,
@@ -100,7 +100,7 @@ class WorkerHarness:
             node_id=NODE,
             boot=self.boot,
             directory=self.directory / "work",
-            command=(sys.executable, str(FAKE_JOB), behaviour, str(pace_s)),
+            command=(sys.executable, str(FAKE_JOB), behavior, str(pace_s)),
             blobs=BlobStore(self.directory / "blobs"),
             run_id=run_id,
             devices=GpuAllocator(gpus),
