@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.client import Client
 from ringrift.node.state.formats import NEWEST
 from ringrift.wire.work_kinds import WORK_KINDS
 from tests.support.integration.fleet_checks import (
@@ -70,8 +69,7 @@ def list_restarted(servers: Servers, before: dict[str, int | None]) -> list[str]
 
 
 def read_audit_log(server: Server) -> str:
-    with Client(server.data / "node.sock") as client:
-        return "\n".join(line.action for line in client.audit())
+    return server.ssh(".local/bin/ringrift audit --limit 1000").stdout
 
 
 def list_problems(servers: Servers) -> set[str]:

@@ -233,7 +233,7 @@ def restart_node(tables: Tables, command: c.RestartNode, position: LogPosition) 
 
 
 def record_action(tables: Tables, command: c.RecordAction, position: LogPosition) -> Effect:
-    return Effect(Done.of("action_recorded"))
+    return Effect(Done.of("action_recorded", text=command.text))
 
 
 def reset_circuits(tables: Tables, command: c.ResetCircuits, position: LogPosition) -> Effect:

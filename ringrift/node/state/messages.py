@@ -32,7 +32,7 @@ Text = str | Message
 """A message, or plain text that came from a command or from an earlier state format."""
 
 TEMPLATES: Final[dict[str, str]] = {
-    "action_recorded": "recorded",
+    "action_recorded": "{text}",
     "audit_failure_recorded": "discarded the results of {node}, which failed an audit",
     "boot_not_current": "Boot {boot} of node {node} is not a current member.",
     "boot_outdated": (

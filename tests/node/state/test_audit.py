@@ -128,3 +128,11 @@ def test_long_audit_action_is_truncated() -> None:
     ledger.do(many)
     (_, line) = ledger.state.audit.after(0)[-1]
     assert len(line.action) == audit.MAX_TEXT and line.refused
+
+
+def test_result_of_a_recorded_action_is_its_text() -> None:
+    """`ringrift audit` prints results, not commands."""
+    ledger = Ledger.bootstrap(state_format=15)
+    ledger.do(c.RecordAction(text="fleet watch: {gpu-1}: restarted", by="n"))
+    (_, line) = ledger.state.audit.after(0)[-1]
+    assert str(line.result) == "fleet watch: {gpu-1}: restarted"
