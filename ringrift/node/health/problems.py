@@ -150,12 +150,12 @@ class ProblemTracker:
                 yield each
 
     def _record_outages(self, observed: Observation, now: float, *, quorum_held: bool) -> None:
-        """Record the nodes that became unreachable.
+        """Record the nodes that became unreachable without announcing their shutdown.
 
         If the quorum is lost, discard recent outages, because this node may be the partitioned one.
         """
         down = frozenset(node for node in observed.standings if observed.is_alive(node) is False)
-        for node in down - self._down if quorum_held else ():
+        for node in down - self._down - observed.stopped if quorum_held else ():
             self._outage_times[node].append(now)
         for node, outages in self._outage_times.items():
             window_s = FLAP_WINDOW_S if quorum_held else PARTITION_WINDOW_S

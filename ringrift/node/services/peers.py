@@ -100,7 +100,8 @@ class PeerService(Service):
         super().__init__(loops, routes)
 
     def add_to_status(self, observed: Observation) -> Observation:
-        return dataclasses.replace(observed, tailnet=self._discovery.tailnet)
+        stopped = frozenset(self._peers.router.stopped_peers)
+        return dataclasses.replace(observed, tailnet=self._discovery.tailnet, stopped=stopped)
 
     def add_to_report(self, report: NodeReport) -> NodeReport:
         days_left = self._peers.credentials.days_left(self._node.utc_now())

@@ -395,6 +395,16 @@ def test_flapping_clears_after_an_hour() -> None:
     assert tracker.update(state, observed(), 3_700.0) == ()
 
 
+def test_announced_stops_are_not_flapping() -> None:
+    state, tracker = cluster("a", "b").state, ProblemTracker()
+    stopped = dataclasses.replace(observed(("a",)), stopped=frozenset("a"))
+    for minute in range(3):
+        assert [each.kind for each in tracker.update(state, stopped, 60.0 * minute)] == [
+            "node_away"
+        ]
+        assert tracker.update(state, observed(), 60.0 * minute + 30) == ()
+
+
 def test_flapping_is_merged_into_a_current_outage() -> None:
     state, tracker = cluster("a", "b").state, ProblemTracker()
     for minute in range(3):
