@@ -166,8 +166,10 @@ class Watcher:
             try:
                 upgrade_fleet(fleet, choose_followed_release(fleet, release), UPGRADE_OPTIONS)
             except BadChangeError as error:
-                self._reporter.record(f"rejected {release.build}. {error}")
-                raise
+                # Health and the audit log have no table of hosts that would show the cause.
+                reason = " ".join([str(error), *_list_failures(fleet)])
+                self._reporter.record(f"rejected {release.build}. {reason}")
+                raise BadChangeError(reason) from None
             finally:
                 for report in fleet.reports.values():
                     if report.changes:
@@ -206,6 +208,14 @@ def retire_watcher(inventory: Inventory, runtime: Runtime) -> None:
             withdraw_report(fleet)
         except HostError as error:
             raise FleetError(f"The cluster may still expect `fleet watch`: {error}") from None
+
+
+def _list_failures(fleet: Fleet) -> list[str]:
+    return [
+        f"{report.host}: {report.error.splitlines()[0]}"
+        for report in fleet.reports.values()
+        if report.outcome == "failed" and report.error
+    ]
 
 
 def _list_voters(inventory: Inventory) -> list[HostSpec]:

@@ -109,6 +109,7 @@ def test_broken_commit_disturbs_only_the_canary_until_it_is_replaced(site: Site)
     assert site.run(300) == {("watch_upgrade_fails", "branch")}
     assert world.restarts == ["x"] * 4  # Two attempts, each of which is undone.
     assert "rejected 0.2.0+bad" in world.audit[0]
+    assert "training" in world.report["watch"]["problems"][0]["because"]
     site.head = "new"
     assert (site.run(100), {host.running for host in world}) == (set(), {NEW.name})
     assert f"fleet watch: a: upgraded to {NEW.name}" in world.audit
