@@ -8,7 +8,12 @@ from typing import TYPE_CHECKING, Final
 
 from ringrift.base.errors import as_user_error
 from ringrift.connection import Warn
-from ringrift.node.lifecycle.locate import Location, holds_user_credentials, locate
+from ringrift.node.lifecycle.locate import (
+    Location,
+    holds_user_credentials,
+    list_running_alternatives,
+    locate,
+)
 from ringrift.node.runtime.directory import NodePaths, PathError, resolve_data_directory
 from ringrift.wire.proxy import Proxy, parse_proxy
 
@@ -47,7 +52,14 @@ def locate_directory(profile: str, data: Path | None, warn: Warn, *, remote: boo
 
 def locate_node_or_user(profile: str, data: Path | None, warn: Warn) -> Path:
     """Return the local node's directory or, if there is no node, an operator's or viewer's."""
-    return _accept(choose_directory(profile, data), profile, warn)
+    location = choose_directory(profile, data)
+    if data is None and not location.hidden and not is_user_directory(location.data):
+        for other in list_running_alternatives(location.data):
+            warn(
+                "a node was started with another profile. To select it, add "
+                f"`--data {shlex.quote(str(other))}`"
+            )
+    return _accept(location, profile, warn)
 
 
 def choose_directory(profile: str, data: Path | None, *, remote: bool = False) -> Location:

@@ -9,7 +9,7 @@ from pathlib import Path
 from ringrift.base.errors import UserError
 from ringrift.connection import Warn
 from ringrift.node.lifecycle import intent
-from ringrift.node.lifecycle.locate import list_sibling_directories
+from ringrift.node.lifecycle.locate import holds_standalone_node, list_sibling_directories
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE
 
@@ -19,9 +19,9 @@ def check_start(directory: Path, warn: Warn, *, is_default: bool) -> str | None:
 
     Args:
         directory: The data directory.
-        warn: Receives a message about an unfinished join or restore.
+        warn: Receives a message about an unfinished join or restore, or another profile's node.
         is_default: Whether `--data` was omitted. If so, also check the directories of other
-            profiles for an unfinished join or restore.
+            profiles.
 
     Returns:
         The announcement to print if the node will create a cluster.
@@ -40,6 +40,11 @@ def check_start(directory: Path, warn: Warn, *, is_default: bool) -> str | None:
         check_identity(paths, restarted=False)
         for other in list_sibling_directories(directory) if is_default else ():
             intent.require_none_pending(other)
+            if holds_standalone_node(other):
+                warn(
+                    "each profile has its own data directory, so this starts a new training run. "
+                    f"To continue the existing run, add `--data {shlex.quote(str(other.data))}`"
+                )
     for name, value in os.environ.items():
         if name.startswith("RINGRIFT_") and "TOKEN" in name and PREFIX in value:
             raise UserError(

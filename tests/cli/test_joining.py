@@ -105,6 +105,24 @@ def test_standalone_node_takes_precedence_over_membership_with_a_warning(cluster
     assert str(root / "h100") in started.pop()
 
 
+def test_new_profile_does_not_silently_abandon_a_standalone_run(root, started):
+    make_standalone(root / "laptop")
+    hint = ringrift("profile", "new", "my own.toml").stdout
+    assert "new cluster" not in ringrift(*shlex.split(hint.partition(": ringrift ")[2])).stderr
+    assert str(root / "laptop") in started.pop()
+
+    assert str(root / "laptop") in ringrift("node", "--profile", "my own.toml").stderr
+    assert str(root / "my own") in started.pop()
+
+
+def test_command_names_the_node_that_runs_under_another_profile(root):
+    make_standalone(root / "h100")
+    assert not ringrift("stop").stderr
+    NodePaths(root / "h100").socket.touch()
+    assert str(root / "h100") in ringrift("stop").stderr
+    assert not ringrift("stop", "--data", root / "laptop").stderr
+
+
 def test_several_memberships_are_ambiguous(cluster, root, started):
     ringrift("init", "--profile", "voter")
     ringrift("join", cluster.text, "--profile", "h100")

@@ -81,5 +81,17 @@ def is_member(paths: NodePaths) -> bool:
     return _any_exists(*traces) and not holds_user_credentials(paths)
 
 
+def holds_standalone_node(paths: NodePaths) -> bool:
+    """Return whether a node was created here without `init`, `join` or `restore`."""
+    return _any_exists(paths.identity) and not (is_member(paths) or holds_user_credentials(paths))
+
+
+def list_running_alternatives(data: Path) -> list[Path]:
+    """Return the other default directories that have a node's socket, unless `data` has one."""
+    if _any_exists(NodePaths(data).socket):
+        return []
+    return [other.data for other in list_sibling_directories(data) if _any_exists(other.socket)]
+
+
 def _any_exists(*paths: Path) -> bool:
     return any(map(os.path.exists, paths))  # unlike Path.exists, tolerates unreadable directories
