@@ -143,9 +143,12 @@ def confirm_cluster(answer: str | None, cluster: str, reporter: Reporter) -> Non
 
 def format_next_steps(cluster: str, profile: str, data: Path, rejoin: str | None) -> str:
     """Explain how to start the new cluster and move the other members to it."""
-    text = f"Created cluster {cluster}. Next: ringrift node{format_target_options(profile, data)}"
+    options = format_target_options(profile, data)
+    text = f"Created cluster {cluster}. Next: ringrift node{options}"
     if rejoin is not None:
         text += (
+            "\nThe former nodes are still members. Revoke each one that will not return, including "
+            f"any that this node replaces:\nringrift operator revoke ID{options}"
             f"\nOn every other member, stop the node and run:\nringrift operator rejoin {rejoin}"
         )
     return text

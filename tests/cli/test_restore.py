@@ -259,7 +259,8 @@ def test_restore_resumes_after_every_failed_sync(site: Site, monkeypatch) -> Non
             break
         if NEW.identity.exists():
             assert restored_games() == 64
-        assert "operator rejoin" in run(0, *command)
+        output = run(0, *command)
+        assert "operator rejoin" in output and "operator revoke" in output
         assert restored_games() == 64 and intent.pending(NEW) is None
         shutil.rmtree(NEW.data)
     assert failing > 20
