@@ -10,8 +10,10 @@ from ringrift.doctor.check import Finding, failed, not_applicable, ok, warning
 from ringrift.doctor.context import Context
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.gpu_features import FALLBACKS, GpuCheckReport, list_disabled_features
+from ringrift.node.runtime.settings import SettingsError
 from ringrift.wire.gpu_check import Stage
 from ringrift.wire.presets import PARAMETERS
+from ringrift.wire.problems.kinds import GPU_MISSING
 
 NO_GPU = "the machine has no NVIDIA GPU"
 SHARED_MEMORY = Path("/dev/shm")
@@ -37,13 +39,28 @@ def check_self_test(context: Context) -> Finding:
     """Run the self-test that a node runs at startup, and the diagnostic stages."""
     gpus = list_visible_gpus()
     if not gpus:
-        return not_applicable(NO_GPU)
+        return _describe_missing_gpu(context)
     import trio  # Most machines have no GPU, and doctor should start quickly.
 
     from ringrift.node.runtime.gpu_check import check_gpus
 
     disabled = list_disabled_features(context.require_settings().gpu)
     return describe_report(gpus, trio.run(partial(check_gpus, gpus, disabled, diagnose=True)))
+
+
+def _describe_missing_gpu(context: Context) -> Finding:
+    try:
+        expects_gpu = context.load_settings().node.gpu
+    except SettingsError:  # The profile check reports this.
+        expects_gpu = False
+    # An empty CUDA_VISIBLE_DEVICES is the documented way to select the CPU.
+    if not expects_gpu or os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
+        return not_applicable(NO_GPU)
+    return warning(
+        NO_GPU,
+        cause=f"profile {context.profile} expects one; its jobs would run on the CPU",
+        fix=GPU_MISSING.fix[0].text,
+    )
 
 
 def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:

@@ -144,6 +144,8 @@ def check_raft_log(data: Path) -> Finding:
     """Check that the Raft log is intact. A torn final write after a crash is not corruption."""
     log = data / "log"
     if not os.access(log, os.F_OK):
+        if os.access(NodePaths(data).identity, os.F_OK):
+            return not_applicable("there is no Raft log here; only voters store one")
         return not_applicable("no node has been created here yet")
     try:
         result = run_script(LOG_SCRIPT, str(log), timeout_s=LOG_TIMEOUT_S)

@@ -90,6 +90,12 @@ def cuda_graphs_are_wrong(site: Site) -> None:
     )
 
 
+@fault("gpu", "warning", "nvidia-smi")
+def profile_expects_a_missing_gpu(site: Site) -> None:
+    site.patch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
+    site.patch.setenv("RINGRIFT_NODE_GPU", "true")
+
+
 @fault("shared-memory", "warning", "--shm-size")
 def container_has_little_shared_memory(site: Site) -> None:
     site.patch.setattr(hardware, "detect_gpus", lambda: ("GPU", "GPU"))
