@@ -10,6 +10,7 @@ from msgspec.structs import asdict, replace
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.node.pipeline.models.ratings import (
     RegistrySnapshot,
+    add_age,
     apply_ratings,
     collect_registry_matches,
     fit_config_ratings,
@@ -61,14 +62,7 @@ def load_model_list(paths: NodePaths, now_ms: int) -> ModelsView:
         ) from error
     view = _rate_saved_list(saved)
     elapsed_s = max(0.0, now_ms / 1000 - view.at)
-    models = tuple(
-        replace(
-            model,
-            age_s=None if model.age_s is None else model.age_s + elapsed_s,
-            promoted_s=tuple(age_s + elapsed_s for age_s in model.promoted_s),
-        )
-        for model in view.models
-    )
+    models = tuple(add_age(model, elapsed_s) for model in view.models)
     return replace(view, at=view.at + elapsed_s, models=models)
 
 

@@ -11,6 +11,7 @@ from starlette.responses import Response
 from ringrift.engine.config import CONFIGS
 from ringrift.node.api.listing import build_list_response, parse_flag, parse_limit
 from ringrift.node.net.access import RequestError, parse_int_parameter
+from ringrift.node.pipeline.models.ratings import add_age
 from ringrift.wire.views import ModelQuery, ModelsView, ModelView
 
 _HASH_PREFIX = re.compile("[0-9a-f]{1,64}")
@@ -40,14 +41,16 @@ def parse_model_query(parameters: QueryParams) -> ModelQuery:
     )
 
 
-async def build_models_response(view: ModelsView, query: ModelQuery) -> Response:
-    """Encode the part of a view that a query selects."""
-    fields = asdict(view)
+async def build_models_response(view: ModelsView, query: ModelQuery, now: float) -> Response:
+    """Encode the part of a cached view that a query selects, with the ages at Unix time `now`."""
+    elapsed_s = max(0.0, now - view.at)
+    fields = asdict(replace(view, at=view.at + elapsed_s))
     del fields["models"]
     if query.config is not None:
         for name in ("baselines", "counts"):
             fields[name] = {key: it for key, it in fields[name].items() if key == query.config}
-    return await build_list_response(fields, "models", select_models(view, query))
+    models = (add_age(model, elapsed_s) for model in select_models(view, query))
+    return await build_list_response(fields, "models", models)
 
 
 def select_models(view: ModelsView, query: ModelQuery) -> Iterator[ModelView]:

@@ -238,7 +238,7 @@ class _MonitoringEndpoints:
         tag = self._views.models_tag
         if request.headers.get("if-none-match") == tag:
             return Response(status_code=304, headers={"etag": tag})
-        response = await build_models_response(models, query)
+        response = await build_models_response(models, query, (self._views.status or models).at)
         response.headers["etag"] = tag
         return response
 

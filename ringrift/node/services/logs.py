@@ -10,6 +10,7 @@ import structlog
 from starlette.requests import Request
 from starlette.responses import Response
 
+from ringrift.base.format import format_duration
 from ringrift.node.api.references import resolve_member
 from ringrift.node.context import NodeContext
 from ringrift.node.net.access import (
@@ -38,8 +39,11 @@ from ringrift.wire.logs import (
     LogsView,
 )
 from ringrift.wire.redaction import REDACTOR
+from ringrift.wire.views import EventView
 
 TOPIC: Final = "logs"
+OLD_EVENT_S: Final = 30.0
+"""Smaller ages can result from replication delay or clock skew."""
 
 event_log: structlog.stdlib.BoundLogger = structlog.get_logger("event")
 
@@ -170,8 +174,15 @@ class LogService(Service):
                     level = "info"  # This node's own work is not routine in its log.
                 number = logging.getLevelNamesMapping()[level.upper()]
                 if event_log.isEnabledFor(number):  # Most events of a large cluster are not.
-                    event_log.log(number, event.text, type=event.name)
+                    text = describe_event(event, self._node.clock.wall_ms() / 1000)
+                    event_log.log(number, text, type=event.name)
                 reporter.report({"dropped": events.dropped})
+
+
+def describe_event(event: EventView, now: float) -> str:
+    """Add an old event's age, because a node that catches up logs it with the current time."""
+    age_s = now - event.at
+    return event.text if age_s < OLD_EVENT_S else f"{format_duration(age_s)} ago: {event.text}"
 
 
 def _parse_query(request: Request) -> LogQuery:

@@ -27,10 +27,10 @@ def small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def serve(ledger: Ledger) -> AsyncIterator[AsyncClient]:
+async def serve(ledger: Ledger, built_ms: int = 10_000) -> AsyncIterator[AsyncClient]:
     views = FakeViewCache()
     views.replica = ledger
-    views.models = build_models_view(snapshot_registry(ledger.state, {}), 10_000)
+    views.models = build_models_view(snapshot_registry(ledger.state, {}), built_ms)
     views.status = make_status(ledger)
     views.observed = make_observation()
     routes = [
@@ -129,3 +129,11 @@ async def test_work_is_paged_per_state() -> None:
         assert all((it.waiting is None) != (it.state == "pending") for it in await client.work())
         with pytest.raises(RefusedError, match="Unknown state 'running'"):
             await client.work(state="running")
+
+
+async def test_ages_are_current_although_the_view_is_cached() -> None:
+    ledger = Ledger.bootstrap()
+    model = ledger.state.models.rows[ledger.publish(7)]
+    async with serve(ledger, built_ms=4_000) as client:
+        view = await client.models()
+    assert (view.at, view.models[0].age_s) == pytest.approx((10, 10 - model.at_ms / 1000))

@@ -13,7 +13,8 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.log_records import encode_record
-from ringrift.node.services.logs import LogService
+from ringrift.node.services.logs import LogService, describe_event
+from tests.support import dashboard
 from tests.support.node.context import fake_context
 
 ITEM = 9
@@ -134,3 +135,9 @@ async def test_reply_of_another_node_is_not_trusted(tmp_path: Path) -> None:
         page = (await client.get("/logs?node=b")).json()
         assert page["lines"][0]["text"] == r"\x1b[2J token=[REDACTED]"
         assert (await client.get("/logs?node=b")).status_code == 502
+
+
+def test_replayed_event_is_logged_with_its_age() -> None:
+    event = dashboard.EVENTS[0]
+    assert describe_event(event, event.at + 1) == event.text
+    assert describe_event(event, event.at + 300) == f"5 min ago: {event.text}"

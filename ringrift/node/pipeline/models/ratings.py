@@ -162,6 +162,15 @@ def apply_ratings(view: ModelsView, ratings: Ratings, teachers: Mapping[str, str
     return replace(view, models=tuple(map(rate, view.models)), baselines=baselines)
 
 
+def add_age(model: ModelView, elapsed_s: float) -> ModelView:
+    """Return a model's view as it is `elapsed_s` after it was built."""
+    return replace(
+        model,
+        age_s=None if model.age_s is None else model.age_s + elapsed_s,
+        promoted_s=tuple(age_s + elapsed_s for age_s in model.promoted_s),
+    )
+
+
 def _find_seeds(
     models: Sequence[Model], generations: Mapping[str, int]
 ) -> dict[str, SeedView | None]:
