@@ -31,14 +31,14 @@ from ringrift.cli.shared.options import (
     parse_work_ids,
 )
 from ringrift.cli.shared.output import print_json, warn
-from ringrift.cli.shared.submit import resolve_hash_prefix, submit_action, submit_all
+from ringrift.cli.shared.submit import resolve_hash_prefix, submit, submit_action, submit_all
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.connection import format_target_options
 from ringrift.present.nodes import build_display_names
 from ringrift.present.work_report import fetch_work, format_work_detail, format_work_list
 from ringrift.wire import actions
 from ringrift.wire.details import WorkDetailView
-from ringrift.wire.views import ModelQuery, ModelView, StatusView
+from ringrift.wire.views import ConfigMode, ModelQuery, ModelView, StatusView
 from ringrift.wire.work_kinds import Kind
 
 if TYPE_CHECKING:
@@ -189,6 +189,7 @@ def add(
                     client.models(ModelQuery(config=name, details=False)).models, name, round_robin
                 )
             ]
+            _warn_if_paused(client.status(), name)
             submit_all(client, requests, as_json=as_json)
         return
     match kind:
@@ -207,7 +208,14 @@ def add(
                 priority=priority,
                 node=node,
             )
-    submit_action(target, request, as_json=as_json)
+    with open_client(target) as client:
+        _warn_if_paused(client.status(), name)
+        submit(client, request, as_json=as_json)
+
+
+def _warn_if_paused(status: StatusView, config: str) -> None:
+    if any(each.name == config and each.mode == "paused" for each in status.configs):
+        warn(f"{config} is paused, so its work waits until you run `ringrift resume {config}`")
 
 
 def _pair_champions(models: Sequence[ModelView], config: str, count: int) -> list[tuple[str, str]]:
@@ -255,16 +263,36 @@ def retry(*items: ItemId, target: Target = LOCAL_NODE, as_json: AsJson = False) 
         submit_all(client, requests, as_json=as_json)
 
 
-def pause(config: ConfigName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Stop queueing work for a game configuration.
+OneOrAllConfigs = Annotated[
+    str | None, Parameter(help="Game configuration, such as hex8_2p. Default: all of them.")
+]
+
+
+def pause(
+    config: OneOrAllConfigs = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
+) -> None:
+    """Stop queueing work for one game configuration, or for all.
 
     Running jobs finish normally.
     """
-    request = actions.SetConfigMode(config=parse_config_name(config), mode="paused")
-    submit_action(target, request, as_json=as_json)
+    _set_mode(target, config, "paused", as_json=as_json)
 
 
-def resume(config: ConfigName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
-    """Resume a paused game configuration."""
-    request = actions.SetConfigMode(config=parse_config_name(config), mode="active")
-    submit_action(target, request, as_json=as_json)
+def resume(
+    config: OneOrAllConfigs = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
+) -> None:
+    """Resume one paused game configuration, or all."""
+    _set_mode(target, config, "active", as_json=as_json)
+
+
+def _set_mode(target: Target, config: str | None, mode: ConfigMode, *, as_json: bool) -> None:
+    if config is not None:
+        request = actions.SetConfigMode(config=parse_config_name(config), mode=mode)
+        submit_action(target, request, as_json=as_json)
+        return
+    with open_client(target) as client:
+        configs = client.status().configs
+        if not configs:
+            raise UserError("The node has no game configurations yet. Wait until it has started", 1)
+        requests = [actions.SetConfigMode(config=each.name, mode=mode) for each in configs]
+        submit_all(client, requests, as_json=as_json)

@@ -122,3 +122,18 @@ def test_audit_shows_current_setting_names_except_in_json(node: FakeNode, data: 
     page = ringrift("audit", "--data", data).stdout
     assert "anvil-b7d2: " in page and "pipeline.min_new_samples is now 600" in page
     assert result in ringrift("audit", "--json", "--data", data).stdout
+
+
+@pytest.mark.parametrize(("command", "mode"), [("pause", "paused"), ("resume", "active")])
+def test_pause_and_resume_default_to_every_configuration(node, data, command, mode) -> None:
+    assert ringrift(command, "--data", data).returncode == 0
+    expected = [(config.name, mode) for config in node.status.configs]
+    assert [(action.config, action.mode) for action in node.actions] == expected != []
+
+
+@pytest.mark.parametrize("mode", ["active", "paused"])
+def test_work_for_a_paused_configuration_is_queued_with_a_warning(node, data, mode) -> None:
+    config = change(node.status.configs[0], mode=mode)
+    node.status = change(node.status, configs=(config,))
+    result = ringrift("work", "add", config.name, "--data", data)
+    assert (len(node.actions), "ringrift resume" in result.stderr) == (1, mode == "paused")

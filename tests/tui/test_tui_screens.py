@@ -254,3 +254,13 @@ def test_settings_use_current_names_and_list_changed_values_first(cluster):
     screen = PureDashboard(cluster, "settings")
     assert "256" in screen.find_line("▌pipeline.gpu_batch_size") and "#640118" in screen.text
     assert "card_batch_size" not in screen.text
+
+
+def test_paused_configuration_still_shows_its_champion():
+    cluster = SyntheticCluster(nodes=1, items=6, configs=1)
+    (config,) = cluster.status().configs
+    status = replace(cluster.status(), configs=(replace(config, mode="paused"),))
+    models = replace(cluster.models(), models=())
+    cluster.status = lambda: status
+    cluster.models = lambda query: models
+    assert "FIRST CHAMPION" not in PureDashboard(cluster).text

@@ -70,6 +70,9 @@ def measure_throughput(
 
     configs: dict[str, float | None] = {}
     for config in state.configs.rows:
+        if not state.configs.is_active(config) and config not in running.selfplay_by_config:
+            configs[config] = 0.0
+            continue
         live = by_config.get(config)
         recent = observed.history.games_per_s(config)
         use_recent = live is None or (config in incomplete and (recent or 0.0) > live)

@@ -64,7 +64,7 @@ def _draw_gain(data: ClusterData) -> list[Line]:
 def _draw_first_champion(data: ClusterData) -> list[Line]:
     """Show the first champion's rating or, before that, the progress toward it."""
     configs = [config for config in data.status.configs if config.mode == "active"]
-    for config in configs:
+    for config in sorted(data.status.configs, key=lambda config: config.mode != "active"):
         if (rating := config.champion_rating) is not None and rating.elo is not None:
             top, middle, bottom = draw_digits(f"{rating.elo:.0f}", theme.GOLD)
             margin, _, label = text.elo(rating).partition(" ")[2].partition(" ")
