@@ -34,7 +34,7 @@ from ringrift.cli.shared.submit import resolve_hash_prefix, submit
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client, open_registry
 from ringrift.wire import actions
 from ringrift.wire.actions import TransferModel
-from ringrift.wire.views import ModelQuery, ModelView
+from ringrift.wire.views import ModelQuery, ModelView, PromotionTestView
 
 RECENT_MODELS = 5
 """The number of recent models that `models list` shows for each configuration by default."""
@@ -126,11 +126,25 @@ def show(
                 warn(f"The checks and the panel are not shown. {error}")
             metadata = build_export_metadata(found, view)
             result = {**msgspec.to_builtins(found), "lineage": metadata.lineage}
-            lines = format_model(found, metadata, view)
+            candidate = None if found.verdict or as_json else _find_candidate(target, found)
+            lines = format_model(found, metadata, view, candidate)
     if as_json:
         print_json(result)
     else:
         print(*lines, sep="\n")
+
+
+def _find_candidate(target: Target, model: ModelView) -> PromotionTestView | None:
+    """Return the progress of a model's promotion test, which only a running node knows."""
+    from ringrift.client import NotRunningError
+
+    try:
+        with open_client(target) as client:
+            configs = client.status().configs
+    except NotRunningError:
+        return None
+    candidates = (candidate for config in configs for candidate in config.candidates)
+    return next((each for each in candidates if each.sha256 == model.sha256), None)
 
 
 @app.command

@@ -7,7 +7,7 @@ from ringrift.present.model_index import label_matches
 from ringrift.present.models import format_status
 from ringrift.present.table import format_fields, format_table
 from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile, TrainingStage
-from ringrift.wire.views import ModelsView, ModelView, PanelView, SeedView
+from ringrift.wire.views import ModelsView, ModelView, PanelView, PromotionTestView, SeedView
 
 MAX_SHOWN_ANCESTORS = 8
 
@@ -55,7 +55,12 @@ def _format_seed(seed: SeedView) -> str:
     return _format_ancestor(Ancestor(seed.sha256, seed.generation, seed.config))
 
 
-def format_model(model: ModelView, metadata: ExportMetadata, view: ModelsView) -> list[str]:
+def format_model(
+    model: ModelView,
+    metadata: ExportMetadata,
+    view: ModelsView,
+    candidate: PromotionTestView | None = None,
+) -> list[str]:
     """Describe one of the cluster's models, with its matches and promotion checks."""
     fields = _list_export_fields(metadata)
     fields.append(("Age", text.age(model.age_s)))
@@ -70,6 +75,8 @@ def format_model(model: ModelView, metadata: ExportMetadata, view: ModelsView) -
     if model.verdict is not None:
         parts = (model.verdict.decision, model.verdict.reason)
         fields.append(("Verdict", ": ".join(filter(None, parts))))
+    elif candidate is not None:
+        fields.append(("Verdict", f"none yet; it {candidate.text}"))
     if basis := certification.describe_basis(model):
         fields.append(("Evidence", basis))
     if model.panel is not None:

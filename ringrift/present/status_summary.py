@@ -47,6 +47,7 @@ def list_topics(status: StatusView, names: Mapping[str, str]) -> list[Topic]:
         Topic("Self-play", list(_describe_throughput(status))),
         Topic("Work", list(_describe_queue(status))),
         Topic("Pending", list(_describe_pending(status))),
+        Topic("Promotion", list(_describe_candidates(status))),
         Topic("Internals", list(_describe_internals(status))),
     )
     return [topic for topic in topics if topic.facts]
@@ -113,6 +114,13 @@ def _describe_pending(status: StatusView) -> Iterator[str]:
     for group in sort_wait_reasons(status):
         state = "blocked" if group.reason.blocked else "waiting"
         yield f"{group.count:,} {state}: {group.reason.text}"
+
+
+def _describe_candidates(status: StatusView) -> Iterator[str]:
+    for config in status.configs:
+        for candidate in config.candidates:
+            if candidate.state != "behind":
+                yield f"{config.name} generation {candidate.generation} {candidate.text}"
 
 
 def _describe_internals(status: StatusView) -> Iterator[str]:

@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from ringrift.node.api.peer_views import build_peer_view, get_role
 from ringrift.node.api.work_views import build_work_view, select_work_items
+from ringrift.node.health.candidates import build_candidate_views
 from ringrift.node.health.detectors.reported import find_ignored_loops
 from ringrift.node.health.fleet import FleetSummary, Hosting, summarize_fleet
 from ringrift.node.health.observed import Observation
@@ -131,7 +132,7 @@ def build_stage_views(
             Counter(item.config for item in evaluation),
             reasons["evaluation"],
             _sum_rates(evaluation, observed),
-            "no candidates to evaluate",
+            _explain_idle_evaluation(state, observed),
         ),
         "PROMOTION": _describe_promotion_stage(state),
     }
@@ -197,6 +198,13 @@ def _explain_idle_training(state: ClusterState) -> str:
         for row in state.configs.rows.values()
     ]
     return "; ".join(summaries) or "no configuration yet"
+
+
+def _explain_idle_evaluation(state: ClusterState, observed: Observation) -> str:
+    for config in state.configs.rows:
+        for candidate in build_candidate_views(state, observed, config):
+            return f"{config} generation {candidate.generation} {candidate.text}"
+    return "no candidates to evaluate"
 
 
 def _describe_promotion_stage(state: ClusterState) -> Stage:
@@ -574,4 +582,5 @@ def _build_config_view(
         game_stats=observed.game_stats.get(row.name),
         waits_for=waits_for,
         fine_tuning_games_due=None if shortfall is None else shortfall.games,
+        candidates=build_candidate_views(state, observed, row.name),
     )

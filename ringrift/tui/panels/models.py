@@ -48,7 +48,7 @@ def explain_verdict(models: ModelIndex, model: ModelView) -> tuple[str, str]:
     verdict = model.verdict
     if verdict is None and model.status != "champion":
         opponents = ", ".join(models.describe(match.opponent) for match in model.matches)
-        return "Evaluation is in progress.", f"It has played {opponents or 'no matches yet'}."
+        return "It has no verdict yet.", f"It has played {opponents or 'no matches yet'}."
     match = next((m for m in model.matches if verdict and m.opponent == verdict.against), None)
     result = verdict.reason if verdict is not None and not verdict.checks else ""
     if match is not None and not result:

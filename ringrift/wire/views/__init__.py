@@ -5,7 +5,14 @@ clients need not compare clocks across machines. Older nodes may omit fields tha
 """
 
 from ringrift.wire.views.base import ErrorView, MetricValue, View
-from ringrift.wire.views.configs import ConfigMode, ConfigView, GameStatsView, StageAgeView
+from ringrift.wire.views.configs import (
+    ConfigMode,
+    ConfigView,
+    GameStatsView,
+    PromotionTestState,
+    PromotionTestView,
+    StageAgeView,
+)
 from ringrift.wire.views.fleet import CostView, UpgradeView
 from ringrift.wire.views.health import (
     Advice,
@@ -113,6 +120,8 @@ __all__ = [
     "PeerView",
     "ProblemView",
     "ProgressView",
+    "PromotionTestState",
+    "PromotionTestView",
     "RatingView",
     "Readiness",
     "ReplicasView",

@@ -52,6 +52,28 @@ class GameStatsView(View, frozen=True):
         return tuple(wins / games for wins in self.seat_wins) if games else ()
 
 
+PromotionTestState = Literal[
+    "playing", "queued", "budget", "no_evaluator", "paused", "behind", "waiting"
+]
+
+
+class PromotionTestView(View, frozen=True):
+    """The progress of a model that has no verdict yet.
+
+    Attributes:
+        sha256: The model's hash.
+        generation: The model's generation.
+        state: What its promotion test is doing. `budget` means that matches have used
+            `pipeline.evaluation_share`, and `behind` that an older candidate is being tested.
+        text: The state as a phrase that follows the model's name.
+    """
+
+    sha256: str
+    generation: int
+    state: PromotionTestState
+    text: str
+
+
 class ConfigView(View, frozen=True):
     """The training status of a game configuration.
 
@@ -78,6 +100,7 @@ class ConfigView(View, frozen=True):
             Self-play starts after that.
         fine_tuning_games_due: The estimated games still to be played before an imported or
             transferred model is trained, or None if training does not wait for that.
+        candidates: The models that have no verdict yet.
     """
 
     name: str
@@ -100,6 +123,7 @@ class ConfigView(View, frozen=True):
     game_stats: GameStatsView | None = None
     waits_for: str | None = None
     fine_tuning_games_due: int | None = None
+    candidates: tuple[PromotionTestView, ...] = ()
 
     @property
     def current_games_per_s(self) -> float | None:

@@ -1,0 +1,62 @@
+"""Explain what each candidate's promotion test is doing or waiting for. Performs no I/O."""
+
+from ringrift.node.health.observed import Observation
+from ringrift.node.pipeline.evaluation.candidates import group_candidates
+from ringrift.node.state.models import Model
+from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EvaluationWork
+from ringrift.wire.panels import MIN_PANEL_SIZE
+from ringrift.wire.views import PromotionTestState, PromotionTestView
+
+
+def build_candidate_views(
+    state: ClusterState, observed: Observation, config: str
+) -> tuple[PromotionTestView, ...]:
+    """Describe the models without a verdict, oldest first within each track."""
+    views: list[PromotionTestView] = []
+    for current, *newer in group_candidates(state, config):
+        views.append(_build_view(current, *_explain_test(state, observed, current)))
+        text = f"waits for the verdict on generation {current.generation}"
+        views += (_build_view(model, "behind", text) for model in newer)
+    return tuple(views)
+
+
+def _build_view(model: Model, state: PromotionTestState, text: str) -> PromotionTestView:
+    return PromotionTestView(
+        sha256=model.sha256, generation=model.generation, state=state, text=text
+    )
+
+
+def _explain_test(
+    state: ClusterState, observed: Observation, model: Model
+) -> tuple[PromotionTestState, str]:
+    matches = [
+        item
+        for item in state.work.live(model.config, "evaluation")
+        if isinstance(item.payload, EvaluationWork)
+        and item.payload.candidate == model.sha256
+        and not item.payload.rating
+    ]
+    if running := [item for item in matches if item.state == "claimed"]:
+        return "playing", f"is playing match #{running[0].id}"
+    if not state.configs.is_active(model.config):
+        return "paused", "is paused"
+    if matches:
+        return "queued", f"waits for a node to claim match #{matches[0].id}"
+    needs_panel = observed.settings and observed.settings.promotion.consensus == "required"
+    required = MIN_PANEL_SIZE if needs_panel else 1
+    if (available := _count_evaluators(state, observed)) < required:
+        return "no_evaluator", f"waits for evaluators ({available} of {required} available)"
+    if model.sha256 in observed.shares.over_budget:
+        return "budget", "waits for the evaluation budget"
+    return "waiting", "waits for its next match or verdict"
+
+
+def _count_evaluators(state: ClusterState, observed: Observation) -> int:
+    return sum(
+        row.is_schedulable
+        and row.boot_record is not None
+        and "evaluation" in row.boot_record.abilities.kinds
+        and not observed.is_down(row.id)
+        for row in state.members.nodes()
+    )

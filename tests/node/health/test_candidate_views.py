@@ -1,0 +1,62 @@
+"""The status explains why each candidate has no verdict yet."""
+
+from dataclasses import replace
+
+import pytest
+
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
+from ringrift.node.state.work import EvaluationWork
+from ringrift.present.status_report import format_screen
+from tests.support.node.api.views import make_observation, make_status
+from tests.support.node.state.cluster import CONFIG, Ledger, match, sha, win_promotion
+
+MATCH = EvaluationWork(sha(11), sha(10), 20, 8)
+
+
+@pytest.fixture
+def ledger() -> Ledger:
+    """A champion and one candidate."""
+    ledger = Ledger.bootstrap(NEWEST)
+    win_promotion(ledger, ledger.publish(10))
+    ledger.publish(11)
+    return ledger
+
+
+def read_status(ledger: Ledger, settings: Settings | None = None):
+    shares = ShareAllocator().compute(ledger.state, PipelineSettings(), None, 10_000)
+    return make_status(ledger, replace(make_observation(), shares=shares, settings=settings))
+
+
+def list_states(ledger: Ledger, settings: Settings | None = None) -> list[str]:
+    return [each.state for each in read_status(ledger, settings).configs[0].candidates]
+
+
+def test_candidate_is_queued_plays_and_then_waits_for_the_budget(ledger):
+    item = ledger.add(MATCH)
+    assert list_states(ledger) == ["queued"]
+    claim = ledger.claim().claim
+    assert list_states(ledger) == ["playing"]
+    ledger.clock_offset_ms += 60_000
+    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=match(5, 10, 5)))
+    ledger.publish(12)
+    assert list_states(ledger) == ["budget", "behind"]
+
+    status = read_status(ledger)
+    reason = status.configs[0].candidates[0].text
+    assert reason in "\n".join(format_screen(status, 80, 23))
+    assert reason in next(stage.reason for stage in status.stages if stage.name == "EVALUATION")
+
+
+def test_required_panel_needs_three_evaluators(ledger):
+    required = Settings(profile="test", promotion=PromotionSettings(consensus="required"))
+    assert list_states(ledger, required) == ["no_evaluator"] != list_states(ledger)
+
+
+def test_paused_configuration_tests_nothing_and_plays_no_games(ledger):
+    ledger.add(MATCH)
+    ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
+    assert list_states(ledger) == ["paused"]
+    assert read_status(ledger).games_per_s == 0
