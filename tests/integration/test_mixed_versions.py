@@ -289,7 +289,8 @@ def exercise_new_actions(operator: Operator) -> None:
         else:
             assert operator.expect_refusal(command)
     if new_node:
-        assert operator.refused >= NEW_ACTIONS
+        # Only `fleet watch` records actions, which `test_fleet_operations.py` checks.
+        assert operator.refused >= NEW_ACTIONS - {"RecordAction"}
 
 
 def transfer_champion(operator: Operator) -> None:
@@ -350,7 +351,6 @@ def test_digests_stay_equal_through_every_action_and_a_rolling_upgrade(cluster, 
     transfer_champion(admin)
     # Only an evaluation panel quarantines a node, and two workers are too few for a panel.
     # `tests/node/test_panel_process.py` releases a quarantined node.
-    # Only `fleet watch` records actions, which `test_fleet_operations.py` checks.
     assert admin.accepted >= NEW_ACTIONS - {"RecordAction", "ReleaseNode"}
     compared = sum(len(seen) == len(cluster.nodes) for seen in cluster.digests.values())
     print(f"Digests of all nodes were equal at {compared} of {max(cluster.digests)} indexes.")

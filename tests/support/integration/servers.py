@@ -115,9 +115,10 @@ class Server:
 
     def power_on(self) -> None:
         servers, home = self._servers, f"{SHARED}/{self.name}"
+        self._cgroup = servers.create_cgroup()
         self.host.start(
             *("sh", "-ec", BOOT.format(user=USER, uid=UID), "-"),
-            *(servers.create_cgroup(), debian_root(), self._disk, home),
+            *(self._cgroup, debian_root(), self._disk, home),
             f"--machine={self.name}",
             f"--bind={servers.shared}:{SHARED}",
             f"--bind={_kernel_cache()}:{home}/.cache/ringrift/numba",
@@ -137,6 +138,8 @@ class Server:
         """Kill every process of the host."""
         self.host.signal_all(signal.SIGKILL)
         self.host.process.wait()
+        # The container's root stays locked until its last process has exited.
+        wait_for(f"{self.name} is off", lambda: _is_empty(_find_cgroup_mount() / self._cgroup))
 
     def reboot(self) -> None:
         """Shut down cleanly and boot again."""
@@ -317,8 +320,12 @@ def _find_cgroup_mount() -> Path:
     return Path(next(mount[1] for mount in mounts if mount[2] == "cgroup2"))
 
 
+def _is_empty(group: Path) -> bool:
+    return "populated 0" in (group / "cgroup.events").read_text()
+
+
 def _remove_cgroup(group: Path) -> None:
     if group.exists():
-        wait_for("the hosts stop", lambda: "populated 0" in (group / "cgroup.events").read_text())
+        wait_for("the hosts stop", lambda: _is_empty(group))
         for directory, _, _ in os.walk(group, topdown=False):
             Path(directory).rmdir()
