@@ -94,7 +94,10 @@ def destroy_cluster(
     deletes_key = has_members and root_key.exists() and not options.keep_data
     summary = _describe_deletion({h: states[h] for h in hosts}, options, "destroy the cluster")
     if deletes_key:
-        summary += f"\nIt also deletes the root key {root_key}. Only backups will remain."
+        summary += (
+            f"\nIt also deletes the root key {root_key}. Backups remain, but restoring one needs "
+            "a copy of that key."
+        )
     membership = compare_members(fleet.reports, states)
     if membership and (unlisted := [member.name for member in membership.unlisted]):
         summary += f"\nNot in the inventory, and left running: {join_names(unlisted)}."
