@@ -89,7 +89,7 @@ def test_every_command_and_option_has_help() -> None:
     [
         (("nonsense",), 'Unknown command "nonsense"'),
         (("status", "--jsno"), "--jsno"),
-        (("pause",), "requires an argument"),
+        (("work", "add"), "requires an argument"),
         (("pause", "hex9_2p"), "'hex9_2p'"),
         (("promote", "hex8_2p", "best"), "Invalid model 'best'"),
         (("config", "set", "pipeline.batchsize=3"), "did you mean pipeline.batch_size?"),

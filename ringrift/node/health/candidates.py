@@ -1,12 +1,42 @@
 """Explain what each candidate's promotion test is doing or waiting for. Performs no I/O."""
 
+from typing import Final
+
 from ringrift.node.health.observed import Observation
+from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.candidates import group_candidates
+from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.panels import MIN_PANEL_SIZE
 from ringrift.wire.views import PromotionTestState, PromotionTestView
+
+BUDGET_CHECK_INTERVAL_S: Final = 10.0
+
+
+class BudgetTracker:
+    """A cache of the candidates whose next match the evaluation budget delays.
+
+    A check visits every completed item of a configuration. To avoid blocking the event loop, each
+    update checks at most one configuration.
+    """
+
+    def __init__(self) -> None:
+        self._due_at: dict[str, float] = {}
+        self._delayed: dict[str, list[str]] = {}
+
+    def update(self, state: ClusterState, settings: PipelineSettings, now: float) -> frozenset[str]:
+        """Check the most overdue configuration, and return the hashes of all delayed candidates."""
+        due = [it for it in state.configs.rows if self._due_at.setdefault(it, now) <= now]
+        if due:
+            config = min(due, key=lambda name: self._due_at[name])
+            self._due_at[config] = now + BUDGET_CHECK_INTERVAL_S
+            tested = (track[0] for track in group_candidates(state, config))
+            self._delayed[config] = [
+                model.sha256 for model in tested if not may_start_match(state, model, settings)
+            ]
+        return frozenset(sha256 for hashes in self._delayed.values() for sha256 in hashes)
 
 
 def build_candidate_views(
@@ -47,7 +77,7 @@ def _explain_test(
     required = MIN_PANEL_SIZE if needs_panel else 1
     if (available := _count_evaluators(state, observed)) < required:
         return "no_evaluator", f"waits for evaluators ({available} of {required} available)"
-    if model.sha256 in observed.shares.over_budget:
+    if model.sha256 in observed.over_budget:
         return "budget", "waits for the evaluation budget"
     return "waiting", "waits for its next match or verdict"
 

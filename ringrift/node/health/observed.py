@@ -55,6 +55,7 @@ class Observation:
         sole_replicas: For each node, the number of needed files that only it holds.
         drained: The nodes that can safely be stopped, or None if unknown.
         shares: The self-play allocation and the effects of the feedback loops.
+        over_budget: The hashes of the candidates that wait for the evaluation budget.
         game_stats: How each configuration's recent games ended, where that is known.
         gpus: This node's GPUs.
         voters: The voters in the Raft log, which are known before any entry is committed.
@@ -88,6 +89,7 @@ class Observation:
     sole_replicas: Mapping[str, int] = field(default_factory=dict[str, int])
     drained: frozenset[str] | None = None
     shares: Shares = NO_SHARES
+    over_budget: frozenset[str] = frozenset()
     game_stats: Mapping[str, GameStatsView] = field(default_factory=dict[str, GameStatsView])
     gpus: tuple[GpuView, ...] = ()
     voters: tuple[str, ...] = ()

@@ -13,6 +13,7 @@ from ringrift.node.api.rating_tracker import RatingTracker
 from ringrift.node.api.routes import build_monitoring_routes
 from ringrift.node.api.views import ProcessInfo
 from ringrift.node.context import NodeContext
+from ringrift.node.health.candidates import BudgetTracker
 from ringrift.node.health.observed import Observation
 from ringrift.node.lifecycle.member import node_name
 from ringrift.node.lifecycle.restarts import is_planned_restart
@@ -33,6 +34,7 @@ class ViewService(Service):
         self._node = node
         self._started_at = node.clock.now()
         self._allocation = ShareAllocator()
+        self._budget = BudgetTracker()
         interval_s = node.settings.node.view_interval_s
         ratings = RatingTracker(
             replica=node.replica,
@@ -81,6 +83,7 @@ class ViewService(Service):
         node = self._node
         replica = node.replica
         now = node.clock.now()
+        settings = effective_settings(replica.state, node.settings)
         observed = Observation(
             me=node.me,
             linked=node.connected_peers(),
@@ -103,7 +106,8 @@ class ViewService(Service):
             history=node.recorder,
             last_nodes=node.recorder.last_nodes,
             shares=self.compute_shares(),
-            settings=effective_settings(replica.state, node.settings),
+            over_budget=self._budget.update(replica.state, settings.pipeline, now),
+            settings=settings,
             joined=has_joined(replica.state, node.me, node.boot),
             planned_boot=is_planned_restart(node.options.previous_exit),
             stopping=node.exit.requested.is_set(),

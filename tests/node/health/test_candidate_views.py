@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.health.candidates import BUDGET_CHECK_INTERVAL_S, BudgetTracker
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings, Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
@@ -26,8 +26,8 @@ def ledger() -> Ledger:
 
 
 def read_status(ledger: Ledger, settings: Settings | None = None):
-    shares = ShareAllocator().compute(ledger.state, PipelineSettings(), None, 10_000)
-    return make_status(ledger, replace(make_observation(), shares=shares, settings=settings))
+    delayed = BudgetTracker().update(ledger.state, PipelineSettings(), 0)
+    return make_status(ledger, replace(make_observation(), over_budget=delayed, settings=settings))
 
 
 def list_states(ledger: Ledger, settings: Settings | None = None) -> list[str]:
@@ -48,6 +48,16 @@ def test_candidate_is_queued_plays_and_then_waits_for_the_budget(ledger):
     reason = status.configs[0].candidates[0].text
     assert reason in "\n".join(format_screen(status, 80, 23))
     assert reason in next(stage.reason for stage in status.stages if stage.name == "EVALUATION")
+
+
+def test_budget_is_checked_again_after_the_interval(ledger):
+    tracker = BudgetTracker()
+    settings = PipelineSettings()
+    assert tracker.update(ledger.state, settings, 0) == {sha(11)}
+    win_promotion(ledger, sha(11))
+
+    assert tracker.update(ledger.state, settings, 1) == {sha(11)}
+    assert not tracker.update(ledger.state, settings, BUDGET_CHECK_INTERVAL_S)
 
 
 def test_required_panel_needs_three_evaluators(ledger):

@@ -10,19 +10,17 @@ gains show only in long tests and every new test uses part of the error budget.
 """
 
 import random
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import NamedTuple, Protocol
 
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.tracks import find_track
-from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.evaluators import EvaluatorHistory, Evaluators
 from ringrift.node.pipeline.evaluation.matches import build_undecided_verdict
 from ringrift.node.pipeline.evaluation.panel_timers import PanelTimers
 from ringrift.node.pipeline.evaluation.panels import PanelSource
 from ringrift.node.pipeline.evaluation.uncertified import UncertifiedSource, list_promotion_matches
-from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, CancelWork, Command, Promote, Reject
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.state import ClusterState
@@ -205,14 +203,6 @@ def group_candidates(state: ClusterState, config: str) -> list[list[Model]]:
     for candidate in state.models.with_verdict(config, None):
         tracks.setdefault(find_track(state, candidate), []).append(candidate)
     return list(tracks.values())
-
-
-def find_over_budget(
-    state: ClusterState, configs: Iterable[str], settings: PipelineSettings
-) -> frozenset[str]:
-    """Return the hashes of the candidates under test whose next match the budget delays."""
-    tested = (track[0] for config in configs for track in group_candidates(state, config))
-    return frozenset(it.sha256 for it in tested if not may_start_match(state, it, settings))
 
 
 def _is_outdated(state: ClusterState, model: Model, newest: Model) -> bool:

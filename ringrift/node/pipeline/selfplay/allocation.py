@@ -12,7 +12,6 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.evaluation.candidates import find_over_budget
 from ringrift.node.pipeline.feedback.feedback_loops import (
     EffectTracker,
     FeedbackInputs,
@@ -68,7 +67,6 @@ class Shares:
         required_samples: New samples required for the next training job.
         quality: The quality of the newest games, where it has been measured.
         settings: The effective settings from which the shares were computed.
-        over_budget: The hashes of the candidates that wait for the evaluation budget.
     """
 
     views: Mapping[str, ShareView]
@@ -80,7 +78,6 @@ class Shares:
     required_samples: Mapping[str, int] = field(default_factory=dict[str, int])
     quality: Mapping[str, QualityEstimate] = field(default_factory=dict[str, QualityEstimate])
     settings: PipelineSettings | None = None
-    over_budget: frozenset[str] = frozenset()
 
 
 NO_SHARES: Final = Shares({}, {}, {})
@@ -181,7 +178,6 @@ class ShareAllocator:
             required_samples=required,
             quality=quality,
             settings=settings,
-            over_budget=find_over_budget(state, active, settings),
         )
 
 
