@@ -9,7 +9,7 @@ PYTEST = $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist worksteal
 # pip's arguments for the PyTorch build that suits the NVIDIA driver and GPUs. Empty for PyPI's build.
 TORCH ?= $(shell $(BIN)/python -m tools.select_software torch)
 
-.PHONY: up test test-extended integration check lint generate docs nightly soak wheel clean
+.PHONY: up test test-extended integration check lint generate docs nightly soak soak-models wheel clean
 
 # The tests start hundreds of Python processes, which load faster from cached bytecode.
 test test-extended: export PYTHONDONTWRITEBYTECODE =
@@ -52,7 +52,11 @@ nightly: $(VENV)/.dev  ## run the slow tests, long cluster simulations and rando
 	$(BIN)/python -m pytest -m slow
 
 soak: $(VENV)/.dev  ## train on a local cluster whose workers fail, lie and leave (20 to 60 minutes)
-	@$(BIN)/python -m pytest tests/soak --capture=no --tb=short $(ARGS)
+	@$(BIN)/python -m pytest tests/soak/test_faulty_workers.py --capture=no --tb=short $(ARGS)
+
+soak-models: $(VENV)/.dev  ## train the large networks on real nodes (two hours; Linux, root)
+	@sh tests/integration/install.sh
+	@$(BIN)/python -m pytest tests/soak/test_large_models.py $(ARGS)
 
 soak-%: $(VENV)/.dev  ## run a fault or soak script in tests/soak, as in `make soak-faults`
 	@$(BIN)/python -m tests.soak.$* $(ARGS)

@@ -72,10 +72,10 @@ def is_switching(servers: Servers) -> bool:
     return any(any(servers.shared.glob(pattern)) for pattern in patterns)
 
 
-def test_dry_run_changes_nothing_and_host_keys_are_checked(servers: Servers) -> None:
+def test_dry_run_changes_nothing_and_host_keys_are_checked(servers: Servers, wheel: Path) -> None:
     known = servers.known_hosts.read_text()
     servers.known_hosts.write_text(known.replace(f"{servers['worker'].address} ", "other "))
-    report = servers.fleet("deploy", "--dry-run", code=1)
+    report = servers.fleet("deploy", "--dry-run", "--source", wheel, code=1)
     servers.known_hosts.write_text(known)
 
     assert outcomes(report) == {**dict.fromkeys(VOTERS, "pending"), "worker": "unreachable"}

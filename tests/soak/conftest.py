@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from ringrift.node.runtime.variables import PUBLIC
+from tests.support.integration.fixtures import network as network
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
