@@ -141,14 +141,22 @@ def confirm_cluster(answer: str | None, cluster: str, reporter: Reporter) -> Non
         raise UserError(f"Nothing was changed: confirm with `--confirm {cluster[:SHORT_ID]}`")
 
 
-def format_next_steps(cluster: str, profile: str, data: Path, rejoin: str | None) -> str:
-    """Explain how to start the new cluster and move the other members to it."""
+def format_next_steps(
+    cluster: str, profile: str, data: Path, rejoin: str | None, *, replaces_node: bool = False
+) -> str:
+    """Explain how to start the new cluster and move the other members to it.
+
+    A one-node cluster has no rejoin token, but its node remains a member if a new node replaces it.
+    """
     options = format_target_options(profile, data)
     text = f"Created cluster {cluster}. Next: ringrift node{options}"
+    if rejoin is not None or replaces_node:
+        text += (
+            "\nAny former nodes are still members. Revoke each one that will not return, including "
+            f"any that this node replaces:\nringrift operator revoke ID{options}"
+        )
     if rejoin is not None:
         text += (
-            "\nThe former nodes are still members. Revoke each one that will not return, including "
-            f"any that this node replaces:\nringrift operator revoke ID{options}"
             f"\nOn every other member, stop the node and run:\nringrift operator rejoin {rejoin}"
         )
     return text

@@ -336,7 +336,11 @@ class _Restore:
         )
         self._reporter.info(
             format_next_steps(
-                journal.cluster, self._request.profile, self._paths.data, journal.rejoin
+                journal.cluster,
+                self._request.profile,
+                self._paths.data,
+                journal.rejoin,
+                replaces_node=self._options.root is not None,
             )
         )
         self.summary.update(cluster=journal.cluster, rejoin=journal.rejoin)

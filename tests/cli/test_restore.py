@@ -292,3 +292,11 @@ def test_backup_is_incomplete_without_a_lost_champion(site: Site) -> None:
     progress = site.back_up()
     assert progress.stored == progress.needed - 1
     run(1, "restore", "nas", *TARGET)
+
+
+def test_restore_of_one_node_cluster_suggests_revoking_the_former_node(site: Site) -> None:
+    rows = site.state.members.rows
+    boot = replace(make_boot(supports=NEWEST), root=root_key("root.pem"))
+    rows["n"] = replace(rows["n"], key=sha(1), boot_record=boot)
+    site.back_up()
+    assert "operator revoke" in run(0, "restore", "nas", "--root", "root.pem", *TARGET)
