@@ -181,6 +181,8 @@ class LogService(Service):
 
 def describe_event(event: EventView, now: float) -> str:
     """Add an old event's age, because a node that catches up logs it with the current time."""
+    if not event.at:  # The first entry of a Raft log has no timestamp.
+        return event.text
     age_s = now - event.at
     return event.text if age_s < OLD_EVENT_S else f"{format_duration(age_s)} ago: {event.text}"
 

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import httpx
 import pytest
+from msgspec.structs import replace
 
 from ringrift.node.api.routes import build_app
 from ringrift.node.net.access import RequestError
@@ -141,3 +142,4 @@ def test_replayed_event_is_logged_with_its_age() -> None:
     event = dashboard.EVENTS[0]
     assert describe_event(event, event.at + 1) == event.text
     assert describe_event(event, event.at + 300) == f"5 min ago: {event.text}"
+    assert describe_event(replace(event, at=0), event.at) == event.text
