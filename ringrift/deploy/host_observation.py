@@ -40,6 +40,7 @@ def build_observation(
         silent=silent,
         stopped=stopped,
         problem=problem,
+        failed={host for host in stopped if states[host].service == "failed"},
     )
 
 

@@ -1,10 +1,17 @@
 """The driver of every rolling restart: it restarts one step at a time without losing the quorum."""
 
 from collections.abc import Callable
+from typing import Final
 
 from ringrift.base.errors import UserError
 from ringrift.deploy.fleet import POLL_INTERVAL_S, FleetError, Runtime
 from ringrift.deploy.rollout_plan import Observation, Restart, Transfer, Wait, plan_step
+
+RECOVERY_TIMEOUT_S: Final = 45.0
+"""The time that supervisors get to restart crashed nodes and restore the quorum.
+
+Without a leader, all stopped nodes are changed together, so that is the last resort.
+"""
 
 
 def roll(
@@ -34,12 +41,20 @@ def roll(
     """
     deadline = runtime.now() + timeout_s
     reported = None
+    recovery_deadline = None
     while pending:
         observation = observe()
         pending[:] = [target for target in pending if target in observation.node_ids]
         if not pending:
             return
         step = plan_step(observation, pending, max_workers())
+        if observation.status is not None:
+            recovery_deadline = None
+        elif failed := sorted(set(pending).intersection(observation.failed)):
+            if recovery_deadline is None:
+                recovery_deadline = min(deadline, runtime.now() + RECOVERY_TIMEOUT_S)
+            if runtime.now() < recovery_deadline:
+                step = Wait(f"{observation.problem} Failed, and may restart: {', '.join(failed)}.")
         if isinstance(step, Transfer):
             step = Restart((step.target,)) if transfer is None else _request(transfer, step)
         if isinstance(step, Restart):

@@ -20,6 +20,7 @@ class Observation:
         silent: The targets whose node does not respond, but which a restart may bring back.
         stopped: The silent targets that are known not to run. The others may only be stalled.
         problem: Why `status` is None.
+        failed: The stopped targets that crashed, and whose supervisor may still restart them.
     """
 
     status: StatusView | None
@@ -27,6 +28,7 @@ class Observation:
     silent: Collection[str] = ()
     stopped: Collection[str] = ()
     problem: str = NO_LEADER
+    failed: Collection[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,8 @@ from urllib.parse import quote, unquote
 
 from ringrift.deploy.service_spec import START_TIMEOUT_S, STOP_TIMEOUT_S, ServiceError, ServiceSpec
 
-WATCHDOG_TIMEOUT_S = 60
+WATCHDOG_TIMEOUT_S = 120
+"""Long enough that a one-minute stall of the hosts does not make systemd kill every voter."""
 _DATA_KEY = "X-RingriftData"
 _PLAIN_WORD = re.compile(r"[A-Za-z0-9_/.,:=+-]+")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")

@@ -269,6 +269,25 @@ def test_stalled_voters_are_waited_for(pause_s: int) -> None:
     assert (("a", "save_snapshot") in world.changes) == is_resumed
 
 
+@pytest.mark.parametrize("recovers", [True, False])
+def test_failed_voters_are_upgraded_together_only_if_they_stay_down(recovers: bool) -> None:
+    world = World.deployed(workers="")
+    for host in world:
+        host.stop("failed")
+
+    def supervise(seconds: float) -> None:
+        world.time += seconds
+        for host in world:
+            if recovers and host.service == "failed" and world.time >= 10:
+                host.service = "running"
+                host.running = host.release
+
+    world.sleep = supervise
+    upgrade(world)
+    assert list_running(world) == {NEW.name}
+    assert len({host.started_at for host in world}) == (3 if recovers else 1)
+
+
 def test_stalled_voter_is_not_restarted_while_another_is_catching_up() -> None:
     world = World.deployed(workers="")
     world["b"].started_at = world["c"].paused_until = 1_000
