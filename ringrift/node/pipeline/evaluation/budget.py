@@ -96,7 +96,7 @@ def measure_core_time(
 
     If `nodes` is given, only the items that ran on those nodes count.
     """
-    rating_s = evaluation_s = total_s = 0.0
+    rating_s = evaluation_s = other_s = 0.0
     for kind in WORK_KINDS:
         count_cores = cache(partial(_cores_per_item, state, kind=kind))
         for item in state.work.select("completed", kind, config):
@@ -105,12 +105,14 @@ def measure_core_time(
             if nodes is None or item.claim.node in nodes:
                 seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
                 core_s = seconds * count_cores(item.claim.node)
-                total_s += core_s
                 if is_automatic_rating_match(item):
                     rating_s += core_s
                 elif _is_promotion_match(item):
                     evaluation_s += core_s
-    return CoreTime(rating_s, evaluation_s, total_s)
+                else:
+                    other_s += core_s
+    # A separate running total could round to less than its parts, which exceeds even a share of 1.
+    return CoreTime(rating_s, evaluation_s, rating_s + evaluation_s + other_s)
 
 
 def is_automatic_rating_match(item: Item) -> bool:

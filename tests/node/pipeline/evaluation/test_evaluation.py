@@ -5,6 +5,7 @@ import pytest
 from msgspec import UNSET
 
 from ringrift.node.pipeline.evaluation import matches
+from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
@@ -287,6 +288,31 @@ def test_first_champion_gets_a_larger_share_of_the_time() -> None:
     assert schedule_evaluations(ledger.state, settings) != []
     ledger.do(c.SetChampion(config=CONFIG, model=first, reason="first", by="n"))
     assert schedule_evaluations(ledger.state, settings) == []
+
+
+def test_full_share_never_delays_a_match_although_only_matches_have_run() -> None:
+    ledger = Ledger.bootstrap(NEWEST)
+    for number in range(10, 40):
+        ledger.do(
+            c.ImportNetwork(
+                config=CONFIG,
+                model=sha(number),
+                bytes=7,
+                parent=None,
+                state=None,
+                source="file",
+                by="n",
+            )
+        )
+    ledger.do(c.SetChampion(config=CONFIG, model=sha(10), reason="manual", by="n"))
+    candidate = ledger.state.models.rows[sha(11)]
+    for number in range(12, 40):
+        rating = {"first_opening": 0, "rating": "automatic"} if number % 2 else {}
+        item = ledger.add(EvaluationWork(sha(number), sha(10), 20, 8, **rating))
+        claim = ledger.claim().claim
+        ledger.clock_offset_ms += 1_001 + 37 * number
+        ledger.do(c.CompleteWork(item=item, claim=claim, outcome=match(*EVEN)))
+        assert may_start_match(ledger.state, candidate, PIPELINE)
 
 
 def test_candidate_waits_while_evaluation_is_over_budget() -> None:
