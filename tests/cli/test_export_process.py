@@ -51,6 +51,9 @@ def test_export_through_a_node_that_lacks_the_file(tmp_path: Path) -> None:
         with worker.running("ringrift.node"):
             model_list = worker.data / "models.json"
             worker.until(lambda _: model_list.exists() and '"champion"' in model_list.read_text())
+            # The served list is rebuilt separately, and may be one refresh behind the saved one.
+            listing = ("models", "list", "--data", worker.data)
+            worker.until(lambda _: "champion" in ringrift(*listing))
             assert not any(blob_path(each, worker.data).exists() for each in (CHAMPION, shard))
             ringrift("models", "export", "champion", model, "--data", worker.data)
             ringrift("games", "export", games, "--newest", "2", "--data", worker.data)
