@@ -66,6 +66,7 @@ class Dashboard(App[None]):
         owns_node: Whether quitting also stops the node, which then needs confirmation.
         session: The initial screen and selections.
         clock: Returns monotonic seconds.
+        color_system: The Rich color system to draw with. Defaults to the terminal's.
     """
 
     CSS_PATH = "dashboard.tcss"
@@ -81,6 +82,7 @@ class Dashboard(App[None]):
         owns_node: bool = False,
         session: Session | None = None,
         clock: Callable[[], float] = time.monotonic,
+        color_system: str | None = None,
     ) -> None:
         super().__init__()
         self._filters = [SafeMonochrome() if type(f) is Monochrome else f for f in self._filters]
@@ -88,7 +90,7 @@ class Dashboard(App[None]):
         self.theme = THEME.name
         self.session = session or Session()
         self.poller = Poller(connection, self._on_data, readonly=readonly, clock=clock)
-        self.canvas = Canvas(self.console.color_system)
+        self.canvas = Canvas(color_system or self.console.color_system)
         self._runner = ActionRunner(self, connection, self.poller, self._open_dialog)
         self._filter_field = Input(placeholder="filter", compact=True, select_on_focus=False)
         self._filter_bar = Horizontal(Label("/"), self._filter_field, id="filter")

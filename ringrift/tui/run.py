@@ -68,7 +68,7 @@ async def save_screenshot(
     from ringrift.tui.app import Dashboard
 
     async with aclosing(Connection(address)) as connection:
-        app = Dashboard(connection, session=create_session(screen))
+        app = Dashboard(connection, session=create_session(screen), color_system="truecolor")
 
         async def capture(pilot: Any) -> None:
             await app.wait_until_loaded(SCREENSHOT_TIMEOUT_S)

@@ -411,7 +411,10 @@ def test_ambiguous_node_name_error_lists_ids(node: FakeNode, data: Path) -> None
 
 
 @pytest.mark.extended
-def test_dashboard_renders_text_and_screenshots(node: FakeNode, data: Path) -> None:
+def test_dashboard_renders_text_and_screenshots(node: FakeNode, data: Path, monkeypatch) -> None:
+    monkeypatch.setenv("TERM", "xterm")
+    for name in ("COLORTERM", "NO_COLOR"):
+        monkeypatch.delenv(name, raising=False)
     frame = ringrift("tui", "--once", "--screen", "models", "--data", data).stdout
     assert "★ champion" in frame and "1674 ±74" in frame
     node.status = dashboard.CLUSTER
@@ -421,6 +424,7 @@ def test_dashboard_renders_text_and_screenshots(node: FakeNode, data: Path) -> N
     done = ringrift("tui", "--screenshot", screenshot, "--size", "80x24", "--data", data)
     assert done.returncode == 0, done.stderr
     assert "hex8_2p" in screenshot.read_text(encoding="utf-8")
+    assert "#c3ccd9" in screenshot.read_text(encoding="utf-8")  # Not among the 16 ANSI colors.
 
 
 @pytest.mark.extended
