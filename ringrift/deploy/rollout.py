@@ -8,7 +8,7 @@ from ringrift.deploy.fleet import POLL_INTERVAL_S, FleetError, Runtime
 from ringrift.deploy.rollout_plan import Observation, Restart, Transfer, Wait, plan_step
 
 RECOVERY_TIMEOUT_S: Final = 45.0
-"""The time that supervisors get to restart crashed nodes and restore the quorum.
+"""The time to wait for supervisors to restart crashed nodes and restore the quorum.
 
 Without a leader, all stopped nodes are changed together, so that is the last resort.
 """
@@ -54,7 +54,7 @@ def roll(
             if recovery_deadline is None:
                 recovery_deadline = min(deadline, runtime.now() + RECOVERY_TIMEOUT_S)
             if runtime.now() < recovery_deadline:
-                step = Wait(f"{observation.problem} Failed, and may restart: {', '.join(failed)}.")
+                step = Wait(f"{observation.problem} Failed services: {', '.join(failed)}.")
         if isinstance(step, Transfer):
             step = Restart((step.target,)) if transfer is None else _request(transfer, step)
         if isinstance(step, Restart):
