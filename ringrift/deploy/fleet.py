@@ -12,10 +12,13 @@ import msgspec
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.errors import UserError
 from ringrift.deploy.host import HostError, HostState, Transport, UnreachableError
+from ringrift.deploy.host_observation import has_unseen_voter
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.decoding import convert
 
 POLL_INTERVAL_S: Final = 1.0
+SETTLE_TIMEOUT_S: Final = 15.0
+"""Several rounds of node reports. A voter that is still unseen counts as unavailable."""
 LOCK_TIMEOUT_S: Final = 150.0
 """Long enough for a host to finish the restart of a command that was just interrupted."""
 CALL_TIMEOUT_S: Final = 900.0
@@ -170,6 +173,19 @@ class Fleet:
             if len(states) == expected:
                 return {host: states[host] for host in hosts}
 
+    def observe_settled(self) -> dict[str, HostState]:
+        """Like `observe`, but wait briefly for the leader to see the voters that are ready.
+
+        SSH shows that a voter has returned seconds before the leader knows. Otherwise a command
+        that directly follows a restart would find that a healthy cluster tolerates no failure.
+        """
+        states = dict[str, HostState]()
+        for _ in self.poll(SETTLE_TIMEOUT_S):
+            states = self.observe()
+            if not has_unseen_voter(states):
+                break
+        return states
+
     def begin(self, *, lock: bool) -> dict[str, HostState]:
         """Observe the hosts and check that they are one cluster. Lock them if `lock` is set.
 
@@ -191,7 +207,7 @@ class Fleet:
         if not lock:
             return states
         self.run_on(states, self._lock)
-        return self.observe()
+        return self.observe_settled()
 
     def try_lock(self, hosts: Iterable[str]) -> bool:
         """Lock hosts without waiting. Return False if another command holds one of them."""

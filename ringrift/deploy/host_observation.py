@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from ringrift.deploy.host import HostState, find_cluster_status
 from ringrift.deploy.rollout_plan import NO_LEADER, Observation, order_targets
+from ringrift.wire.rolling import is_available
 from ringrift.wire.views import NodeView
 
 
@@ -42,6 +43,16 @@ def build_observation(
         problem=problem,
         failed={host for host in stopped if states[host].service == "failed"},
     )
+
+
+def has_unseen_voter(states: Mapping[str, HostState]) -> bool:
+    """Return whether a voter reports that it is ready, but is unavailable in the cluster's view."""
+    view = find_cluster_status(states)
+    if view is None:
+        return False
+    status = view[1]
+    unavailable = set(status.voters) - {node.id for node in status.nodes if is_available(node)}
+    return any(state.is_ready and state.node_id in unavailable for state in states.values())
 
 
 def order_hosts(states: Mapping[str, HostState], hosts: Collection[str]) -> list[str]:

@@ -70,7 +70,7 @@ class FleetStatus(msgspec.Struct, kw_only=True):
 
 def read_fleet_status(fleet: Fleet, inventory: Inventory) -> FleetStatus:
     """Inspect the hosts without changing them."""
-    states = fleet.observe()
+    states = fleet.observe_settled()
     membership = compare_members(fleet.reports, states)
     revoked = () if membership is None else membership.revoked_hosts
     fleet.run_on(states, lambda host: _check_host(fleet, host, states[host], host in revoked))

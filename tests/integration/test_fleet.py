@@ -183,8 +183,7 @@ def test_no_other_voter_restarts_while_one_is_down(servers: Servers) -> None:
     servers.fleet("finalize", code=1)
     servers[down].power_on()
     wait_until_ready(servers[down])
-    # The leader learns of the voter's readiness a little later.
-    wait_for("fault tolerance", lambda: servers.run(RINGRIFT, "fleet", "status").returncode == 0)
+    assert servers.fleet("status")["ok"]
 
 
 def test_interrupted_downgrade_resumes(servers: Servers) -> None:

@@ -82,6 +82,8 @@ class FakeHost:
     held: bool = False
     needs_linger: bool = False
     paused_until: float = 0.0
+    unseen_until: float = 0.0
+    """The time at which gossip reports that the node is running again."""
     mode: str = "active"
     sole_files: int = 0
     kinds: tuple[str, ...] = KINDS
@@ -424,6 +426,8 @@ class World:
         )
 
     def _is_alive(self, host: FakeHost) -> bool:
+        if self.time < host.unseen_until:
+            return False
         return bool(host.running) or self.time < host.stopped_at + GOSSIP_DELAY_S
 
     def _describe_node(self, host: FakeHost):
