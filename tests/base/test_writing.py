@@ -18,14 +18,16 @@ from ringrift.base.writing import (
 )
 
 SLOW_WRITER = """
-import pathlib, signal, sys
+import pathlib, select, signal, sys
 from ringrift.base.writing import atomic_write, scratch_directory
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
 path = pathlib.Path(sys.argv[1])
 with atomic_write(path) as file, scratch_directory(path.parent) as scratch:
     (scratch / "spool").touch()
     print("writing", flush=True)
-    sys.stdin.read()
+    # Python handles a signal that arrives just before a blocking call only after that call.
+    while not select.select([sys.stdin], [], [], 0.1)[0]:
+        pass
 """
 
 
