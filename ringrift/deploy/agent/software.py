@@ -8,6 +8,7 @@ import urllib.request
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any
+from urllib.error import HTTPError
 
 from ringrift.deploy.agent import builds
 from ringrift.deploy.agent.builds import Machine, Software
@@ -80,6 +81,9 @@ def is_reachable(layout: Layout, build: str) -> bool:
     try:
         url = f"{builds.INDEX_URL}/{build}/torch/"
         urllib.request.build_opener(handler).open(url, timeout=INDEX_TIMEOUT_S).close()
+    except HTTPError as response:
+        response.close()
+        return False
     except (OSError, HTTPException, ValueError):
         return False
     return True

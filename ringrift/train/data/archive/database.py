@@ -113,7 +113,7 @@ def _connect_without_shared_memory(path: Path) -> sqlite3.Connection:
 
 def _connect(path: Path, option: str, *pragmas: str) -> sqlite3.Connection:
     uri = f"{path.resolve().as_uri()}?{option}"
-    connection = sqlite3.connect(uri, LOCK_TIMEOUT_S, isolation_level=None, uri=True)
+    connection = sqlite3.connect(uri, timeout=LOCK_TIMEOUT_S, isolation_level=None, uri=True)
     try:
         connection.text_factory = partial(bytes.decode, errors="replace")
         connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_RECORD_BYTES)
