@@ -394,6 +394,10 @@ def simulate_cuda(faults=(), *, bfloat16=True, capability=(7, 5), memory_bytes=6
                 CUDAGraph=Graph,
             )
         )
+        # In a CUDA build of PyTorch, optimizers would query the real driver through this module.
+        stack.enter_context(
+            patch.object(torch.accelerator, "current_accelerator", lambda *_, **__: None)
+        )
         for name in ("autocast", "is_autocast_enabled", "get_autocast_dtype"):
             stack.enter_context(patch.object(torch, name, on_cpu(getattr(torch, name))))
         # These are also called on loader threads, where the modes below are not active.
