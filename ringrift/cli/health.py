@@ -55,12 +55,11 @@ def health(
         scores = {"health": status.health, "resilience": status.resilience}
         print_json({**scores, "problems": status.problems, "readiness": status.readiness})
     else:
-        for label, score in (("cluster", status.health), ("this node", status.resilience)):
-            if score is not None and (explain or score is status.health):
-                print(f"{label}: {format_health_score(score)}")
-            for part in score.parts if explain and score is not None else ():
-                points = "  ?" if part.value is None else f"{100 * part.weight * part.value:3.0f}"
-                print(f"  {part.name:<12}{points} of {100 * part.weight:.0f}  {part.reason}")
+        # The score drops immediately, but a problem is reported only after its grace period.
+        is_unexplained = status.health.level not in (None, "HEALTHY") and not status.problems
+        _print_score("cluster", status.health, with_components=explain or is_unexplained)
+        if explain and status.resilience is not None:
+            _print_score("this node", status.resilience, with_components=True)
         if condition not in ("", "unknown"):
             print(f"this node is not ready: {condition}")
         if restarting := [node.name for node in status.nodes if node.restarting]:
@@ -69,6 +68,14 @@ def health(
             print("\n" + "\n".join(format_problem(problem)))
     has_problem = any(problem.severity == "problem" for problem in status.problems)
     raise SystemExit(1 if has_problem or condition else 0)
+
+
+def _print_score(label: str, score: HealthView, *, with_components: bool) -> None:
+    print(f"{label}: {format_health_score(score)}")
+    if with_components:
+        for part in score.parts:
+            points = "  ?" if part.value is None else f"{100 * part.weight * part.value:3.0f}"
+            print(f"  {part.name:<12}{points} of {100 * part.weight:.0f}  {part.reason}")
 
 
 def format_health_score(health: HealthView) -> str:

@@ -1,4 +1,4 @@
-"""`work list`, `work show`, `circuits` and `audit`, and the IDs that commands accept."""
+"""`work list`, `work show`, `health`, `circuits` and `audit`, and the IDs that commands accept."""
 
 import json
 import tempfile
@@ -137,3 +137,14 @@ def test_work_for_a_paused_configuration_is_queued_with_a_warning(node, data, mo
     node.status = change(node.status, configs=(config,))
     result = ringrift("work", "add", config.name, "--data", data)
     assert (len(node.actions), "ringrift resume" in result.stderr) == (1, mode == "paused")
+
+
+@pytest.mark.parametrize(
+    ("level", "options", "explained"),
+    [("HEALTHY", [], False), ("HEALTHY", ["--explain"], True), ("WARNING", [], True)],
+)
+def test_health_explains_a_low_score_without_problems(node, data, level, options, explained):
+    health = change(dashboard.HEALTH, level=level)
+    node.status = change(node.status, health=health, problems=())
+    output = ringrift("health", *options, "--data", data).stdout
+    assert (health.parts[-1].reason in output) == explained
