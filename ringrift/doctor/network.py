@@ -26,6 +26,7 @@ from ringrift.wire.views import StatusView
 CONNECT_TIMEOUT_S = 3.0
 DEFAULT_PEER_PORT = 8775
 MIN_DIAL_BACK_FAILURES = 2
+WRONG_MEMBER = "a different member responded"
 ADVERTISE_FIX = "if a port is forwarded to it, set peers.advertise to that HOST:PORT"
 
 
@@ -88,6 +89,9 @@ def check_voters(context: Context) -> Finding:
     live = {node.id for node in list_live_nodes(status)} if status else set[str]()
     if down := [name for voter, name in names.items() if voter not in live]:
         fix = f"start {format_list(down)} if stopped, and {fix}"
+    # A restored voter has a new identity, often at the address of the voter that it replaces.
+    if any(WRONG_MEMBER in error for error in errors.values()):
+        fix = f"if the cluster was restored, run `ringrift operator rejoin` here; otherwise {fix}"
     # Links that the voters opened can keep a node connected.
     is_cut_off = len(errors) == len(voters) if status is None else not status.voter_quorum_ok
     report = failed if is_cut_off else warning
@@ -143,7 +147,7 @@ async def _dial(voter: str, address: str, tls: ssl.SSLContext, proxy: Proxy | No
     except (OSError, ValueError, trio.BrokenResourceError) as error:
         return _describe_dial_error(error)
     if ("URI", f"{NODE_SCHEME}{voter}") not in names:
-        return "a different member responded"
+        return WRONG_MEMBER
     return None
 
 

@@ -138,7 +138,7 @@ def _describe_internals(status: StatusView) -> Iterator[str]:
         elif replicas.fewest is not None:
             yield f"at least {plural(replicas.fewest, 'replica')} per file"
     healthy = sum(loop.healthy is True for loop in status.loops)
-    yield f"{healthy}/{len(status.loops)} loops healthy"
+    yield f"{healthy}/{len(status.loops)} local loops healthy"
     if status.backups:
         ages = [backup.age_s for backup in status.backups if backup.age_s is not None]
         yield f"backup {text.age(min(ages))} ago" if ages else "no backup yet"

@@ -340,6 +340,7 @@ def voter_does_not_respond(site: Site) -> None:
 
 
 @fault("voters", "warning", "a different member responded")
+@fault("voters", "warning", "operator rejoin")
 def voter_address_belongs_to_another_node(site: Site) -> None:
     site.peers["crucible"].tls = site.create_tls("bellows")
 

@@ -358,7 +358,11 @@ class Peers:
         known = [*self.address.reach.addresses]
         known += [at for places in voter_addresses(self._state()).values() for at in places]
         if not known:
-            raise RequestError(409, "No voter has advertised an address yet; try again shortly")
+            raise RequestError(
+                409,
+                "No voter has advertised an address yet; try again shortly. If the voter has only "
+                "a loopback interface, restart it with RINGRIFT_PEERS_LISTEN=127.0.0.1",
+            )
         distinct = tuple(dict.fromkeys(known))[:MAX_TOKEN_ADDRESSES]
         root = encode_certificates(self.credentials.root).decode()
         return write_token(Token(self._cluster_id, distinct, root, secret))

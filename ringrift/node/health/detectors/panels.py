@@ -86,8 +86,8 @@ def _find_shortage(scan: Scan, settings: Settings, configs: list[str]) -> Proble
         if row.is_node and (reason := _explain_exclusion(evaluators, row)) is not None
     }
     because = (
-        f"promotion.consensus requires {MIN_PANEL_SIZE} upgraded nodes that can run their "
-        f"matches, and the cluster has {count}"
+        f"promotion.consensus requires {MIN_PANEL_SIZE} nodes that can run their matches, "
+        f"and the cluster has {count}"
     )
     listed = sorted(unusable, key=names.__getitem__)[:MIN_PANEL_SIZE]
     return kinds.TOO_FEW_EVALUATORS.build(
