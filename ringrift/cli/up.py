@@ -8,7 +8,8 @@ import os
 import signal
 import sys
 import time
-from contextlib import suppress
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -57,14 +58,13 @@ def up(
     else:
         reason = ""
         _check_profile(profile, reason)
-    _install_signal_handlers()
     sentinel: Sentinel | None = None
     try:
-        if token.is_given:
-            from ringrift.ops.enrollment import join_if_needed
+        with _interrupt_on_signals(), Client(node_socket_path(directory)) as client:
+            if token.is_given:
+                from ringrift.ops.enrollment import join_if_needed
 
-            join_if_needed(directory, token, profile, Console())
-        with Client(node_socket_path(directory)) as client:
+                join_if_needed(directory, token, profile, Console())
             if is_running(client):
                 _print_line(
                     f"Attaching to the node in {directory}. It keeps running when you exit."
@@ -115,7 +115,9 @@ def _print_line(line: str) -> None:
         raise BrokenPipeError(error.errno, error.strerror) from error
 
 
-def _install_signal_handlers() -> None:
+@contextmanager
+def _interrupt_on_signals() -> Generator[None]:
+    """Raise `KeyboardInterrupt` for the first signal in the block, and ignore all later ones."""
     stopping = False
 
     def interrupt(*_: object) -> None:
@@ -129,6 +131,10 @@ def _install_signal_handlers() -> None:
     signal.signal(signal.SIGTERM, interrupt)
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # Respect nohup.
         signal.signal(signal.SIGHUP, interrupt)
+    try:
+        yield
+    finally:
+        stopping = True  # A write to a closed terminal can fail before its SIGHUP arrives.
 
 
 def _watch_node(client: "Client", sentinel: Sentinel | None, profile: str) -> None:

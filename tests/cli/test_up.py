@@ -28,6 +28,21 @@ ops.sentinel_command = lambda profile, data, port_offset: [sys.executable, "-c",
 sys.argv = ["ringrift", "up", "--data", data]
 main()
 """
+FAILED_WRITE = """
+import ringrift.cli.up
+def fail(*_):
+    raise BrokenPipeError
+ringrift.cli.up._watch_node = fail
+"""
+LATE_HANGUP = """
+import signal
+from ringrift.ops.sentinel import Sentinel
+stop = Sentinel.stop
+def hang_up_and_stop(*arguments):
+    signal.raise_signal(signal.SIGHUP)
+    return stop(*arguments)
+Sentinel.stop = hang_up_and_stop
+"""
 HEALTHY_SENTINEL = """
 import pathlib, signal, sys, threading
 from tests.support.fake_node import fake_node
@@ -155,6 +170,12 @@ def test_node_stops_when_the_terminal_closes(data: Path) -> None:
         for _ in range(3):  # Both the kernel and the shell send SIGHUP.
             process.send_signal(signal.SIGHUP)
         process.wait(TIMEOUT_S)
+    assert (data / "stopped-cleanly").exists()
+
+
+def test_hangup_after_a_failed_write_does_not_abort_the_shutdown(data: Path) -> None:
+    with start(data, HEALTHY_SENTINEL, script=LATE_HANGUP + FAILED_WRITE + UP) as process:
+        process.communicate(timeout=TIMEOUT_S)
     assert (data / "stopped-cleanly").exists()
 
 
