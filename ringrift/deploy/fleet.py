@@ -18,7 +18,7 @@ from ringrift.wire.decoding import convert
 
 POLL_INTERVAL_S: Final = 1.0
 SETTLE_TIMEOUT_S: Final = 15.0
-"""Several rounds of node reports. A voter that is still unseen counts as unavailable."""
+"""The time to wait for the leader's view to catch up. It spans several rounds of node reports."""
 LOCK_TIMEOUT_S: Final = 150.0
 """Long enough for a host to finish the restart of a command that was just interrupted."""
 CALL_TIMEOUT_S: Final = 900.0
@@ -176,8 +176,8 @@ class Fleet:
     def observe_settled(self) -> dict[str, HostState]:
         """Like `observe`, but wait briefly for the leader to see the voters that are ready.
 
-        SSH shows that a voter has returned seconds before the leader knows. Otherwise a command
-        that directly follows a restart would find that a healthy cluster tolerates no failure.
+        The leader's view lags by a few seconds after a voter restarts. Without this wait, the
+        next command would underestimate the cluster's fault tolerance.
         """
         states = dict[str, HostState]()
         for _ in self.poll(SETTLE_TIMEOUT_S):
