@@ -21,8 +21,13 @@ class Feature:
 
 
 class Features:
-    """The features of one state format. `formats.py` describes what each format added."""
+    """The features of one state format. `formats.py` describes what each format added.
 
+    Features are grouped by the first released format that has them; format 1 has none. Each keeps
+    its exact format, because an upgrade passes through every format, one log entry at a time.
+    """
+
+    # Format 9, released in the second build of 0.1.0.
     partial_matches = Feature(f.PARTIAL_MATCHES)
     lost_files = Feature(f.LOST_FILES)
     replica_tracking = Feature(f.REPLICA_TRACKING)
@@ -38,6 +43,8 @@ class Features:
     gossiped_circuits = Feature(f.GOSSIPED_CIRCUITS)
     small_board_lookahead = Feature(f.LOOKAHEAD_MODELS)
     search_tuning = Feature(f.LOOKAHEAD_MODELS)
+
+    # Format 14, released in 0.2.0.
     rollback = Feature(f.SAFE_OPERATIONS)
     delayed_retirement = Feature(f.SAFE_OPERATIONS)
     departures = Feature(f.SAFE_OPERATIONS)
@@ -55,6 +62,8 @@ class Features:
     measured_speeds = Feature(f.GPU_MODELS)
     lookahead_trunks = Feature(f.GPU_MODELS)
     panels = Feature(f.PANELS)
+
+    # Format 15, released in 0.3.0.
     checked_reports = Feature(f.CHECKED_REPORTS)
     session_limits = Feature(f.CHECKED_REPORTS)
     panel_refills = Feature(f.PANEL_REFILLS)
@@ -65,6 +74,7 @@ class Features:
     small_gains = Feature(f.SMALL_GAINS)
     rating_anchors = Feature(f.RATING_ANCHORS)
     recorded_actions = Feature(f.RECORDED_ACTIONS)
+
     is_newest = Feature(f.NEWEST)
 
     def __init__(self, state_format: int = 1) -> None:

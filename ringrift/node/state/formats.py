@@ -141,6 +141,9 @@ RECORDED_ACTIONS = 15
 NEWEST = 15
 """The newest format that this version supports."""
 
+RELEASED = (1, 9, 14, 15)
+"""The newest format of each release. A cluster uses the others only during an upgrade."""
+
 SINCE: dict[str, int] = {
     "EvaluationWork.first_opening": PARTIAL_MATCHES,
     "ForgetShards": LOST_FILES,
