@@ -5,6 +5,8 @@ when a callee in another file changes. Each cache directory is therefore named a
 compiler and of every source file that a kernel can call: the engine and the kernel's own package.
 The digest excludes absolute paths and identifies the CPU only by its level (x86-64-v2 to v4), so
 checkouts and machines that share a home directory also share compiled code.
+
+See docs/internals/kernels.md for how to write and debug a kernel.
 """
 
 import hashlib
@@ -24,6 +26,7 @@ from numpy.typing import NDArray
 
 from ringrift.engine.by_address import register_by_address
 from ringrift.engine.caches import CacheError, can_write, kernel_directories
+from ringrift.engine.compiler_mode import uses_stock_numba
 from ringrift.engine.kernel_cache import KernelFiles
 from ringrift.engine.linking import Kernel, Routine, load_objects
 
@@ -34,7 +37,16 @@ COMPILED_FOLDER = ENGINE_FOLDER.parent / "compiled"
 
 # No kernel imports these files, so editing them must not invalidate the cache.
 NOT_COMPILED = frozenset(
-    {"bench.py", "caches.py", "game.py", "kernel_cache.py", "notation.py", "trace.py", "verify.py"}
+    {
+        "bench.py",
+        "caches.py",
+        "compiler_mode.py",
+        "game.py",
+        "kernel_cache.py",
+        "notation.py",
+        "trace.py",
+        "verify.py",
+    }
 )
 
 # Row entries are int16, and int() does not widen them in compiled code, so passing one to a kernel
@@ -47,6 +59,7 @@ R = TypeVar("R")
 # ringrift must never set NUMBA_CACHE_DIR itself: a subprocess would treat the value as a user
 # override and recompile every kernel.
 _USER_CACHE_DIR = os.environ.get("NUMBA_CACHE_DIR")
+_USES_STOCK_NUMBA = uses_stock_numba(os.environ)
 
 
 def cache_root() -> Path:
@@ -101,8 +114,17 @@ def _configure_cpu_target() -> str:
     return f"{config.CPU_NAME}{config.CPU_FEATURES}"
 
 
-COMPILER = f"python {sys.version_info[:2]} numba {numba.__version__} {_configure_cpu_target()}"
-"""The compiler versions and CPU target. Cached code is valid only for an exact match."""
+def _describe_compiler() -> str:
+    parts = [f"python {sys.version_info[:2]} numba {numba.__version__}", _configure_cpu_target()]
+    if _USES_STOCK_NUMBA:
+        parts.append("stock")
+    if cast(Any, numba_config).BOUNDSCHECK:
+        parts.append("boundscheck")
+    return " ".join(parts)
+
+
+COMPILER = _describe_compiler()
+"""The compiler's versions, options and CPU target. Cached code is valid only for an exact match."""
 
 
 @cache
@@ -156,10 +178,14 @@ class _DigestCacheLocator(cast(Any, caching)._CacheLocator):
         return str(self._line)
 
 
-class _CacheImpl(cast(Any, caching).CompileResultCacheImpl):
-    """The cache entry of a kernel that Python calls, which includes the routines that it needs."""
+class _StockCacheImpl(cast(Any, caching).CompileResultCacheImpl):
+    """The cache entry of a kernel that contains the code of all its callees."""
 
     _locator_classes = (_DigestCacheLocator,)
+
+
+class _LinkedCacheImpl(_StockCacheImpl):
+    """The cache entry of a kernel that Python calls, which includes the routines that it needs."""
 
     def reduce(self, cres: Any) -> Any:
         return cres.library.objects, cres._reduce()
@@ -173,7 +199,7 @@ class _CacheImpl(cast(Any, caching).CompileResultCacheImpl):
 class _SharedCache(cast(Any, caching).FunctionCache):
     """A kernel's cached machine code, shared between processes and verified before loading."""
 
-    _impl_class = _CacheImpl
+    _impl_class = _StockCacheImpl if _USES_STOCK_NUMBA else _LinkedCacheImpl
 
     def __init__(self, function: Any) -> None:
         super().__init__(function)  # pyright: ignore[reportUnknownMemberType]
@@ -214,6 +240,10 @@ def kernel(function: Callable[P, R]) -> Callable[P, R]:
         )
     if cast(Any, numba_config).DISABLE_JIT:
         return function
+    if _USES_STOCK_NUMBA:
+        dispatcher = cast(Any, numba).njit(nogil=True)(function)
+        dispatcher._cache = _SharedCache(function)
+        return dispatcher
     return cast(Callable[P, R], Kernel(function, _SharedCache(function)))
 
 

@@ -27,6 +27,14 @@ def test_compiled_kernels_match_interpreted_kernels() -> None:
     assert done.stdout.strip() == kernel_digest(GAMES, STEPS)
 
 
+@pytest.mark.slow
+def test_linked_kernels_match_stock_compilation() -> None:
+    command = [sys.executable, "-W", "error", str(SUPPORT), str(GAMES), str(STEPS)]
+    stock = os.environ | {"RINGRIFT_STOCK_NUMBA": "1"}
+    done = subprocess.run(command, env=stock, capture_output=True, text=True, check=True)
+    assert done.stdout.strip() == kernel_digest(GAMES, STEPS)
+
+
 def test_every_config_runs_the_same_compiled_code() -> None:
     for config in CONFIGS:
         t = tables_for(config)

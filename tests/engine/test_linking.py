@@ -51,12 +51,15 @@ try:
 except ValueError as error:
     print(error)
 print(sum(entry.stats.cache_hits.values()))
-print([routine.code is not None for each in (double, total) for routine in each.routines.values()])
+if isinstance(total, linking.Kernel):
+    print([it.code is not None for each in (double, total) for it in each.routines.values()])
+else:
+    print("stock")
 """
 ERROR = "('negative', -1)"
 
 
-def run(directory: Path, entry: str) -> list[str]:
+def run(directory: Path, entry: str, **env: str) -> list[str]:
     """Call one kernel in a new process. Return its error, cache hits and the routines' sizes."""
     source = directory / "kernels" / "script.py"
     if not source.exists():
@@ -64,7 +67,7 @@ def run(directory: Path, entry: str) -> list[str]:
         source.write_text(SCRIPT)
     done = subprocess.run(
         [sys.executable, source, entry],
-        env=os.environ | {"NUMBA_CACHE_DIR": str(directory / "cache")},
+        env=os.environ | {"NUMBA_CACHE_DIR": str(directory / "cache")} | env,
         capture_output=True,
         text=True,
         check=False,
@@ -86,3 +89,29 @@ def test_new_callers_link_to_cached_routines(tmp_path: Path) -> None:
     assert run(tmp_path, "both") == [ERROR, "0", "[True]"]
     assert run(tmp_path, "foreign") == [ERROR, "0", "[]"]
     assert run(tmp_path, "foreign") == [ERROR, "1", "[]"]
+
+
+def test_stock_compilation_bypasses_the_linker_and_has_its_own_cache(tmp_path: Path) -> None:
+    run(tmp_path, "outer")
+    assert run(tmp_path, "outer", RINGRIFT_STOCK_NUMBA="1") == [ERROR, "0", "stock"]
+    assert run(tmp_path, "outer", RINGRIFT_STOCK_NUMBA="1") == [ERROR, "1", "stock"]
+    assert run(tmp_path, "outer", RINGRIFT_STOCK_NUMBA="0") == [ERROR, "1", "[]"]
+
+
+def test_bounds_checking_does_not_load_unchecked_code(tmp_path: Path) -> None:
+    run(tmp_path, "outer")
+    assert run(tmp_path, "outer", NUMBA_BOUNDSCHECK="1")[1] == "0"
+
+
+@pytest.mark.parametrize("command", [["engine", "bench"], ["node", "--data", "data"]])
+def test_invalid_compiler_switch_is_refused(tmp_path: Path, command: list[str]) -> None:
+    done = subprocess.run(
+        [Path(sys.executable).with_name("ringrift"), *command],
+        env=os.environ | {"RINGRIFT_STOCK_NUMBA": "stock"},
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
+    assert done.returncode == 2
+    assert "Invalid RINGRIFT_STOCK_NUMBA 'stock'. Set it to 1" in done.stderr

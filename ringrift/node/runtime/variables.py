@@ -9,6 +9,7 @@ import re
 from collections import defaultdict
 from collections.abc import Mapping
 
+from ringrift.engine.compiler_mode import STOCK_NUMBA_VARIABLE, uses_stock_numba
 from ringrift.node.runtime.legacy_variables import find_replacement
 from ringrift.node.runtime.settings import SECTIONS, SettingsError
 from ringrift.wire.setting_names import DuplicateSettingError, display_field
@@ -29,7 +30,7 @@ SETTINGS = {
     for name in (display_field(section, field), field)
 }
 """The section and stored field name for each variable, including aliases."""
-PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN", "RINGRIFT_SERVE_TOKEN")
+PUBLIC = (*SETTINGS, "RINGRIFT_JOIN_TOKEN", "RINGRIFT_SERVE_TOKEN", STOCK_NUMBA_VARIABLE)
 INTERNAL = ("RINGRIFT_TEAM",)
 """Variables that ringrift sets for its own subprocesses."""
 LONG_NAME_LETTERS = 14
@@ -46,7 +47,9 @@ def find_setting_variables(env: Mapping[str, str]) -> dict[str, tuple[str, str]]
 
     Raises:
         SettingsError: A variable is a likely misspelling, or a setting is set under both names.
+        UserError: `RINGRIFT_STOCK_NUMBA` is invalid, which would make every job fail.
     """
+    uses_stock_numba(env)
     for name in _find_unknown_names(env):
         if find_replacement(name.removeprefix(ENV_PREFIX)) is not None:
             continue
