@@ -20,6 +20,7 @@ import msgspec
 import torch
 
 from benchmarks.experiments.ratings import Run, Scenario
+from ringrift.base.config_names import count_players
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.pipeline.evaluation.matches import choose_match_simulations
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item
@@ -56,7 +57,7 @@ class RealRun(Run):
     """A run whose models are files, and whose matches are played."""
 
     def __init__(self, config: str, directory: Path) -> None:
-        super().__init__(Scenario(int(config[-2]), "small"), 0, config=config)
+        super().__init__(Scenario(count_players(config), "small"), 0, config=config)
         self.directory = directory
         self.context = BuildContext(
             config=config,

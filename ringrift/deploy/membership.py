@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
+from ringrift.base.quorum import count_quorum
 from ringrift.deploy.host import HostState
 from ringrift.deploy.host_observation import build_observation
 from ringrift.wire.rolling import is_available
@@ -56,11 +57,6 @@ def compare_members(hosts: Collection[str], states: Mapping[str, HostState]) -> 
         ),
         fault_tolerance=max(0, ready - count_quorum(len(status.voters))),
     )
-
-
-def count_quorum(voters: int) -> int:
-    """Return the number of voters that form a majority."""
-    return voters // 2 + 1
 
 
 def count_tolerated_failures(voters: int) -> int:

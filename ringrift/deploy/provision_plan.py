@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from ringrift.base.format import join_names
+from ringrift.base.quorum import count_quorum
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
 from ringrift.deploy.host import HostState, find_cluster_status
 from ringrift.deploy.inventory import Inventory
@@ -135,7 +136,7 @@ def _choose_founder(
         return None
     voters = [host.name for host in inventory.hosts if host.role == "voter"]
     candidates = [host for host in voters if host in usable]
-    if not candidates or 2 * sum(host in states for host in voters) < len(voters):
+    if not candidates or sum(host not in states for host in voters) >= count_quorum(len(voters)):
         raise FleetError(
             "No reachable host is a cluster member, and the other voters may already form a "
             "cluster. A new cluster is created only if at least half of the voters can be deployed"

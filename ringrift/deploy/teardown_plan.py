@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from ringrift.base.format import join_names
-from ringrift.deploy.membership import count_quorum
+from ringrift.base.quorum import count_quorum
 from ringrift.wire.rolling import is_available
 from ringrift.wire.views import StatusView
 

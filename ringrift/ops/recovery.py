@@ -10,6 +10,7 @@ from typing import Final
 
 from ringrift.base.bounded import MIB
 from ringrift.base.errors import UserError, as_user_error
+from ringrift.base.quorum import count_quorum
 from ringrift.base.text import read_text
 from ringrift.connection import format_target_options
 from ringrift.node.data.blobs import BlobError
@@ -205,7 +206,7 @@ def _describe_loss(local: recovery.LogInspection, others: list[recovery.LogInspe
         at = f"on {dt.datetime.fromtimestamp(local.at_ms / 1000, dt.UTC):%Y-%m-%d at %H:%M:%S} UTC"
     seen = {identity.node_id, *(other.identity.node_id for other in others)}
     missing = [voter for voter in state.voters if voter not in seen]
-    if 2 * len(missing) > len(state.voters):
+    if len(missing) >= count_quorum(len(state.voters)):
         loss = f"Entries that {', '.join(missing)} committed after index {state.index} may be lost."
     else:
         loss = f"No committed entry is lost, unless the voters changed after index {state.index}."

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from ringrift.base.config_names import count_players
 from ringrift.base.format import plural
 from ringrift.present import text
 from ringrift.present.table import format_table
@@ -63,7 +64,7 @@ def describe_signal(view: FeedbackView) -> str:
                 else view.cause or "last candidate promoted"
             )
         case "regression":
-            even = 100 / int(view.config[-2])
+            even = 100 / count_players(view.config)
             return f"latest model scores {even - signal:.0f} %"
         case "growth":
             return f"{signal:.1f}× games, no promotion"

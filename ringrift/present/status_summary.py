@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from ringrift.base.format import inflect, plural
+from ringrift.base.quorum import count_quorum
 from ringrift.present import text
 from ringrift.present.fleet import describe_cost, describe_upgrade, get_upgrade_label
 from ringrift.present.nodes import (
@@ -65,7 +66,7 @@ def _describe_leadership(status: StatusView, names: Mapping[str, str]) -> Iterat
     leader = status.leader_id if status.voter_quorum_ok else None
     yield "no leader" if leader is None else f"leader {names.get(leader, leader)}"
     up = count_up(status, voters=True)
-    yield f"{up}/{len(status.voters)} voters up, quorum is {len(status.voters) // 2 + 1}"
+    yield f"{up}/{len(status.voters)} voters up, quorum is {count_quorum(len(status.voters))}"
     yield f"term {status.term}"
 
 

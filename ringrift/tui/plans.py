@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from ringrift.base.format import MAX_LISTED_NAMES, join_names, plural
+from ringrift.base.quorum import count_quorum
 from ringrift.tui import queries
 from ringrift.tui.setting_values import format_value
 from ringrift.tui.state import ClusterData
@@ -136,7 +137,7 @@ def plan_add_voter(data: ClusterData, members: Sequence[str]) -> Plan:
         [api.ChangeRole(member=member, role="voter") for member in members],
         f"Give {_name_members(data, members)} the voter role?",
         f"The change needs a restart, which is automatic. With {plural(voters, 'voter')}, "
-        f"quorum is {voters // 2 + 1}.",
+        f"quorum is {count_quorum(voters)}.",
     )
 
 
@@ -146,7 +147,7 @@ def plan_remove_voter(data: ClusterData, members: Sequence[str]) -> Plan:
         [api.ChangeRole(member=member, role="node") for member in members],
         f"Remove the voter role from {_name_members(data, members)}?",
         f"A non-voter restarts and keeps running jobs. With {plural(voters, 'voter')}, "
-        f"quorum is {voters // 2 + 1}.",
+        f"quorum is {count_quorum(voters)}.",
     )
 
 

@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from ringrift.base.config_names import count_players
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.games import GameStepView, GameSummaryView, GameView
 from ringrift.wire.text import sanitize_json
@@ -101,7 +102,7 @@ def _check_summary(summary: GameSummaryView) -> None:
         and summary.config == match["config"]
         and summary.at >= 0
         and 0 <= summary.moves <= MAX_JSON_BYTES
-        and (summary.winner is None or 0 <= summary.winner < int(summary.config[-2]))
+        and (summary.winner is None or 0 <= summary.winner < count_players(summary.config))
         and max(map(len, texts)) <= _MAX_TEXT_LENGTH
     )
     if not is_valid:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
+from ringrift.base.quorum import count_quorum
 from ringrift.wire.actions import (
     ActionRequest,
     ChangeRole,
@@ -73,7 +74,7 @@ def _check_quorum_loss(
             effect = "A timing change restarts every voter, and each restart loses the quorum"
         case _:
             return
-    remaining, required = len(available) - 1, total // 2 + 1
+    remaining, required = len(available) - 1, count_quorum(total)
     if remaining < required:
         message = f"{effect}: {remaining} of {total} voters would be up, and quorum is {required}."
         if missing := [node.name for node in voters if node not in available]:

@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
+from ringrift.base.config_names import count_players
 from ringrift.wire.job import ConfigName, RunId, Sha256, Simulations
 
 MIN_PANEL_SIZE: Final = 3
@@ -114,7 +115,7 @@ class Terms(_Document, frozen=True, kw_only=True):
 
     @property
     def seats(self) -> int:
-        return int(self.config[-2])
+        return count_players(self.config)
 
     def find_position(self, node: str) -> int | None:
         """Return a node's position in the panel, or None if it is not a member."""

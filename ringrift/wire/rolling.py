@@ -7,6 +7,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Literal
 
+from ringrift.base.quorum import count_quorum
 from ringrift.wire.views import NodeView, StatusView
 
 MIN_FAULT_TOLERANT_VOTERS = 3
@@ -56,7 +57,7 @@ def check_restart(status: StatusView, node_id: str) -> RestartBlocker | None:
     others = set(status.voters) - {node_id}
     available = {node.id for node in status.nodes if node.id in others and is_available(node)}
     total = len(status.voters)
-    required = total // 2 + 1
+    required = count_quorum(total)
     if len(available) >= required:
         return None
     if total < MIN_FAULT_TOLERANT_VOTERS and available == others:

@@ -8,6 +8,7 @@ from typing import TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from ringrift.base.quorum import count_quorum
 from ringrift.node.api.peer_views import build_peer_view, get_role
 from ringrift.node.api.work_views import build_work_view, select_work_items
 from ringrift.node.health.candidates import build_candidate_views
@@ -304,7 +305,7 @@ def build_status_view(
         role=get_role(process.node_id, observed),
         is_leader=observed.leader_id == process.node_id,
         voters_alive=len(responding.intersection(voters)) if voters else None,
-        voter_quorum_size=len(voters) // 2 + 1 if voters else None,
+        voter_quorum_size=count_quorum(len(voters)) if voters else None,
         self=peers.get(process.node_id),
         peers={node: peer for node, peer in peers.items() if node != process.node_id},
         upgrade=build_upgrade_view(state, observed),

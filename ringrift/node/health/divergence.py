@@ -9,6 +9,8 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from ringrift.base.quorum import count_quorum
+
 MAX_DIGESTS_PER_NODE = 8
 """Digests kept for each peer. This limits how far ahead or behind a comparable peer can be."""
 
@@ -83,6 +85,6 @@ def _find_majority_digest(digests: Mapping[str, str], voters: tuple[str, ...]) -
     """Return the digest held by more than half of all voters, if any."""
     counted = Counter(digests[voter] for voter in voters if voter in digests)
     for digest, count in counted.most_common(1):
-        if 2 * count > len(voters):
+        if count >= count_quorum(len(voters)):
             return digest
     return None

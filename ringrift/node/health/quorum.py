@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from ringrift.base.quorum import count_quorum
 from ringrift.node.health.names import join_names, member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.reachability import FIRST_CONTACT_S, SILENCE_S
@@ -18,7 +19,7 @@ SET_SEEDS = FixStep(
 def compute_failure_tolerance(state: ClusterState, observed: Observation) -> int:
     """Return how many more voters may fail. The result is negative if the quorum is lost."""
     voters = observed.current_voters(state)
-    return sum(not observed.is_down(voter) for voter in voters) - (len(voters) // 2 + 1)
+    return sum(not observed.is_down(voter) for voter in voters) - count_quorum(len(voters))
 
 
 def has_quorum(state: ClusterState, observed: Observation) -> bool:
@@ -83,7 +84,7 @@ def _explain_quorum_loss(
         survivor = observed.me if observed.me in survivors else survivors[0]
         text = f"Only if the majority is permanently lost, stop {names[survivor]} and recover"
         fix.append(FixStep(text=text, command=("operator", "recover"), node=survivor))
-    because = f"{', '.join(causes)}; quorum is {len(voters) // 2 + 1} of {len(voters)} voters"
+    because = f"{', '.join(causes)}; quorum is {count_quorum(len(voters))} of {len(voters)} voters"
     return kinds.QUORUM_LOST.build(because, fix=fix)
 
 

@@ -8,6 +8,7 @@ heartbeats that every node exchanges with the voters. Nothing here affects sched
 import math
 from dataclasses import dataclass, replace
 
+from ringrift.base.quorum import count_quorum
 from ringrift.node.health.codes import RESTART_LOOP
 from ringrift.node.health.observed import Observation
 from ringrift.node.state.members import Member
@@ -138,5 +139,5 @@ def _find_unreachable_voters(
         if observed.leader_id is None or observed.heard_s.get(voter, math.inf) < STALE_LEADER_S
     }
     down = unknown | missing | {voter for voter in voters if observed.is_alive(voter) is False}
-    has_quorum = 2 * len(down) < len(voters)
+    has_quorum = len(voters) - len(down) >= count_quorum(len(voters))
     return frozenset(unknown if has_quorum else unknown | missing)

@@ -6,6 +6,7 @@ The cluster score is derived from replicated state and gossip, so it is similar 
 from collections.abc import Iterable
 
 from ringrift.base.format import inflect
+from ringrift.base.quorum import count_quorum
 from ringrift.node.health.detectors.reported import find_ignored_loops
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.quorum import has_quorum, is_planned_outage
@@ -94,7 +95,7 @@ def _score_quorum(state: ClusterState, observed: Observation) -> ScoreComponentV
     voters = len(members)
     alive = sum(observed.is_alive(voter) is not False for voter in members)
     unknown = sum(observed.is_alive(voter) is None for voter in set(members) - observed.restarting)
-    spare = alive - (voters // 2 + 1)
+    spare = alive - count_quorum(voters)
     value = 0.0
     if observed.leader_id is not None and spare >= 0:
         value = 1.0 if alive == voters else DEGRADED_QUORUM_SCORE if spare else MINIMAL_QUORUM_SCORE
@@ -106,7 +107,7 @@ def _score_quorum(state: ClusterState, observed: Observation) -> ScoreComponentV
     if restarting:
         summary += f", {restarting} restarting"
     elif spare < 0:
-        summary += f", but quorum is {voters // 2 + 1}"
+        summary += f", but quorum is {count_quorum(voters)}"
     elif observed.leader_id is None:
         summary += ", but there is no leader"
     elif voters > 1:

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import asdict
 
+from ringrift.base.quorum import count_quorum
 from ringrift.node.membership.member_state import Peer, build_peer_table
 from ringrift.node.membership.swim import Gossip, MemberStatus, OutgoingMessages
 from ringrift.node.membership.timing import PUBLISH_INTERVAL_S, GossipTiming
@@ -125,7 +126,7 @@ class GossipDriver:
         # Only voters count: any number of workers may be down without a partition.
         voters = [node for node, peer in self._table.items() if peer.is_voter]
         down = sum(node in statuses and statuses[node].status == "dead" for node in voters)
-        if voters and 2 * down >= len(voters):
+        if voters and len(voters) - down < count_quorum(len(voters)):
             reason = f"partitioned: {down} of {len(voters)} voters are unreachable"
             reporter.report(metrics, reason, healthy=False)
         else:

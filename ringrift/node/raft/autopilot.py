@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from msgspec import UNSET
 
+from ringrift.base.quorum import count_quorum
 from ringrift.node.state import formats
 from ringrift.node.state.commands import RaiseFormat
 from ringrift.node.state.sessions import MAX_SESSIONS, MAX_SESSIONS_PER_OWNER, Session
@@ -85,7 +86,7 @@ def plan_voter_change(
 
 
 def _is_majority(voters: Voters, reachable: AbstractSet[str]) -> bool:
-    return 2 * sum(voter in reachable for voter in voters) > len(voters)
+    return sum(voter in reachable for voter in voters) >= count_quorum(len(voters))
 
 
 def find_surplus_session(state: ClusterState) -> Session | None:

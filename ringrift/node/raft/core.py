@@ -20,7 +20,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ringrift.node.raft.leader import LeaderState, quorum
+from ringrift.base.quorum import count_quorum
+from ringrift.node.raft.leader import LeaderState
 from ringrift.node.raft.ready import HardState, MemoryLog, Outbox, Ready, SnapshotMetadata
 from ringrift.node.raft.timing import Timing
 from ringrift.wire.raft import (
@@ -385,7 +386,7 @@ class Raft:
             return
         self._votes[sender] = reply.granted
         voters = self.log.voters
-        if sum(self._votes.get(voter, False) for voter in voters) < quorum(voters):
+        if sum(self._votes.get(voter, False) for voter in voters) < count_quorum(len(voters)):
             return
         if reply.pre:
             self._campaign(now)

@@ -17,9 +17,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
+from ringrift.base.quorum import count_quorum
 from ringrift.node.raft.ready import MemoryLog, Outbox, ReadState
 from ringrift.node.raft.timing import Timing
-from ringrift.wire.raft import Append, AppendReply, Entry, SnapshotChunk, TimeoutNow, Voters
+from ringrift.wire.raft import Append, AppendReply, Entry, SnapshotChunk, TimeoutNow
 
 N = TypeVar("N", int, float)
 MAX_IN_FLIGHT = 8
@@ -271,11 +272,6 @@ class PendingTransfer:
     deadline: float
 
 
-def quorum(voters: Voters) -> int:
-    """Return the size of a majority of the configured voters, reachable or not."""
-    return len(voters) // 2 + 1
-
-
 class LeaderState:
     """The volatile state of a leader for one term.
 
@@ -429,7 +425,7 @@ class LeaderState:
         values = [
             own_value if voter == self.node else get_value(self.peers[voter]) for voter in voters
         ]
-        return sorted(values, reverse=True)[quorum(voters) - 1]
+        return sorted(values, reverse=True)[count_quorum(len(voters)) - 1]
 
     # Reads.
 

@@ -3,6 +3,7 @@
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.base.config_names import count_players
 from ringrift.node.state import apply_work, reports
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import (
@@ -114,7 +115,7 @@ def _record_match(
     position: LogPosition,
 ) -> Effect:
     """Record a match result. If the job stopped early, requeue the item with the remainder."""
-    seats = int(item.config.rpartition("_")[2][:1])
+    seats = count_players(item.config)
     played = sum(outcome.histogram)
     if len(outcome.histogram) != seats + 1 or not played:
         return Effect(Refused.of("histogram_invalid", bins=seats + 1))

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, cast
 import msgspec
 from msgspec import UNSET
 
+from ringrift.base.config_names import count_players
 from ringrift.engine.config import BOARDS
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Abilities
@@ -203,7 +204,7 @@ def _check_training(work: TrainingWork, outcome: TrainingOutcome) -> _Checks:
 
 def _check_match(config: str, outcome: EvaluationOutcome, max_openings: int, max_s: int) -> _Checks:
     openings = sum(outcome.histogram)
-    seats = _count_seats(config)
+    seats = count_players(config)
     yield _check_range("len(histogram)", len(outcome.histogram), seats + 1, seats + 1)
     yield _check_range("sum(histogram)", openings, 1, max_openings)
     yield _check_range("distinct_openings", outcome.distinct_openings, 0, openings)
@@ -212,7 +213,7 @@ def _check_match(config: str, outcome: EvaluationOutcome, max_openings: int, max
 
 
 def _check_task(config: str, games: tuple[int, ...], result: TaskResult) -> _Checks:
-    openings = {game // _count_seats(config) for game in games}
+    openings = {game // count_players(config) for game in games}
     yield _check_range("len(wins)", len(result.wins), len(games), len(games))
     yield _check_range("distinct_openings", result.distinct_openings, 0, len(openings))
     yield _check_range("distinct_games", result.distinct_games, 0, len(games))
@@ -226,7 +227,7 @@ def _check_shard(facts: ShardFacts, max_games: int) -> _Checks:
         yield _check_range("quality.simulations", quality.simulations or 0, 0, MAX_SIMULATIONS)
         yield _check_range("quality.repeated", quality.repeated, 0, facts.decisions)
     if (stats := facts.stats) is not UNSET:
-        seats = _count_seats(facts.config)
+        seats = count_players(facts.config)
         yield _check_range("len(stats.seat_wins)", len(stats.seat_wins), seats, seats)
         yield _check_range("sum(stats.seat_wins)", sum(stats.seat_wins), 0, facts.games)
         yield _check_range("sum(stats.victories)", sum(stats.victories), 0, facts.games)
@@ -306,10 +307,6 @@ def _check_range(field: str, value: float, minimum: float, maximum: float) -> Vi
 
 def _first(checks: Iterable[Violation | None]) -> Violation | None:
     return next((violation for violation in checks if violation is not None), None)
-
-
-def _count_seats(config: str) -> int:
-    return int(config.rpartition("_")[2][:1])
 
 
 def _count_cells(config: str) -> int:

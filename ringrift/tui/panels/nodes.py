@@ -3,6 +3,7 @@
 from typing import Final
 
 from ringrift.base.format import plural
+from ringrift.base.quorum import count_quorum
 from ringrift.present import text
 from ringrift.present.fleet import describe_upgrade, format_price, get_upgrade_label
 from ringrift.present.nodes import count_up, is_unreachable, is_up, list_conditions
@@ -73,7 +74,7 @@ def format_voter_symbol(data: ClusterData, node_id: str) -> Span:
 def describe_quorum(data: ClusterData) -> Span:
     """Name the leader or, if voters are missing, state how many more failures are tolerated."""
     status = data.status
-    spare = count_up(status, voters=True) - (len(status.voters) // 2 + 1)
+    spare = count_up(status, voters=True) - count_quorum(len(status.voters))
     if status.leader_id is None or not status.voter_quorum_ok:
         return bad("no quorum" if spare < 0 else "no leader")
     if count_up(status, voters=True) < len(status.voters):

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ringrift.base.format import plural
+from ringrift.base.quorum import count_quorum
 from ringrift.present import text
 from ringrift.present.nodes import count_up, is_up
 from ringrift.tui import queries
@@ -130,7 +131,7 @@ def _draw_voters(data: ClusterData, width: int) -> list[Line]:
         lines.append(join(dim(f"{total} voters tolerate no more failures than {total - 1}.")))
     if (lag := status.commit_index - status.applied_index) > 0:
         lines.append(join(dim(f"This replica is {lag:,} entries behind.")))
-    summary = f"{count_up(status, voters=True)} of {total} up · quorum {total // 2 + 1}"
+    summary = f"{count_up(status, voters=True)} of {total} up · quorum {count_quorum(total)}"
     return panel("VOTERS", lines, width, summary)
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from ringrift.base.format import inflect
+from ringrift.base.quorum import count_quorum
 from ringrift.node.health.detectors.tailscale import Outage, explain_outage
 from ringrift.node.health.names import join_names
 from ringrift.node.health.quorum import compute_failure_tolerance, suggest_recovery
@@ -39,7 +40,7 @@ def _describe_outage(scan: Scan, row: Member) -> ProblemView:
         total = len(scan.state.voters)
         spare = compute_failure_tolerance(scan.state, observed)
         effect = (
-            f"{spare + total // 2 + 1} of {total} voters are up, which tolerates "
+            f"{spare + count_quorum(total)} of {total} voters are up, which tolerates "
             f"{spare or 'no'} more {inflect(spare, 'failure')}"
         )
         is_critical = spare == 0 and total > 1

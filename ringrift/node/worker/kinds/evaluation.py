@@ -5,6 +5,7 @@ from pathlib import Path
 
 from msgspec import UNSET
 
+from ringrift.base.config_names import count_players
 from ringrift.node.state.features import Features
 from ringrift.node.state.work import EvaluationOutcome, EvaluationWork
 from ringrift.node.worker.kinds.base import BuildContext, JobError, ResultContext, WorkHandler
@@ -51,7 +52,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
         self, job: EvaluationJob, result: EvaluationDone, context: ResultContext
     ) -> EvaluationOutcome:
         opponent = job.opponent if isinstance(job.opponent, str) else job.opponent.sha256
-        seats = int(job.config[-2])
+        seats = count_players(job.config)
         if result.opponent != opponent:
             raise JobError(f"match was played against {result.opponent}, expected {opponent}")
         may_end_early = job.error is not None or context.features.resumable_matches

@@ -10,9 +10,10 @@ from typing import Any
 
 from msgspec import structs
 
+from ringrift.base.quorum import count_quorum
 from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, TimeoutTracker
 from ringrift.node.raft.core import ChangeRefusedError, Proposal, ProposalDroppedError, Raft
-from ringrift.node.raft.leader import LeaderState, ReadIndexQueue, quorum
+from ringrift.node.raft.leader import LeaderState, ReadIndexQueue
 from ringrift.node.raft.log import Log
 from ringrift.node.raft.ready import (
     Envelope,
@@ -156,7 +157,7 @@ def quorum_too_small(leader: LeaderState, durable: int) -> int:
     """A leader commits with one voter fewer than a quorum."""
     voters = leader._log.voters
     matches = [durable if v == leader.node else leader.peers[v].match for v in voters]
-    return sorted(matches, reverse=True)[max(0, quorum(voters) - 2)]
+    return sorted(matches, reverse=True)[max(0, count_quorum(len(voters)) - 2)]
 
 
 @mutant("log", LeaderState, "handle_append_reply")
@@ -264,7 +265,7 @@ def removed_leader_counts_itself(leader: LeaderState, durable: int) -> int:
     matches = [durable if v == leader.node else leader.peers[v].match for v in voters]
     if leader.node not in voters:
         matches.append(durable)
-    return sorted(matches, reverse=True)[quorum(voters) - 1]
+    return sorted(matches, reverse=True)[count_quorum(len(voters)) - 1]
 
 
 @mutant("membership", LeaderState, "quorum_match_index")
@@ -278,7 +279,7 @@ def majority_of_old_voters(leader: LeaderState, durable: int) -> int:
         for v in voters
         if v == leader.node or (p := leader.peers.get(v)) is not None
     ]
-    return sorted(matches, reverse=True)[min(quorum(voters), len(matches)) - 1]
+    return sorted(matches, reverse=True)[min(count_quorum(len(voters)), len(matches)) - 1]
 
 
 # Reads.
