@@ -113,6 +113,7 @@ MODULES: Final = {
     "train.serving.client": "train.inference.serving.client",
     "train.serving.memory": "train.inference.serving.memory",
     "train.serving.server": "train.inference.serving.server",
+    "train.stats.window": "train.stats.schedule",
     "train.targets": "train.data.dataset",
     "train.runner.forkserver": "train.forkserver",
     "train.template": "train.forkserver",
@@ -120,11 +121,12 @@ MODULES: Final = {
     "train.warm": "train.runner.precompile",
     "train.weighting": "train.data.sampling",
     "train.weights": "train.network.weights",
-    "train.window": "train.stats.window",
+    "train.window": "train.stats.schedule",
     "train.world": "train.base.context",
     "wire.gossip": "wire.peer",
     "wire.log": "wire.raft",
     "wire.rejoin": "wire.join",
+    "wire.tokens": "wire.token_views",
     "wire.word": "wire.join",
 }
 
@@ -612,7 +614,7 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "student_95": "t_critical_95",
         "too_uniform": "check_diversity",
     },
-    "train.stats.window": {
+    "train.stats.schedule": {
         "LESSON_ROWS": "WARM_START_SAMPLES",
         "fit_cores": "training_core_count",
         "rows_due": "training_threshold",

@@ -19,7 +19,7 @@ from ringrift.learn.journal import read_events
 from ringrift.learn.progress import replay_events
 from ringrift.node.data.blobs import BlobStore
 from ringrift.train.base.process import retain_freed_memory
-from ringrift.train.stats.window import window_rows
+from ringrift.train.stats.schedule import window_rows
 from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.wire.job import TrainingJob, Weights
 

@@ -27,8 +27,8 @@ from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork, Outcome
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate
+from ringrift.train.stats.schedule import training_threshold
 from ringrift.train.stats.scores import build_histogram
-from ringrift.train.stats.window import training_threshold
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.node.state.cluster import CONFIG, SELFPLAY, SELFPLAY_DONE, Ledger, sha
 

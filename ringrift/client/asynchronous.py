@@ -35,7 +35,7 @@ from ringrift.wire.files import ShardQuery, ShardsView
 from ringrift.wire.fleet import FleetReport
 from ringrift.wire.games import GameSummaryView, GamesView, GameView
 from ringrift.wire.logs import LogLevel, LogsView
-from ringrift.wire.tokens import TokensView, TokenView
+from ringrift.wire.token_views import TokensView, TokenView
 from ringrift.wire.views import (
     AuditLineView,
     AuditView,

@@ -127,7 +127,7 @@ class _TailscaleStatus(msgspec.Struct, rename="pascal"):
 
 def check_tailscale(context: Context) -> Finding:
     """Check that Tailscale is connected and usable, if it is installed or the cluster needs it."""
-    from ringrift.node.membership import addresses  # Imports trio.
+    from ringrift.node.membership import tailscale  # Imports trio.
 
     settings = context.require_settings()
     if context.is_standalone:
@@ -144,7 +144,7 @@ def check_tailscale(context: Context) -> Finding:
         fix += "; if the cluster does not use Tailscale, set discovery.tailscale = false"
         return warning(value, cause="peers in the tailnet cannot be reached", fix=fix)
 
-    program = next(filter(None, map(shutil.which, addresses.TAILSCALE_PROGRAMS)), None)
+    program = next(filter(None, map(shutil.which, tailscale.TAILSCALE_PROGRAMS)), None)
     if program is None:
         # A proxy may lead to Tailscale in another container.
         if not is_required or settings.peers.proxy:
@@ -153,14 +153,14 @@ def check_tailscale(context: Context) -> Finding:
         fix = "install it from https://tailscale.com/download, unless another VPN routes that range"
         return warning("not installed", cause=cause, fix=fix)
     try:
-        output = _query_tailscale(program, addresses.TAILSCALE_TIMEOUT_S)
+        output = _query_tailscale(program, tailscale.TAILSCALE_TIMEOUT_S)
         if not output:
             return report_offline("the daemon is not running", "sudo systemctl start tailscaled")
-        tailnet = addresses.parse_tailscale_status(output, settings.peers.port)
+        tailnet = tailscale.parse_tailscale_status(output, settings.peers.port)
         status = json_decoder(_TailscaleStatus).decode(output)
     except (
         RunError,
-        addresses.TailscaleError,
+        tailscale.TailscaleError,
         msgspec.DecodeError,
     ) as error:
         fix = "run `tailscale status`"

@@ -34,7 +34,7 @@ from ringrift.deploy import service
 from ringrift.deploy.service_spec import Scope, ServiceSpec, get_own_account
 from ringrift.doctor import check, context, engine, machine, ports
 from ringrift.doctor.runner import CheckResult, build_checks, resolve_installation, run_checks
-from ringrift.node.membership import addresses
+from ringrift.node.membership import tailscale
 from ringrift.node.net import certificates, credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.wire import views
@@ -232,7 +232,7 @@ class Site:
         patch = self.patch
         for name in [name for name in os.environ if name.startswith("RINGRIFT_")]:
             patch.delenv(name)
-        patch.setattr(addresses, "TAILSCALE_PROGRAMS", (str(self.directory / "tailscale"),))
+        patch.setattr(tailscale, "TAILSCALE_PROGRAMS", (str(self.directory / "tailscale"),))
         patch.setattr(os, "getloadavg", lambda: (0.1, 0.1, 0.1))
         patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=50 * machine.GB))
         patch.setattr(metadata, "requires", lambda _: ["msgspec"])

@@ -58,7 +58,7 @@ from ringrift.wire.actions import (
 )
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.setting_text import describe_changes
-from ringrift.wire.tokens import TOKEN_ID_LENGTH
+from ringrift.wire.token_views import TOKEN_ID_LENGTH
 
 Import = ImportGames | ImportNetwork
 ACTION_TIMEOUT_S = 4.0

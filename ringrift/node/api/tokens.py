@@ -8,7 +8,7 @@ from starlette.responses import Response
 from ringrift.node.net.access import Access, ApiRoute, json_response
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.tokens import TOKEN_ID_LENGTH, TokensView, TokenView
+from ringrift.wire.token_views import TOKEN_ID_LENGTH, TokensView, TokenView
 
 
 def build_tokens_view(state: ClusterState, now_ms: int) -> TokensView:

@@ -8,7 +8,7 @@ from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.membership.liveness import HEALTH_TIMEOUT_S, is_down
 from ringrift.node.membership.member_state import SoftStateRecord
 from ringrift.node.membership.swim import MemberStatus
-from ringrift.node.membership.tailnet import TailnetMachine
+from ringrift.node.membership.tailnet_machine import TailnetMachine
 from ringrift.node.pipeline.selfplay.allocation import NO_SHARES, Shares
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state.state import ClusterState

@@ -5,7 +5,7 @@
     probing       the failure detector: direct and indirect probes
     timing        timeouts, timers, local health and partition detection
     driver        runs the protocol on a clock and peer connections
-    discovery     finds peer addresses, using `addresses` and `mdns`
+    discovery     finds peer addresses, using `addresses`, `mdns` and `tailscale`
 
 A member's probers are the nodes that can have a connection to it. A failed probe starts a
 suspicion, which spreads by gossip and is included in every message to the suspect. Other probers

@@ -11,16 +11,10 @@ import trio
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.format import plural
-from ringrift.node.membership import addresses as tailscale
-from ringrift.node.membership.addresses import (
-    AddressBook,
-    Hint,
-    TailscaleError,
-    list_local_addresses,
-    parse_seeds,
-)
+from ringrift.node.membership import tailscale
+from ringrift.node.membership.addresses import AddressBook, Hint, list_local_addresses, parse_seeds
 from ringrift.node.membership.mdns import Announcement, Mdns, MdnsError, ServiceCache
-from ringrift.node.membership.tailnet import TailnetMachine
+from ringrift.node.membership.tailnet_machine import TailnetMachine
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import Loop, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import DiscoverySettings
@@ -83,7 +77,7 @@ class Discovery:
         while True:
             try:
                 net = await tailscale.query_tailscale(self._me.port, self._clock, self._programs)
-            except TailscaleError as error:
+            except tailscale.TailscaleError as error:
                 self.tailnet = {}
                 reporter.report(reason=str(error), healthy=False)
             else:

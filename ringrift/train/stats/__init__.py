@@ -1,1 +1,1 @@
-"""Ratings, promotion tests and training windows. Nothing here imports PyTorch."""
+"""Ratings, promotion tests and the training schedule. Nothing here imports PyTorch."""

@@ -5,7 +5,7 @@ from datetime import datetime
 
 import pytest
 
-from ringrift.node.membership.addresses import parse_tailscale_status
+from ringrift.node.membership.tailscale import parse_tailscale_status
 from ringrift.node.state.members import Reach
 from ringrift.wire.join import Place
 from tests.support.node.health.monitor import NODES, Monitor

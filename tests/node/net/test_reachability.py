@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from ringrift.node.membership.addresses import parse_tailscale_status
+from ringrift.node.membership.tailscale import parse_tailscale_status
 from ringrift.node.net.peers import NodeAddress
 from ringrift.node.net.reachability import ReachabilityDetector, choose_probers
 from ringrift.node.runtime.profile import load_settings

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.scan import Scan
-from ringrift.node.membership.tailnet import TailnetMachine
+from ringrift.node.membership.tailnet_machine import TailnetMachine
 from ringrift.node.state.members import Member
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView

@@ -47,7 +47,7 @@ from ringrift.node.state.work import (
     Needs,
     TrainingWork,
 )
-from ringrift.train.stats.window import (
+from ringrift.train.stats.schedule import (
     WARM_START_SAMPLES,
     long_game_factor,
     training_core_count,

@@ -9,10 +9,10 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringrift.node.membership import addresses as tailscale
-from ringrift.node.membership.addresses import (
+from ringrift.node.membership import tailscale
+from ringrift.node.membership.addresses import Hint
+from ringrift.node.membership.tailscale import (
     MAX_MACHINES,
-    Hint,
     TailscaleError,
     parse_tailscale_status,
     query_tailscale,
@@ -160,7 +160,7 @@ async def test_stopped_daemon_is_not_an_error(script: Script) -> None:
 
 
 async def test_hung_program_is_killed(script: Script, bounds: ConstantPatcher) -> None:
-    bounds("ringrift.node.membership.addresses", TAILSCALE_TIMEOUT_S=0.5)
+    bounds("ringrift.node.membership.tailscale", TAILSCALE_TIMEOUT_S=0.5)
     pid = script.path.with_name("pid")
     programs = script(
         f"import os, time\nopen({str(pid)!r}, 'w').write(str(os.getpid()))\ntime.sleep(600)"
@@ -174,7 +174,7 @@ async def test_hung_program_is_killed(script: Script, bounds: ConstantPatcher) -
 async def test_program_with_endless_output_is_killed(
     script: Script, bounds: ConstantPatcher
 ) -> None:
-    bounds("ringrift.node.membership.addresses", MAX_STATUS_BYTES=1 << 20)
+    bounds("ringrift.node.membership.tailscale", MAX_STATUS_BYTES=1 << 20)
     programs = script("while True: sys.stdout.write('x' * 65536)")
     with trio.fail_after(180), pytest.raises(TailscaleError, match="more than 1 MiB"):
         await query_tailscale(7, SystemClock(), programs)

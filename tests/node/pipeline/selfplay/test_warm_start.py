@@ -18,7 +18,7 @@ from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EvaluationWork, SelfplayWork
 from ringrift.present import text
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.window import WARM_START_SAMPLES
+from ringrift.train.stats.schedule import WARM_START_SAMPLES
 from tests.support.node.state.cluster import CONFIG, Ledger, match, sha, shard, training
 
 WARM = PipelineSettings(warm_start="heuristic-3")

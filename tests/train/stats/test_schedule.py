@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from ringrift.train.stats.window import LAPTOP_START_ROWS, training_threshold, window_rows
+from ringrift.train.stats.schedule import LAPTOP_START_ROWS, training_threshold, window_rows
 
 
 @pytest.mark.parametrize(("played", "due"), [(0, 100), (500, 100), (2000, 200), (90_000, 900)])
