@@ -4,11 +4,10 @@
 grades regressions and decides on rollbacks, `boosts` responds to training problems, and `shares`
 divides self-play among game configurations.
 
-All modules follow four rules:
+All modules follow three rules:
     - A missing measurement is None and propagates to results instead of becoming a default.
     - Products are clamped to a documented range.
     - Velocity is measured in Elo per hour.
-    - Stale scores decay to 0, so old data eventually fails the quality gate.
 """
 
 import math

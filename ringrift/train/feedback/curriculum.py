@@ -4,15 +4,14 @@ A curriculum weight (0.3 to 3) scales a game configuration's share of self-play.
 boost (1 to 2) responds to loss anomalies or stalled training. These often have the same cause, so
 the larger boost applies instead of their product.
 
-Training intensity is expressed as `reuse`: samples drawn per new full-search sample, before
-augmentation, up to 4. The "intensive" and "high" levels are never selected automatically.
+Training intensity follows data quality. The "intensive" and "high" levels are never selected.
 """
 
 from dataclasses import dataclass
 from typing import Literal
 
 from ringrift.engine.config import Config
-from ringrift.train.feedback import FeedbackError, clamp, require_in_range
+from ringrift.train.feedback import clamp, require_in_range
 from ringrift.train.feedback.quality import Gate
 
 MIN_WEIGHT = 0.3
@@ -45,18 +44,6 @@ class CurriculumState:
         return self.failures >= _ALERT_FAILURES
 
 
-def after_regression(standing: CurriculumState, elo_drop: float) -> CurriculumState:
-    """Return the curriculum state after a statistically significant drop of `elo_drop` >= 0.
-
-    Deprecated: unused, and kept only for compatibility.
-    """
-    require_in_range("elo_drop", elo_drop, 0)
-    factor = 0.70 - 0.30 * min(elo_drop, 150) / 150
-    return CurriculumState(
-        clamp(standing.weight * factor, MIN_WEIGHT, MAX_WEIGHT), standing.failures
-    )
-
-
 def after_promotion(standing: CurriculumState) -> CurriculumState:
     """Return the curriculum state after a candidate is promoted."""
     return CurriculumState(clamp(standing.weight + 0.1, MIN_WEIGHT, MAX_WEIGHT), 0)
@@ -65,16 +52,6 @@ def after_promotion(standing: CurriculumState) -> CurriculumState:
 def after_failure(standing: CurriculumState) -> CurriculumState:
     """Return the curriculum state after a candidate is rejected (not merely undecided)."""
     return CurriculumState(standing.weight, standing.failures + 1)
-
-
-def is_mastered(wins: int, games: int) -> bool | None:
-    """Return whether the win rate is at least 85%, or None with fewer than 20 games.
-
-    Deprecated: unused, and kept only for compatibility.
-    """
-    if not 0 <= wins <= games:
-        raise FeedbackError(f"wins must be between 0 and {games}, got {wins}.")
-    return wins / games >= 0.85 if games >= 20 else None
 
 
 def transfer_share(source: Config, target: Config, elo_lead: float | None) -> float | None:
@@ -116,45 +93,7 @@ def required_exploration_boost(anomalies: int, stalled_fits: int) -> float:
     return max(stall, min(_MAX_BOOST, 1 + 0.15 * anomalies))
 
 
-def next_boost(boost: float, asked: float, velocity: float | None) -> float:
-    """Adjust the exploration boost for the Elo `velocity`, if known, with `asked` as the minimum.
-
-    Deprecated: unused, and kept only for compatibility.
-    """
-    require_in_range("boost", boost, 1, _MAX_BOOST)
-    require_in_range("asked", asked, 1, _MAX_BOOST)
-    factor = 1.0
-    if velocity is not None and velocity > 2:
-        factor = 0.98
-    elif velocity is not None and velocity > 0.5:
-        factor = 0.90
-    elif velocity is not None and velocity < 0:
-        factor = 1.05
-    return clamp(boost * factor, asked, _MAX_BOOST)
-
-
 Intensity = Literal["intensive", "hot_path", "high", "accelerated", "normal", "reduced", "paused"]
-Trend = Literal["accelerating", "stable", "decelerating", "plateauing"]
-
-MAX_REUSE = 4.0
-_PLANS: dict[Intensity, tuple[float, int, float]] = {
-    "intensive": (2.0, 512, 1.1),
-    "hot_path": (1.5, 1024, 1.2),
-    "high": (1.5, 768, 1.05),
-    "accelerated": (1.2, 768, 1.1),
-    "normal": (1.0, 512, 1.0),
-    "reduced": (0.8, 256, 0.9),
-    "paused": (0.0, 256, 1.0),
-}
-
-
-@dataclass(frozen=True, slots=True)
-class TrainingPlan:
-    """Sample reuse, learning rate multiplier and batch size for a training job."""
-
-    reuse: float
-    rate: float
-    batch: int
 
 
 def select_intensity(score: float | None, gate: Gate) -> Intensity | None:
@@ -169,41 +108,3 @@ def select_intensity(score: float | None, gate: Gate) -> Intensity | None:
     if score >= 0.8:
         return "accelerated"
     return "normal" if score >= 0.65 else "reduced"
-
-
-def training_plan(
-    intensity: Intensity,
-    *,
-    base_reuse: float,
-    velocity: float | None = None,
-    trend: Trend | None = None,
-) -> TrainingPlan:
-    """Return the training plan for `intensity`, where `base_reuse` is the reuse at "normal".
-
-    `velocity` (Elo per hour) and `trend` adjust the plan only if they are known.
-
-    Deprecated: unused, and kept only for compatibility.
-    """
-    require_in_range("base_reuse", base_reuse, 0, MAX_REUSE)
-    factor, batch, rate = _PLANS[intensity]
-    reuse = base_reuse * factor
-    if velocity is not None:
-        if velocity > 2:
-            reuse, batch, rate = reuse * 1.5, max(batch, 512), rate * 1.3
-        elif velocity > 1:
-            reuse, batch, rate = reuse * 1.2, max(batch, 384), rate * 1.1
-        elif velocity < 0:
-            reuse, rate = reuse * 1.3, rate * 0.6
-        elif velocity < 0.5:
-            rate *= 0.8
-        if trend == "accelerating" and velocity > 0.5:
-            rate *= 1.05
-    if trend == "plateauing":
-        reuse *= 1.15
-    elif trend == "decelerating":
-        rate *= 0.95
-    return TrainingPlan(
-        reuse=clamp(reuse, 0, MAX_REUSE),
-        rate=clamp(rate, 0.3, 2.5),
-        batch=int(clamp(batch, 128, 2048)),
-    )

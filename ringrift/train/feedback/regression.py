@@ -84,30 +84,6 @@ def escalate_severity(severity: Severity, consecutive: int) -> Escalation:
     return Escalation(level, act=consecutive >= 3)
 
 
-@dataclass(frozen=True, slots=True)
-class Response:
-    """Self-play adjustments after a regression, returned by `plan_response`."""
-
-    exploration: float
-    extra_games: int
-    tier_change: int
-
-
-def plan_response(severity: Severity, consecutive: int, elo_drop: float | None) -> Response:
-    """Return the self-play adjustments after `consecutive` regressions in a row.
-
-    Deprecated: unused, and kept only for compatibility.
-    """
-    require_in_range("consecutive", consecutive, 0)
-    if severity == Severity.NONE:
-        return Response(1.0, 0, 0)
-    level = severity - 1
-    boost = 1.5 + (0.0, 0.2, 0.35, 0.5)[level] + min(0.5, 0.15 * consecutive)
-    games = 500 * ((1.0, 1.5, 2.0, 2.5)[level] + 0.3 * consecutive)
-    tier = -1 if elo_drop is not None and elo_drop > 50 else 0
-    return Response(min(2.0, boost), int(min(2000, games)), tier)
-
-
 def rollback_blockers(
     severity: Severity, consecutive: int, games: int, rolled_back_at: tuple[float, ...], now: float
 ) -> tuple[str, ...]:

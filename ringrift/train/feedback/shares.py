@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from ringrift.engine.config import Config
 from ringrift.train.feedback import FeedbackError, clamp, require_in_range
-from ringrift.train.feedback.curriculum import MAX_WEIGHT, MIN_WEIGHT, Intensity
+from ringrift.train.feedback.curriculum import MAX_WEIGHT, MIN_WEIGHT
 from ringrift.train.stats.velocity import Pace
 
 MIN_SHARE = 1 / 50
@@ -31,15 +31,6 @@ PACE_FACTORS: dict[Pace, float] = {
     "fast": 1.25,
 }
 """Self-play weight for each rate of Elo gain."""
-_INTENSITY_BUDGET: dict[Intensity, float] = {
-    "intensive": 1.75,
-    "hot_path": 1.5,
-    "high": 1.5,
-    "accelerated": 1.25,
-    "normal": 1.0,
-    "reduced": 0.75,
-    "paused": 0.5,
-}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,17 +72,6 @@ def target_games(config: Config, elo: float | None) -> int | None:
         return None
     scale = _BOARD_TARGET[config.board] * _PLAYERS_TARGET.get(config.players, 1.0)
     return int(clamp((GOAL_ELO - elo) * 500 * scale, 0, 500_000))
-
-
-def information_value(elo: float | None, error: float | None) -> float | None:
-    """Estimate the value of more games (0 to 1), or return None if the rating is unknown.
-
-    Deprecated: unused, and kept only for compatibility.
-    """
-    if elo is None or error is None:
-        return None
-    gap = clamp((GOAL_ELO - elo) / 500, 0, 1)
-    return (0.4 * min(1.0, error / 300) + 0.3 * gap) / 0.7
 
 
 def weakness_factor(elo: float | None, error: float | None) -> float:
@@ -179,24 +159,3 @@ def allocate(shares: Mapping[Config, float], games: int) -> dict[Config, int]:
     for config in by_remainder[:left]:
         counts[config] += 1
     return counts
-
-
-def search_budget(config: Config, games: int, elo: float | None, intensity: Intensity) -> int:
-    """Return a simulation budget for full searches.
-
-    The base is 64, 150 or 200 below 100, 500 or 1,000 games. After that it is 800, rising to 1,600
-    at 1800 Elo and 3,200 at 2000 Elo, or 200 if unrated. It is scaled by intensity, and by 0.8 for
-    more than two players. Large boards are capped at 800, or 400 below 1,000 games.
-
-    Deprecated: unused, and kept only for compatibility.
-    """
-    require_in_range("games", games, 0)
-    bootstrap = games < 1000
-    if bootstrap or elo is None:
-        simulations = 64 if games < 100 else 150 if games < 500 else 200
-    else:
-        simulations = 3200 if elo >= 2000 else 1600 if elo >= 1800 else 800
-    wanted = simulations * _INTENSITY_BUDGET[intensity] * (1.0 if config.players <= 2 else 0.8)
-    if config.board in ("square19", "hexagonal"):
-        wanted = min(wanted, 400 if bootstrap else 800)
-    return max(1, round(wanted))

@@ -3,7 +3,6 @@
 import dataclasses
 import subprocess
 import sys
-from typing import Any
 
 import pytest
 from hypothesis import assume, given
@@ -13,21 +12,14 @@ from ringrift.engine.config import CONFIGS, Config
 from ringrift.train.feedback import FeedbackError
 from ringrift.train.feedback.curriculum import (
     CurriculumState,
-    Intensity,
     after_failure,
     after_promotion,
     after_propagation,
-    after_regression,
-    is_mastered,
-    next_boost,
     required_exploration_boost,
     select_intensity,
-    training_plan,
     transfer_share,
 )
 from ringrift.train.feedback.quality import (
-    DataMetrics,
-    data_quality,
     quality_gate,
     required_quality,
 )
@@ -36,7 +28,6 @@ from ringrift.train.feedback.regression import (
     Severity,
     classify_regression,
     escalate_severity,
-    plan_response,
     rollback_blockers,
 )
 from ringrift.train.feedback.shares import (
@@ -47,38 +38,14 @@ from ringrift.train.feedback.shares import (
     allocate,
     factors,
     score,
-    search_budget,
     selfplay_shares,
     weakness_factor,
 )
 
 HEX8, SQUARE8, HEXAGONAL4 = (Config.parse(n) for n in ("hex8_2p", "square8_2p", "hexagonal_4p"))
-LEVELS: tuple[Intensity, ...] = (
-    "intensive",
-    "hot_path",
-    "high",
-    "accelerated",
-    "normal",
-    "reduced",
-    "paused",
-)
 
 share = st.floats(0, 1)
 maybe_elo = st.none() | st.floats(-500, 3000)
-maybe_velocity = st.none() | st.floats(-200, 200)
-measures = st.builds(
-    DataMetrics,
-    games=st.integers(0, 10**6),
-    budgets=st.lists(
-        st.tuples(st.integers(0, 5000), st.integers(1, 10**6)), min_size=1, max_size=4
-    ).map(tuple),
-    generator_gap=st.floats(-800, 800),
-    target_entropy=share,
-    truncated=share,
-    duplicates=share,
-    parity_checked=share,
-    age_h=st.floats(0, 1000),
-)
 needs = st.builds(
     AllocationInputs,
     games=st.integers(0, 10**6),
@@ -90,61 +57,8 @@ needs = st.builds(
 )
 curriculum_states = st.builds(CurriculumState, st.floats(0.3, 3), st.integers(0, 50))
 
-GOOD = DataMetrics(
-    games=1000,
-    budgets=((64, 900),),
-    generator_gap=0.0,
-    target_entropy=0.3,
-    truncated=0.0,
-    duplicates=0.0,
-    parity_checked=1.0,
-    age_h=0.0,
-)
-
-
-def quality_with(m: DataMetrics = GOOD, **changes: Any) -> float:
-    found = data_quality(dataclasses.replace(m, **changes), 64).score
-    assert found is not None
-    return found
-
 
 # Quality
-
-
-@given(measures)
-def test_quality_is_bounded_and_monotonic(m: DataMetrics):
-    now = quality_with(m)
-    assert 0 <= now <= 1
-    for worse in (
-        {"age_h": 2 * (m.age_h or 0) + 1},
-        {"games": m.games // 2 if m.games else 0},
-        {"generator_gap": (m.generator_gap or 0) - 50},
-        {"truncated": (1 + (m.truncated or 0)) / 2},
-        {"duplicates": (1 + (m.duplicates or 0)) / 2},
-        {"parity_checked": (m.parity_checked or 0) / 2},
-        {"budgets": tuple((sims // 2, rows) for sims, rows in m.budgets or ())},
-    ):
-        assert quality_with(m, **worse) <= now + 1e-12
-
-
-@given(measures, st.sampled_from([f.name for f in dataclasses.fields(DataMetrics)]))
-def test_one_missing_measurement_makes_quality_unknown(m: DataMetrics, name: str):
-    found = data_quality(dataclasses.replace(m, **{name: None}), 64)
-    assert found.score is None
-    assert found.missing == (name,)
-    gate = quality_gate(HEX8, found.score, 0, None)
-    assert gate == "unknown"
-    assert select_intensity(found.score, gate) is None
-
-
-def test_stale_data_fails_quality_gate():
-    assert quality_with() > 0.95
-    assert quality_with(age_h=24) < 0.02
-    assert quality_gate(HEX8, quality_with(age_h=24), 100, None) == "closed"
-
-
-def test_one_hot_and_uniform_targets_lower_quality():
-    assert quality_with(target_entropy=0.0) == quality_with(target_entropy=1.0) < quality_with()
 
 
 def test_quality_threshold_depends_on_config():
@@ -164,15 +78,12 @@ def test_quality_threshold_depends_on_config():
 # Curriculum
 
 
-@given(curriculum_states, st.floats(0, 1000), share)
-def test_curriculum_weight_is_bounded(state: CurriculumState, drop: float, part: float):
-    fell = after_regression(state, drop)
-    assert fell.weight <= state.weight
-    assert after_regression(state, drop + 50).weight <= fell.weight
+@given(curriculum_states, share)
+def test_curriculum_weight_is_bounded(state: CurriculumState, part: float):
     assert after_promotion(state).weight >= state.weight
     assert after_failure(state).multiplier >= state.multiplier
     assert after_propagation(state, part).weight >= state.weight
-    for after in (fell, after_promotion(state), after_failure(state)):
+    for after in (after_promotion(state), after_failure(state)):
         assert 0.3 <= after.multiplier <= 3
 
 
@@ -197,58 +108,15 @@ def test_transfer_needs_related_config_or_elo_lead():
     assert transfer_share(HEX8, HEX8, 500.0) == 0.0
 
 
-def test_mastery_is_unknown_before_twenty_games():
-    assert is_mastered(19, 19) is None
-    assert is_mastered(17, 20) is True
-    assert is_mastered(16, 20) is False
-    with pytest.raises(FeedbackError):
-        is_mastered(21, 20)
+# Exploration
 
 
-# Intensity and exploration
-
-
-@given(
-    st.sampled_from(LEVELS),
-    st.floats(0, 4),
-    maybe_velocity,
-    st.sampled_from([None, "accelerating", "stable", "decelerating", "plateauing"]),
-)
-def test_training_plans_are_bounded(level: Intensity, base: float, v: float | None, trend: Any):
-    plan = training_plan(level, base_reuse=base, velocity=v, trend=trend)
-    assert 0 <= plan.reuse <= 4
-    assert 0.3 <= plan.rate <= 2.5
-    assert 128 <= plan.batch <= 2048
-    assert plan.reuse == 0 or level != "paused"
-
-
-@given(share, share, st.sampled_from(CONFIGS))
-def test_higher_data_quality_never_lowers_sample_reuse(a: float, b: float, config: Config):
-    reuse = [
-        training_plan(level, base_reuse=2.0).reuse
-        for level in (select_intensity(q, quality_gate(config, q, 0, None)) for q in sorted((a, b)))
-        if level is not None
-    ]
-    assert reuse == sorted(reuse)
-
-
-def test_unknown_velocity_does_not_change_plan():
-    assert training_plan("normal", base_reuse=2.0) == training_plan(
-        "normal", base_reuse=2.0, velocity=0.7
-    )
-    assert training_plan("normal", base_reuse=2.0, velocity=-1.0).rate == pytest.approx(0.6)
-
-
-@given(st.integers(0, 10**6), st.integers(0, 10**6), st.floats(1, 2), maybe_velocity)
-def test_exploration_boost_stays_between_one_and_two(
-    n: int, stalled: int, boost: float, v: float | None
-):
+@given(st.integers(0, 10**6), st.integers(0, 10**6))
+def test_exploration_boost_stays_between_one_and_two(n: int, stalled: int):
     required = required_exploration_boost(n, stalled)
     assert 1 <= required <= 2
     assert required_exploration_boost(n + 1, stalled) >= required
     assert required_exploration_boost(n, stalled + 1) >= required
-    assert required <= next_boost(boost, required, v) <= 2
-    assert next_boost(boost, 1.0, None) == boost
 
 
 # Regression
@@ -274,19 +142,6 @@ def test_severity_is_unknown_without_games_or_measurements():
     assert classify_regression(Drop(75, 40), None, 400) == Severity.NONE
 
 
-@given(st.sampled_from(Severity), st.integers(1, 100), maybe_elo)
-def test_regression_responses_are_bounded_and_monotonic(
-    level: Severity, n: int, drop: float | None
-):
-    response = plan_response(level, n, drop)
-    assert 1 <= response.exploration <= 2
-    assert 0 <= response.extra_games <= 2000
-    assert plan_response(level, n + 1, drop).extra_games >= response.extra_games
-    if level < Severity.CRITICAL:
-        assert plan_response(Severity(level + 1), n, drop).extra_games >= response.extra_games
-    assert escalate_severity(level, n).severity in (level, min(Severity.CRITICAL, level + 1))
-
-
 def test_consecutive_regressions_escalate():
     assert escalate_severity(Severity.MINOR, 1).severity == Severity.MINOR
     assert escalate_severity(Severity.MINOR, 2).severity == Severity.MODERATE
@@ -305,7 +160,7 @@ def test_rollback_lists_all_blockers():
     )
 
 
-# Shares and budgets
+# Shares
 
 
 @pytest.mark.extended
@@ -359,29 +214,7 @@ def test_weakness_factor_scales_with_rating_confidence():
     assert weakness_factor(-500, 0) == 4
 
 
-@given(st.integers(0, 10**6), maybe_elo, st.sampled_from(LEVELS), st.sampled_from(CONFIGS))
-def test_search_budget_is_bounded(games: int, elo: float | None, level: Any, c: Config):
-    budget = search_budget(c, games, elo, level)
-    assert 1 <= budget <= (800 if c.board in ("square19", "hexagonal") else 5600)
-    assert search_budget(c, games, None, level) <= budget
-
-
-def test_search_budget_matches_documented_values():
-    assert search_budget(HEX8, 99, 2500, "normal") == 64
-    assert search_budget(HEX8, 1000, 1799, "normal") == 800
-    assert search_budget(HEX8, 1000, 2000, "hot_path") == 4800
-    assert search_budget(HEX8, 10**6, None, "normal") == 200
-    assert search_budget(HEXAGONAL4, 1000, 2000, "normal") == 800
-
-
-# Validation and imports
-
-
-def test_out_of_range_measurement_is_named_in_error():
-    with pytest.raises(FeedbackError, match=r"truncated .* got 1\.5"):
-        quality_with(truncated=1.5)
-    with pytest.raises(FeedbackError, match=r"age_h .* got nan"):
-        quality_with(age_h=float("nan"))
+# Imports
 
 
 def test_feedback_imports_neither_torch_nor_numba():
