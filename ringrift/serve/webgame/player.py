@@ -55,7 +55,8 @@ def choose_move(
             f"Seat {request.player_number} asked for a move, but seat {state.current_player} is "
             "to act.",
         )
-    playable = WebReferee(position).list_playable()
+    referee = WebReferee(position)
+    playable = referee.list_candidates()
     if not playable and position.game.phase == "movement":
         # The server lists recoveries by the standard line length, even where its lines are longer.
         position = _apply_standard_line_length(position)
@@ -68,6 +69,8 @@ def choose_move(
     strength = get_level(request.difficulty) if len(playable) > 1 else _FORCED_STRENGTH
     seed = secrets.randbits(63) if request.seed is None else request.seed
     analysis = model.analyzers.analyze(game, strength, seed, deadline, playable or None)
+    if playable and game.phase == "ring_placement" and not referee.is_safe(analysis.moves[0].move):
+        analysis = model.analyzers.analyze(game, strength, seed, deadline, referee.list_playable())
     # The game treats a seat that could only place several rings as unable to place.
     move = analysis.moves[0].move if playable else "no_placement_action"
     return MoveReply(

@@ -15,6 +15,7 @@ from ringrift.serve.webgame.messages import Cell, GameState, PlayedMove
 _PLACEMENT_MOVES = ("place_ring", "skip_placement", "no_placement_action")
 _CAPTURE_PHASES = ("capture", "chain_capture")
 _HEX_LINE_LENGTH = 4
+"""The shortest line that the game detects on hex boards, even where its rules require three."""
 _SANDBOX_LPS_ROUNDS = 3
 
 

@@ -1,13 +1,18 @@
-"""Select the legal moves that the web game accepts, and avoid those that stall it."""
+"""Select the legal moves that the web game accepts, and avoid those that stall or freeze it."""
+
+import logging
+from enum import IntEnum, auto
 
 from ringrift.engine import moves
+from ringrift.engine.config import Config
 from ringrift.engine.kernels import apply_move, new_scratch
 from ringrift.engine.moves import KIND_MASK
-from ringrift.engine.notation import format_move
+from ringrift.engine.notation import format_move, parse_move
 from ringrift.engine.state import (
     CAPTURE,
     CHAIN_CAPTURE,
     LINE_PROCESSING,
+    MOVEMENT,
     PHASE,
     SEAT,
     STACKS,
@@ -17,7 +22,16 @@ from ringrift.serve.webgame.moves import MoveWriter
 from ringrift.serve.webgame.positions import WebPosition
 from ringrift.train.data.replay import Referee
 
-_STACK_MOVES = (moves.MOVE, moves.CAPTURE_FIRST, moves.CAPTURE_NEXT)
+_MOVES_BEFORE_LINES = (
+    moves.PLACE,
+    moves.SKIP_PLACEMENT,
+    moves.MOVE,
+    moves.CAPTURE_FIRST,
+    moves.CAPTURE_NEXT,
+    moves.SKIP_CAPTURE,
+    moves.SKIP_RECOVERY,
+    *moves.RECOVERY_KINDS,
+)
 _UNLISTED_BY_SERVER = (
     moves.SKIP_CAPTURE,
     moves.SKIP_RECOVERY,
@@ -25,8 +39,19 @@ _UNLISTED_BY_SERVER = (
     moves.RECOVER_STRIKE,
 )
 _COUNT_SHIFT = 15  # the ring count is the last field of a placement
-_MAX_STALL_CHECKS = 2_000
-"""Positions to examine per request. Chains of captures can branch without a useful bound."""
+_MAX_FREEZE_CHECKS = 200
+"""Positions to examine per move. Chains of captures can branch without a useful bound."""
+
+_logger = logging.getLogger(__name__)
+
+
+class _Risk(IntEnum):
+    """A move's harm, in increasing order. A stall stops one game, and a freeze stops all games."""
+
+    NONE = auto()
+    STALL = auto()
+    POSSIBLE_FREEZE = auto()
+    FREEZE = auto()
 
 
 class WebReferee:
@@ -38,7 +63,13 @@ class WebReferee:
         self._row = position.game.row
         self._referee = Referee(self._tables)
         self._scratch = new_scratch(self._tables)
-        self._checks_left = _MAX_STALL_CHECKS
+        self._checks_left = _MAX_FREEZE_CHECKS
+        self._overlength_kinds = {moves.LINE_WHOLE}
+        # On hex8 with three or four players, the game requires three markers but detects lines only
+        # from four, so every line is overlength.
+        config = Config.parse(position.game.config)
+        if self._tables.line > config.board_spec.line_length(config.players):
+            self._overlength_kinds.add(moves.LINE)
 
     def list_accepted(self) -> list[int]:
         """Return the codes of the legal moves that the caller offers."""
@@ -54,9 +85,32 @@ class WebReferee:
         ]
 
     def list_playable(self) -> list[int]:
-        """Return the accepted moves that do not stall the game, or all of them if each one does."""
-        accepted = self.list_accepted()
-        return [move for move in accepted if not self._stalls(move)] or accepted
+        """Return the accepted moves that are safe or, if there are none, the least harmful."""
+        risks = {move: self._assess(move) for move in self.list_accepted()}
+        lowest = min(risks.values(), default=_Risk.NONE)
+        if lowest >= _Risk.POSSIBLE_FREEZE:
+            _logger.warning(
+                "Found no move that avoids an overlength line, so the web game may freeze and need "
+                "a restart. Position: %s",
+                self._position.game.state,
+            )
+        return [move for move, risk in risks.items() if risk == lowest]
+
+    def list_candidates(self) -> list[int]:
+        """Return `list_playable`, but with every accepted placement, even if it is not safe.
+
+        Checking all placements takes 50 ms on a large board, and nearly all of them are safe. The
+        caller checks only the chosen move, with `is_safe`.
+        """
+        return [
+            move
+            for move in self.list_accepted()
+            if move & KIND_MASK == moves.PLACE or self._assess(move) == _Risk.NONE
+        ] or self.list_playable()
+
+    def is_safe(self, move: str) -> bool:
+        """Return whether a legal move, in canonical notation, neither stalls nor freezes."""
+        return self._assess(parse_move(self._tables, self._row, move)) == _Risk.NONE
 
     def _is_listed_by_sandbox(self, move: int) -> bool:
         match move & KIND_MASK:
@@ -70,34 +124,38 @@ class WebReferee:
             case _:
                 return True
 
+    def _assess(self, move: int) -> _Risk:
+        self._checks_left = _MAX_FREEZE_CHECKS
+        if move & KIND_MASK in _MOVES_BEFORE_LINES and self._forces_freeze(self._row, move):
+            return _Risk.FREEZE if self._checks_left >= 0 else _Risk.POSSIBLE_FREEZE
+        return _Risk.STALL if self._stalls(move) else _Risk.NONE
+
     def _stalls(self, move: int) -> bool:
         kind = move & KIND_MASK
-        if kind in _STACK_MOVES or kind == moves.SKIP_CAPTURE:
-            return self._forces_overlength_line(self._row, move)
         if kind == moves.SKIP_PLACEMENT:
             # Without a stack, only a recovery can follow. The sandbox cannot apply one, and the
             # server refuses some that it lists.
             return self._row[STACKS + self._row[SEAT]] == 0
         return kind in moves.RECOVERY_KINDS and self._position.is_sandbox
 
-    def _forces_overlength_line(self, row: Row, move: int) -> bool:
-        """Return whether every way to finish the captures after `move` forms an overlength line.
+    def _forces_freeze(self, row: Row, move: int) -> bool:
+        """Return False only if the seat can finish moving after `move` without an overlength line.
 
-        Both callers loop for ever when a computer player must choose how to collapse one.
+        Both callers loop forever when a computer player must choose how to collapse one.
         """
         self._checks_left -= 1
         if self._checks_left < 0:
-            return False
+            return True
         after = row.copy()
         apply_move(self._tables, after, move, self._scratch)
+        if after[PHASE] not in (MOVEMENT, CAPTURE, CHAIN_CAPTURE, LINE_PROCESSING):
+            return False
         following: list[int] = self._referee.legal_moves(after).tolist()
         if after[PHASE] == LINE_PROCESSING:
-            return any(each & KIND_MASK == moves.LINE_WHOLE for each in following)
-        if after[PHASE] not in (CAPTURE, CHAIN_CAPTURE):
-            return False
+            return any(each & KIND_MASK in self._overlength_kinds for each in following)
         if not self._position.is_sandbox:
             following = [each for each in following if _is_listed_by_server(each)]
-        return all(self._forces_overlength_line(after, each) for each in reversed(following))
+        return bool(following) and all(self._forces_freeze(after, it) for it in reversed(following))
 
 
 def _is_listed_by_server(move: int) -> bool:

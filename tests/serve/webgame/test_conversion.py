@@ -39,9 +39,9 @@ def list_playable(web):
     return [text for text, code in position.game._get_legal_moves().items() if code in codes]
 
 
-def compose(board="square8", **fields):
-    """Return a two-player position with the given fields of the state notation."""
-    start = read_fields(Game.new(f"{board}_2p")) | fields
+def compose(board="square8", players=2, **fields):
+    """Return a position with the given fields of the state notation."""
+    start = read_fields(Game.new(f"{board}_{players}p")) | fields
     return Game.from_text("|".join(["RR1", board, *(f"{k}={v}" for k, v in start.items())]))
 
 
@@ -125,6 +125,65 @@ def test_moves_that_form_an_overlength_line_are_avoided(is_sandbox):
         after.play(move)
         if after.phase == "line_processing":
             assert (move in playable) != after.legal()[0].startswith("choose_line_option")
+
+
+def compose_hex(players, **fields):
+    """Return a position in which seat 1 forms a line of four by leaving the center."""
+    hand = ",".join(["10"] * players)
+    territory = ",".join(["0", "2", "0", "0"][:players])
+    return compose(
+        "hex8",
+        players,
+        hand=hand,
+        M="-2,0,2:1;-1,0,1:1;1,0,-1:1",
+        C="-3,0,3:2;2,0,-2:2",
+        terr=territory,
+        **fields,
+    )
+
+
+@pytest.mark.parametrize("is_sandbox", [True, False])
+@pytest.mark.parametrize("players", [2, 3, 4])
+def test_line_of_four_on_hex8_is_avoided_with_more_than_two_players(players, is_sandbox):
+    game = compose_hex(players, ph="movement", S="-4,4,0:2;0,0,0:1;4,-1,-3:1")
+    playable = list_playable(WebGame(game, is_sandbox))
+    assert ("move_stack 0,0,0 0,1,-1" in playable) == (players == 2)
+    assert "move_stack 4,-1,-3 4,-2,-2" in playable
+
+
+@pytest.mark.parametrize("is_sandbox", [True, False])
+def test_placement_that_leaves_only_freezing_moves_is_avoided(is_sandbox):
+    # The line is too short for a stack of four to break it by moving along it.
+    game = compose_hex(3, S="-4,4,0:2;0,0,0:1111")
+    assert "skip_placement" in game.legal()
+    assert "skip_placement" not in list_playable(WebGame(game, is_sandbox))
+    hexagon = compose_hex(3, S="-4,4,0:2;0,0,0:111")
+    square = compose(
+        hand="10,10", terr="0,1", C="5,0:2", S="2,0:111;6,7:2", M="0,0:1;1,0:1;3,0:1;4,0:1"
+    )
+    for game, fatal in ((hexagon, "place_ring 0,0,0 1"), (square, "place_ring 2,0 1")):
+        assert fatal in game.legal()
+        assert fatal not in list_playable(WebGame(game, is_sandbox))
+
+
+def test_search_is_repeated_if_it_chooses_a_freezing_placement(monkeypatch):
+    game = compose_hex(3, S="-4,4,0:2;0,0,0:111")
+    fatal = "place_ring 0,0,0 1"
+    monkeypatch.setattr(WebReferee, "list_candidates", lambda _: [game._get_legal_moves()[fatal]])
+    assert to_notation(ask(WebGame(game))) in set(game.legal()) - {fatal}
+
+
+def test_move_that_cannot_be_fully_checked_is_not_assumed_safe(monkeypatch):
+    web = WebGame(compose(ph="movement", hand="10,10", S="0,0:11;1,0:2;3,0:2"))
+    assert "overtaking_capture 0,0 1,0 2,0" in list_playable(web)
+    monkeypatch.setattr("ringrift.serve.webgame.referee._MAX_FREEZE_CHECKS", 1)
+    assert "overtaking_capture 0,0 1,0 2,0" not in list_playable(web)
+
+
+def test_unavoidable_freeze_is_logged(caplog):
+    game = compose_hex(3, ph="movement", S="-4,1,3:2;0,0,0:1111")
+    assert list_playable(WebGame(game)) == list(game.legal())
+    assert "may freeze" in caplog.text
 
 
 @pytest.mark.parametrize("markers", ["0,0:1;1,0:1;3,0:1", "0,0:1;1,0:1;3,0:1;4,0:1"])
