@@ -4,7 +4,7 @@ import datetime as dt
 from typing import Final
 
 from ringrift.base.format import plural
-from ringrift.base.writing import write_private_file
+from ringrift.base.writing import PRIVATE, write_private_file
 from ringrift.client import ClientError, CredentialsError, Remote, request_renewal
 from ringrift.connection import Warn
 from ringrift.node.net import certificates
@@ -12,10 +12,13 @@ from ringrift.node.net import certificates
 EXPIRY_WARNING_DAYS: Final = 5
 MAX_RENEWAL_ADDRESSES: Final = 8
 """Limits the time that a command spends on renewal while the voters are unreachable."""
+RETRY_INTERVAL_S: Final = 3_600.0
+"""Time between attempts that are not urgent, so that a signer's outage delays few commands."""
+ATTEMPT_FILE: Final = "renewal-attempt"
 
 
 def renew_if_due(remote: Remote, warn: Warn) -> None:
-    """Renew the client certificate once two thirds of its lifetime have passed.
+    """Renew the client certificate if it is a day old.
 
     If renewal fails, the current certificate stays in use, with a warning during its last
     `EXPIRY_WARNING_DAYS` days.
@@ -34,12 +37,26 @@ def renew_if_due(remote: Remote, warn: Warn) -> None:
             f"{certificate.not_valid_after_utc:%Y-%m-%d}. "
             "Join again with a new token and a new --data directory."
         )
-    if certificates.is_renewal_due(certificate, now):
+    if not certificates.is_renewal_due(certificate, now):
+        return
+    if certificates.is_renewal_urgent(certificate, now) or _begin_attempt(remote, now):
         failure = _renew_certificate(remote)
         days = (certificate.not_valid_after_utc - now).days
         if failure and days < EXPIRY_WARNING_DAYS:
             remaining = plural(days, "day")
             warn(f"the certificate expires in {remaining} and could not be renewed: {failure}")
+
+
+def _begin_attempt(remote: Remote, now: dt.datetime) -> bool:
+    """Record an attempt to renew. Return False if the last attempt was too recent."""
+    marker = remote.tls / ATTEMPT_FILE
+    try:
+        if marker.exists() and abs(now.timestamp() - marker.stat().st_mtime) < RETRY_INTERVAL_S:
+            return False
+        marker.touch(PRIVATE)
+    except OSError:
+        return False  # The certificate could not be saved either. An urgent attempt reports that.
+    return True
 
 
 def _renew_certificate(remote: Remote) -> str:

@@ -65,7 +65,7 @@ def check_certificates(context: Context) -> Finding:
     if due:
         return warning(
             format_list(due),
-            cause="certificates are normally renewed ten days before they expire",
+            cause="certificates are normally renewed daily",
             fix="start that node and a signer, and run `ringrift doctor` on the node's machine",
         )
     value = f"the first expires in {format_duration(expiries[0][0])}" if expiries else ""

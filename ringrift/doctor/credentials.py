@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from cryptography.x509 import Certificate
 
 RENEWAL_OVERDUE_S = 9 * 86_400.0
-"""Remaining lifetime at which a renewal is a day late. Certificates are renewed at ten days."""
+"""Remaining lifetime that warrants a warning. Releases up to 0.3.0 renew with ten days left."""
 SIGNER_WARNING_S = 60 * 86_400.0
 GROUP_AND_OTHERS = stat.S_IRWXG | stat.S_IRWXO
 AUTHORITY_COMMAND = ("operator", "authority", "--root", "ringrift-root.pem")

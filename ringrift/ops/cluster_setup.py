@@ -139,5 +139,5 @@ def _format_join_reply(reply: JoinReply, paths: NodePaths, options: str) -> str:
         f"{joined} Next: ringrift tui{options}\n"
         f"Commands connect to the cluster's nodes automatically; see `ringrift remote{options}`. "
         f"Keep the credentials in {paths.tls} private. They are valid for 30 days, and any command "
-        "run after 20 days renews them."
+        "renews them once they are a day old."
     )

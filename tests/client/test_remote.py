@@ -1,6 +1,7 @@
 """Remote clients on the peer port: roles, errors and certificate renewal."""
 
 import datetime as dt
+import os
 from functools import partial
 from pathlib import Path
 
@@ -17,7 +18,7 @@ from ringrift.client import (
     RefusedError,
     Remote,
 )
-from ringrift.connection.renewal import renew_if_due
+from ringrift.connection.renewal import ATTEMPT_FILE, renew_if_due
 from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.runtime.directory import NodePaths
@@ -118,7 +119,7 @@ async def test_client_certificate_is_renewed_when_due(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with run_peer_server(tmp_path) as server:
-        late, early = NOW - dt.timedelta(days=21), NOW - dt.timedelta(days=5)
+        late, early = NOW - dt.timedelta(days=2), NOW - dt.timedelta(hours=5)
         ended = NOW - dt.timedelta(days=31)
         remotes = {
             name: Remote(server.url, (await server.admit(name, "viewer", at)).save(tmp_path / name))
@@ -172,3 +173,21 @@ async def test_renewal_tries_next_voter_when_one_is_busy(tmp_path: Path, status:
         nursery.cancel_scope.cancel()
     renewed = own.read(data / "tls")
     assert renewed is not None and not renewed.is_renewal_due(NOW)
+
+
+@pytest.mark.parametrize(("age_days", "is_urgent"), [(2, False), (21, True)])
+async def test_failed_renewal_backs_off_unless_it_is_urgent(
+    tmp_path: Path, age_days: int, is_urgent: bool
+) -> None:
+    async with run_peer_server(tmp_path) as server:
+        identity = await server.admit("late", "viewer", NOW - dt.timedelta(days=age_days))
+        remote = Remote(server.url, identity.save(tmp_path / "late"))
+        before = (remote.tls / own.CHAIN).read_bytes()
+        with reserve_closed_port() as port:
+            await in_thread(renew_if_due, Remote(f"https://127.0.0.1:{port}", remote.data), print)
+        await in_thread(renew_if_due, remote, print)
+        assert ((remote.tls / own.CHAIN).read_bytes() != before) == is_urgent
+        if not is_urgent:
+            os.utime(remote.tls / ATTEMPT_FILE, (0, 0))
+            await in_thread(renew_if_due, remote, print)
+            assert (remote.tls / own.CHAIN).read_bytes() != before

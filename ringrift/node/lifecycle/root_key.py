@@ -71,7 +71,7 @@ def authorize_signer(
         raise RecoveryError(f"{identity.node_id} is not a voter. Only voters can admit members.")
     if root.certificate != credentials.root:
         raise RecoveryError("The root key belongs to another cluster.")
-    if credentials.signer is not None and not certificates.is_renewal_due(
+    if credentials.signer is not None and not certificates.is_renewal_urgent(
         credentials.signer.certificate, now
     ):
         return False, credentials.signer.certificate.not_valid_after_utc

@@ -34,6 +34,8 @@ Addresses change and may be unknown to the signer, so all nodes share a name in 
 ROOT_DAYS = 3650
 INTERMEDIATE_DAYS = 730
 NODE_DAYS = 30
+RENEWAL_AGE = dt.timedelta(days=1)
+"""Renewal needs a valid certificate, so the rest of `NODE_DAYS` is how long a member can be off."""
 EARLIEST_VALID_TIME = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 """A time before the first release. An earlier clock reading means that the clock is not set."""
 CLOCK_SKEW_ALLOWANCE = dt.timedelta(hours=24)
@@ -203,9 +205,15 @@ def is_valid_at(certificate: x509.Certificate, now: dt.datetime) -> bool:
 
 
 def is_renewal_due(certificate: x509.Certificate, now: dt.datetime) -> bool:
+    """Return whether a member's certificate is a day old, or needs renewal urgently."""
+    issued_at = certificate.not_valid_before_utc + CLOCK_SKEW_ALLOWANCE
+    return now >= issued_at + RENEWAL_AGE or is_renewal_urgent(certificate, now)
+
+
+def is_renewal_urgent(certificate: x509.Certificate, now: dt.datetime) -> bool:
     """Return whether two thirds of a certificate's lifetime have passed.
 
-    A certificate that is not yet valid, because the signer's clock was ahead, is also due.
+    Renewal is also urgent if the certificate is not yet valid because the signer's clock was ahead.
     """
     begin, end = (
         certificate.not_valid_before_utc + CLOCK_SKEW_ALLOWANCE,

@@ -1,4 +1,4 @@
-"""Store this node's key and certificates, and renew them after two thirds of their lifetime.
+"""Store this node's key and certificates, and renew them daily.
 
 tls/root.pem      the cluster's root certificate
 tls/node.key      this node's private key (mode 0600), which never leaves the machine

@@ -118,12 +118,14 @@ def test_intermediate_cannot_issue_intermediates(cluster: Cluster) -> None:
         handshake(cluster.context("v", server=True), client)
 
 
-def test_renewal_is_due_after_two_thirds_of_lifetime(cluster: Cluster) -> None:
+def test_renewal_is_due_after_a_day_and_urgent_after_twenty(cluster: Cluster) -> None:
     certificate = certificates.issue_certificate(
         cluster.signer, "n", certificates.generate_key().public_key(), NOW
     )
-    assert not certificates.is_renewal_due(certificate, NOW + dt.timedelta(days=19, hours=23))
-    assert certificates.is_renewal_due(certificate, NOW + dt.timedelta(days=20))
+    assert not certificates.is_renewal_due(certificate, NOW + dt.timedelta(hours=23))
+    assert certificates.is_renewal_due(certificate, NOW + dt.timedelta(days=1))
+    assert not certificates.is_renewal_urgent(certificate, NOW + dt.timedelta(days=19, hours=23))
+    assert certificates.is_renewal_urgent(certificate, NOW + dt.timedelta(days=20))
 
 
 def test_certificate_cannot_outlive_its_signer(cluster: Cluster) -> None:

@@ -120,10 +120,10 @@ async def test_node_with_skewed_clock_renews_through_peers_using_their_time(
     for peer in ("v", "w"):
         harness.holder.clocks.record(peer, 0, 2 * 3_600_000)
     nursery.start_soon(harness.renewal.run, harness.reporter)
-    harness.day = 20 + 1 / 24  # By the peers' clocks, renewal is due in one hour.
+    harness.day = 1 + 1 / 24  # By the peers' clocks, renewal is due in one hour.
     await trio.sleep(120)
     assert (harness.requests, harness.holder.credentials) == ([], before)
-    harness.day = 20.5
+    harness.day = 1.5
     await trio.sleep(120)
     assert len(harness.requests) == 1
     assert harness.holder.credentials is not before
@@ -131,26 +131,40 @@ async def test_node_with_skewed_clock_renews_through_peers_using_their_time(
 
 
 @pytest.mark.parametrize("signs", [False, True])
-async def test_certificate_is_renewed_after_two_thirds_of_lifetime(
+async def test_certificate_is_renewed_after_a_day(
     tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, signs: bool
 ) -> None:
     harness = RenewalHarness(tmp_path, signs=signs)
     before, contexts = harness.holder.credentials, harness.holder.contexts
     nursery.start_soon(harness.renewal.run, harness.reporter)
-    harness.day = 19
+    harness.day = 0.9
     await trio.sleep(60)
     assert harness.holder.credentials is before
-    assert 10.9 < harness.reporter.metrics["days_left"] < 11.1  # type: ignore[operator]
-    harness.day = 21
+    assert 29 < harness.reporter.metrics["days_left"] < 29.2  # type: ignore[operator]
+    harness.day = 1
     await trio.sleep(60)
     after = harness.holder.credentials
     assert after.subject == before.subject
-    assert after.chain[0].not_valid_after_utc > NOW + dt.timedelta(days=49)
+    assert after.chain[0].not_valid_after_utc > NOW + dt.timedelta(days=31)
     assert harness.holder.contexts is not contexts
     assert harness.load_saved().chain == after.chain
     assert (harness.load_saved().signer is None) == (not signs)
     assert (harness.reporter.metrics["renewed"], harness.reporter.healthy) == (1, True)
     assert bool(harness.requests) != signs
+
+
+@pytest.mark.parametrize("signs", [False, True])
+async def test_node_can_be_switched_off_for_four_weeks_on_any_day(
+    tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, signs: bool
+) -> None:
+    harness = RenewalHarness(tmp_path, signs=signs)
+    nursery.start_soon(harness.renewal.run, harness.reporter)
+    for day in (0.9, 2, 19, 19.9):
+        harness.day = day
+        await trio.sleep(60)
+        restart = harness.now() + dt.timedelta(days=29)
+        assert certificates.is_valid_at(harness.load_saved().chain[0], restart)
+    assert harness.renewal.renewed == 2
 
 
 async def test_expiring_signer_warns_and_tries_peers(
