@@ -61,12 +61,13 @@ soak-models: $(VENV)/.dev  ## train the large networks on real nodes (two hours;
 soak-%: $(VENV)/.dev  ## run a fault or soak script in tests/soak, as in `make soak-faults`
 	@$(BIN)/python -m tests.soak.$* $(ARGS)
 
-wheel: export XDG_CACHE_HOME = $(CURDIR)/build
-wheel: export RINGRIFT_COMPILED = $(CURDIR)/build/ringrift/numba
+wheel: export XDG_CACHE_HOME = $(CURDIR)/build/wheel
+wheel: export RINGRIFT_COMPILED = $(CURDIR)/build/wheel/ringrift/numba
 wheel: $(VENV)/.dev  ## build dist/*.whl with kernels precompiled for this CPU type
-	@rm -rf build dist
+	@rm -rf build/wheel
+	@rm -f dist/ringrift-*.whl
 	$(BIN)/python -m ringrift.train.runner.precompile
-	@find build -name '*lock' -delete
+	@find build/wheel -name '*lock' -delete
 	$(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation -w dist .
 
 check: lint test test-extended  ## run all checks that a change must pass

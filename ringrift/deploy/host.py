@@ -51,6 +51,7 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
         cluster: The member's cluster ID.
         votes: Whether the member starts as a voter.
         signs: Whether it has a signing certificate.
+        root_certificate: The root certificate of the member's cluster, as PEM.
         has_root_key: Whether the root key of a new cluster is still on the host.
         configured: Whether the service matches the inventory.
         differences: The fields and variables that differ from the inventory, without values.
@@ -76,6 +77,7 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     cluster: str | None = None
     votes: bool = False
     signs: bool = False
+    root_certificate: str | None = None
     has_root_key: bool = False
     configured: bool = False
     differences: tuple[str, ...] = ()

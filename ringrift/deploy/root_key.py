@@ -1,11 +1,14 @@
-"""Keep the root key out of version control."""
+"""Identify the root key, and keep it out of version control."""
 
 import re
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.subprocesses import RunError, run_command
 from ringrift.base.writing import append_lines
+from ringrift.node.net import certificates
 
 GIT_TIMEOUT_S: Final = 30.0
 _NOT_IGNORED: Final = 1
@@ -37,3 +40,12 @@ def exclude_from_git(path: Path) -> Path | None:
     with append_lines(exclude) as file:
         file.write(f"{pattern}\n".encode())
     return exclude
+
+
+def matches_root(path: Path, roots: Iterable[str]) -> bool:
+    """Return whether a file is readable and holds the key of one of these PEM certificates."""
+    try:
+        key = certificates.read_key(read_bounded(path, MIB)).public_key()
+        return any(certificates.read_root(root.encode()).public_key() == key for root in roots)
+    except (OSError, certificates.CertificateError):
+        return False

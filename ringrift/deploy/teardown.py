@@ -12,8 +12,12 @@ from ringrift.deploy.host import HostError, HostState, find_cluster_status
 from ringrift.deploy.host_observation import build_observation
 from ringrift.deploy.membership import compare_members
 from ringrift.deploy.reconcile import check_members, retire_member
+from ringrift.deploy.root_key import matches_root
 from ringrift.deploy.teardown_plan import check_removal, check_stop
+from ringrift.wire.text import printable
 from ringrift.wire.views import StatusView
+
+MAX_LISTED_PATHS = 50
 
 Confirm = Callable[[str], None]
 """Receives what would be deleted, and raises `UserError` unless the operator agrees."""
@@ -89,15 +93,17 @@ def destroy_cluster(
             f"Cannot manage {join_names(missing)}. Nothing was changed. To destroy the other hosts "
             "anyway, pass --force"
         )
-    # Without a member, nothing shows that the key belongs to these hosts.
-    has_members = any(state.node_id for state in states.values())
-    deletes_key = has_members and root_key.exists() and not options.keep_data
+    roots = [root for host in hosts if (root := states[host].root_certificate)]
+    owns_key = matches_root(root_key, roots)
+    deletes_key = owns_key and not options.keep_data
     summary = _describe_deletion({h: states[h] for h in hosts}, options, "destroy the cluster")
     if deletes_key:
         summary += (
             f"\nIt also deletes the root key {root_key}. Backups remain, but restoring one needs "
             "a copy of that key."
         )
+    elif root_key.exists() and not owns_key:
+        summary += f"\nIt keeps {root_key}, which does not match any host's root certificate."
     membership = compare_members(fleet.reports, states)
     if membership and (unlisted := [member.name for member in membership.unlisted]):
         summary += f"\nNot in the inventory, and left running: {join_names(unlisted)}."
@@ -188,12 +194,18 @@ def _require_replicas(fleet: Fleet, host: str) -> None:
 def _describe_deletion(states: Mapping[str, HostState], options: TeardownOptions, goal: str) -> str:
     lines = [f"This will permanently {goal}."]
     for host, state in states.items():
-        data = f"the credentials in {state.data}" if options.keep_data else f"all of {state.data}"
+        data = (
+            f"the credentials in {state.data}"
+            if options.keep_data
+            else f"the node's files in {state.data}"
+        )
         lines.append(f"  {host}: delete the service, its variables, its releases and {data}")
     return "\n".join(lines)
 
 
 def _erase(fleet: Fleet, host: str, options: TeardownOptions) -> None:
-    fleet.call(host, "erase", keep_data=options.keep_data)
+    remaining: list[str] = fleet.call(host, "erase", keep_data=options.keep_data)
     data = "credentials" if options.keep_data else "credentials and data"
     fleet.record(host, f"deleted the service, releases, {data}")
+    if remaining:
+        fleet.record(host, f"left {join_names(map(printable, remaining), MAX_LISTED_PATHS)}")

@@ -6,6 +6,7 @@ node identity commits the migration, so a crash leaves either the legacy run or 
 
 import shutil
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import accumulate
 from math import ceil
 from pathlib import Path
@@ -63,7 +64,7 @@ def migrate_legacy_run(
             stage_log(paths, identity, state, entry)
             switch_cluster(paths, identity)
         if read_identity(paths) is not None:
-            _remove_legacy_files(paths)
+            _remove_legacy_files(paths, progress)
 
 
 def _import_files(
@@ -88,12 +89,21 @@ def _import_files(
         unfinished.replace(cache / unfinished.name)
 
 
-def _remove_legacy_files(paths: NodePaths) -> None:
-    """Delete migrated files and partial work that the node does not use."""
-    for old in (paths.data / "shards", paths.work / "fit", paths.work / "exports"):
+def _remove_legacy_files(paths: NodePaths, progress: Progress) -> None:
+    """Delete migrated files and partial work. Files that the journal lacks may be the user's."""
+    folder = paths.data / "shards"
+    shards = [path for path in folder.glob("*.shard") if path.stem in progress.shards]
+    if not shards:
+        return
+    for old in (paths.work / "fit", paths.work / "exports"):
         shutil.rmtree(old, ignore_errors=True)
-    for state in (paths.data / "models").glob("*.state"):
-        state.unlink(missing_ok=True)
+    for candidate in progress.candidates:
+        if (state := candidate.trained.state_sha256) is not None:
+            (paths.data / "models" / f"{state}.state").unlink(missing_ok=True)
+    for shard in shards:  # These go last, so that an interrupted removal is repeated.
+        shard.unlink()
+    with suppress(OSError):
+        folder.rmdir()
 
 
 def build_cluster_state(

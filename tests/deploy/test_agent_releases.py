@@ -16,10 +16,12 @@ import pytest
 from ringrift.deploy.agent import builds, machine, releases, software
 from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.system import AgentError
+from tests.support.paths import create_files
 from tests.support.simulated_gpu import build_environment
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="fleet hosts run Linux")
 
+RELEASE = "0.2.0+one-abcdef"
 FILENAME = "ringrift-0.2.0-py3-none-any.whl"
 UV = """#!/bin/sh
 echo "$*" >> "$LOG"
@@ -49,7 +51,7 @@ class Host:
             {"name": "a", "service": "user", "port_offset": 0, "profile": None, "env": {}}
             | {"install_env": install_env, "install_dir": root / "opt", "data": root / "data"}
         )
-        self.directory = self.layout.releases / "one"
+        self.directory = self.layout.releases / RELEASE
 
     def set_gpus(self, count, driver="580.1"):
         self.patch.setenv("SIMULATED_GPUS", str(count))
@@ -58,7 +60,7 @@ class Host:
     def set_free_gb(self, size):
         self.patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=size * 10**9))
 
-    def check(self, release="one", filename=FILENAME):
+    def check(self, release=RELEASE, filename=FILENAME):
         return software.check_host(self.layout, release, filename, "2.13.0")
 
     def install(self):
@@ -69,7 +71,7 @@ class Host:
         self.log.write_text("")
         content = base64.b64encode(wheel.getvalue()).decode()
         result = releases.install(
-            self.layout, "one", FILENAME, content, None, self.count_replacement
+            self.layout, RELEASE, FILENAME, content, None, self.count_replacement
         )
         return result, self.log.read_text()
 
@@ -149,9 +151,9 @@ def test_self_test_fails_if_the_gpu_would_be_unused(host):
     host.install()
     host.layout.env["GPU_STATUS"] = "1"
     with pytest.raises(AgentError, match="would not use its GPU"):
-        releases.run_self_test(host.layout, "one", 1)
+        releases.run_self_test(host.layout, RELEASE, 1)
     host.layout.env["CUDA_VISIBLE_DEVICES"] = ""
-    releases.run_self_test(host.layout, "one", 1)
+    releases.run_self_test(host.layout, RELEASE, 1)
 
 
 def test_check_reports_tags_disk_and_driver_without_changing_the_host(host):
@@ -175,3 +177,19 @@ def test_upgrade_needs_little_space_if_uv_links_pytorch(host, tmp_path):
     assert host.check("two")["refusal"]
     (tmp_path / "cached").hardlink_to(packages / "torch/__init__.py")
     assert host.check("two")["refusal"] is None
+
+
+def test_installation_keeps_other_files_in_a_shared_directory(host):
+    files = create_files(host.layout.root, "releases/v1/app rebuilt/notes tools/run.sh")
+    host.install()
+    assert all(path.exists() for path in files)
+
+
+@pytest.mark.parametrize("name", ["current", "node.env", "replaced/notes", "tools/run.sh"])
+def test_installation_refuses_to_replace_other_files(host, monkeypatch, name):
+    (path,) = create_files(host.layout.root, name)
+    which = shutil.which
+    monkeypatch.setattr(shutil, "which", lambda it, **kw: None if it == "uv" else which(it, **kw))
+    with pytest.raises(AgentError, match="not created by ringrift; move it away"):
+        host.install()
+    assert path.exists()

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import sys
 from pathlib import Path
@@ -20,6 +21,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:subprocess .* is still running:ResourceWarning"),
 ]
 
+RELEASE = "0.3.0+one-abcdef"
 SECRET = 'a\\b $HOME "q" `id`'
 RINGRIFT = f"""#!/bin/bash
 release=$(cd -P "$(dirname "$0")/.." && pwd)
@@ -63,10 +65,10 @@ def layout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     }
     layout = Layout(config)
     (layout.data / "tls").mkdir(parents=True)
-    for name in ("identity.json", "tls/node.pem", "games"):
+    for name in ("identity.json", "tls/node.pem", "history.sqlite"):
         (layout.data / name).write_text("{}")
-    install(layout, "one")
-    releases.select(layout, "one")
+    install(layout, RELEASE)
+    releases.select(layout, RELEASE)
     Service(layout).configure()
     assert Service(layout).state == "stopped"
     Service(layout).restart()
@@ -78,7 +80,7 @@ def test_sentinel_gets_literal_variables_and_a_crash_differs_from_a_stop(layout:
     assert f"KEY={SECRET}" in read_environment(layout)
     Service(layout).mark_stale()
     state = server.inspect(layout)
-    assert (state["running"], state["configured"], state["stale"]) == ("one", True, True)
+    assert (state["running"], state["configured"], state["stale"]) == (RELEASE, True, True)
     os.killpg(Service(layout).pid, signal.SIGKILL)
     wait_until(lambda: Service(layout).state == "failed", lambda: "the exit")
     Service(layout).restart()
@@ -92,7 +94,7 @@ def test_bad_setting_is_named_without_values_and_undone(layout: Layout) -> None:
     layout.env, layout.port_offset = {"CRASH": "1"}, 5
     assert Service(layout).list_differences() == ["change port_offset", "add CRASH", "remove KEY"]
     with pytest.raises(AgentError, match="cannot start"):
-        switch.begin(layout, "settings", "one", None, configure=True)
+        switch.begin(layout, "settings", RELEASE, None, configure=True)
     switch.undo(layout, reject=True)
     state = server.inspect(layout)
     assert (state["rejected"], state["trial"], state["configured"]) == ("settings", None, False)
@@ -102,21 +104,22 @@ def test_bad_setting_is_named_without_values_and_undone(layout: Layout) -> None:
 
 def test_rebuilt_release_is_restored_if_it_cannot_start(layout: Layout) -> None:
     layout.replaced.mkdir()
-    (layout.releases / "one").rename(layout.replaced / "one")
-    (install(layout, "one") / "broken").touch()
+    (layout.releases / RELEASE).rename(layout.replaced / RELEASE)
+    (install(layout, RELEASE) / "broken").touch()
     with pytest.raises(AgentError):
-        switch.begin(layout, "settings", "one", None, configure=True)
+        switch.begin(layout, "settings", RELEASE, None, configure=True)
     switch.undo(layout, reject=True)
     assert (Service(layout).state, layout.replaced.exists()) == ("running", False)
 
 
 def test_finalized_release_outlives_later_upgrades(layout: Layout) -> None:
-    def upgrade(name: str) -> list[str]:
+    def upgrade(commit: str) -> list[str]:
+        name = RELEASE.replace("one", commit)
         install(layout, name)
         switch.begin(layout, name, name, "build", configure=False)
         switch.confirm(layout)
         releases._remove_unused(layout)
-        return sorted(path.name for path in layout.releases.iterdir())
+        return sorted(re.split("[+-]", path.name)[1] for path in layout.releases.iterdir())
 
     assert [upgrade(name) for name in "xyz"][-1] == ["one", "y", "z"]
     switch.finalize(layout)
@@ -151,7 +154,10 @@ def test_erase_deletes_only_its_own_files(layout: Layout, tmp_path: Path, keep_d
     for _ in range(2):
         erase.erase(layout, keep_data)
     left = {path.name for path in tmp_path.rglob("*") if path.is_symlink() or path.is_file()}
-    assert left == {"notes.txt", *(("games", "identity.json", "up.log") if keep_data else ())}
+    assert left == {
+        "notes.txt",
+        *(("history.sqlite", "identity.json", "up.log") if keep_data else ()),
+    }
     assert processes.identify(pid) == ""
 
 

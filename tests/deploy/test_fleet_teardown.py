@@ -7,13 +7,23 @@ import pytest
 from ringrift.base.errors import UserError
 from ringrift.deploy.fleet import FleetError
 from ringrift.deploy.teardown import TeardownOptions, destroy_cluster, remove_host, stop_hosts
+from ringrift.node.net import certificates, credentials
 from tests.support.deploy.fake_fleet import World
+from tests.support.node.net.authority import NOW
 
 OPTIONS, FORCE = TeardownOptions(10), TeardownOptions(10, force=True)
 
 
 def decline(summary: str) -> None:
     raise UserError("Cancelled")
+
+
+def issue_root_key(world: World, path: Path) -> None:
+    _, root = credentials.create_cluster_credentials("a", NOW)
+    certificate = certificates.encode_certificates(root.certificate)
+    path.write_bytes(certificate + certificates.encode_key(root.key))
+    for host in world:
+        host.root_certificate = certificate.decode()
 
 
 def list_operations(world: World, *names: str) -> list[tuple[str, str]]:
@@ -86,7 +96,7 @@ def test_force_revokes_an_unreachable_host_only_once_its_node_is_down() -> None:
 
 def test_root_key_is_deleted_only_with_the_last_host(tmp_path: Path) -> None:
     world, root_key = World.deployed(), tmp_path / "root.pem"
-    root_key.write_text("key")
+    issue_root_key(world, root_key)
     with pytest.raises(UserError):
         destroy_cluster(world.open_fleet(), root_key, OPTIONS, decline)
     world["y"].reachable = False
@@ -102,6 +112,29 @@ def test_root_key_is_deleted_only_with_the_last_host(tmp_path: Path) -> None:
 
 def test_kept_data_is_drained_first_and_keeps_the_root_key(tmp_path: Path) -> None:
     world, root_key = World.deployed(), tmp_path / "root.pem"
-    root_key.write_text("key")
+    issue_root_key(world, root_key)
     destroy_cluster(world.open_fleet(), root_key, TeardownOptions(10, keep_data=True), print)
     assert (world.changes[0], root_key.exists()) == (("a", "submit_action"), True)
+
+
+@pytest.mark.parametrize("is_key", [True, False])
+def test_destroy_keeps_a_file_that_is_not_this_clusters_key(tmp_path: Path, is_key: bool) -> None:
+    world = World.deployed()
+    issue_root_key(world, tmp_path / "trial.pem")
+    other = tmp_path / "production.pem"
+    other.write_text("notes")
+    if is_key:
+        issue_root_key(World.deployed(), other)
+    prompts: list[str] = []
+    destroy_cluster(world.open_fleet(), other, OPTIONS, prompts.append)
+    assert other.exists()
+    assert f"It keeps {other}" in prompts[0]
+    assert not any(host.cluster for host in world)
+
+
+def test_removal_lists_the_files_that_it_left() -> None:
+    world = World.deployed()
+    world["x"].other_files = ("/data/backup", "/data/old.db")
+    fleet = world.open_fleet()
+    remove_host(fleet, "x", OPTIONS, print)
+    assert fleet.reports["x"].changes[-1] == "left /data/backup and /data/old.db"

@@ -90,7 +90,7 @@ def destroy(
     """Delete the cluster from every host.
 
     Deletes the services, releases, credentials and data, this machine's `fleet watch` service and,
-    unless --keep-data is given, the root key. Backups are kept.
+    unless --keep-data is given, this cluster's root key. Backups and your own files are kept.
     """
     options = TeardownOptions(parse_timeout(timeout), force, keep_data)
     loaded = load_inventory(inventory, print_note)

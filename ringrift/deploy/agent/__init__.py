@@ -12,6 +12,7 @@ MODULES: Final = (
     "builds",
     "machine",
     "layout",
+    "ownership",
     "software",
     "releases",
     "node",

@@ -3,24 +3,22 @@
 from __future__ import annotations
 
 import shutil
-from contextlib import suppress
 from pathlib import Path
 
-from ringrift.deploy.agent import manual, processes
+from ringrift.deploy.agent import manual, ownership, processes
 from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.service import Service
 from ringrift.deploy.agent.system import AgentError
 
-MARKERS = ("identity.json", "intent")
-"""The files that identify a data directory, even if its join was interrupted."""
-CREDENTIALS = ("tls", "tls.pending", "token.sha256")
-"""The entries of the data directory that identify the member to its cluster."""
 
+def erase(layout: Layout, keep_data: bool) -> list[str]:
+    """Stop the node and delete what ringrift created. This can be repeated.
 
-def erase(layout: Layout, keep_data: bool) -> None:
-    """Stop the node and delete what a deployment created. This can be repeated."""
+    Returns:
+        The paths that remain in the data directory and `install_dir`.
+    """
     data = layout.data
-    has_node = any((data / name).exists() for name in MARKERS)
+    has_node = bool(ownership.list_owned(data, ownership.MARKERS))
     if has_node and not keep_data and Path.home().resolve().is_relative_to(data.resolve()):
         raise AgentError(f"{data} also holds the home directory; pass --keep-data")
     service = Service(layout)
@@ -29,30 +27,30 @@ def erase(layout: Layout, keep_data: bool) -> None:
     if sentinel is not None:
         processes.stop([sentinel])
     if has_node and not keep_data:
+        ownership.delete_owned(data, ownership.DATA)
         # The markers go last, so that a repeated call still recognizes the directory.
-        for path in sorted(data.iterdir(), key=lambda path: path.name in MARKERS):
-            if path.name != "lost+found":
-                _delete(path)
-        _delete_if_empty(data)
-    for name in CREDENTIALS if has_node else ():
-        _delete(data / name)
+        ownership.delete_owned(data, ownership.MARKERS)
+    elif has_node:
+        ownership.delete_owned(data, ownership.CREDENTIALS)
+    if not keep_data:
+        ownership.delete_owned(layout.snapshots, ownership.SNAPSHOTS)
+    _delete_installation(layout)
+    remaining = {*ownership.list_entries(data), *ownership.list_entries(layout.root)} - {data}
+    return sorted(str(path) for path in remaining if path.name != "lost+found")
+
+
+def _delete_installation(layout: Layout) -> None:
     if layout.shortcut.is_symlink() and layout.shortcut.readlink() == layout.executable:
         layout.shortcut.unlink()
-    # `install_dir` may be shared with other files.
-    for path in layout.list_installed_paths():
-        if not (keep_data and path == layout.snapshots):
-            _delete(path)
-            _delete(path.with_name(f"{path.name}.partial"))
-    _delete_if_empty(layout.root)
-
-
-def _delete(path: Path) -> None:
-    if path.is_dir() and not path.is_symlink():
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)
-
-
-def _delete_if_empty(directory: Path) -> None:
-    with suppress(OSError):  # It has other files, or is a mount point.
-        directory.rmdir()
+    for file in layout.list_files() if ownership.is_deployed(layout) else ():
+        for path in (file, file.with_name(f"{file.name}.partial")):
+            if path.is_symlink() or path.is_file():
+                path.unlink()
+    if ownership.is_tools_environment(layout.tools):
+        shutil.rmtree(layout.tools)
+    shutil.rmtree(layout.canary, ignore_errors=True)
+    for directory in (layout.rebuilt, layout.replaced, layout.releases):
+        ownership.delete_owned(directory, ownership.RELEASES)
+    if layout.lock.is_file() and layout.lock.stat().st_size == 0:
+        layout.lock.unlink()
+    ownership.delete_if_empty(layout.root)

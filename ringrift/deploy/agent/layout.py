@@ -28,7 +28,7 @@ class Layout:
         self.finalized = self.root / "finalized"  # a link to the first or last finalized release
         self.rebuilt = self.root / "rebuilt"  # a release being built with another PyTorch
         self.replaced = self.root / "replaced"  # its predecessor, until a restart is confirmed
-        self.canary = self.root / "canary"  # the output of test jobs
+        self.canary = self.root / "ringrift-canary"  # the output of test jobs
         self.tools = self.root / "tools"  # uv, if the host has none
         self.snapshots = self.root / "snapshots"
         self.lock = self.root / "lock"
@@ -48,10 +48,21 @@ class Layout:
         self.format_hold = self.data / "format-hold"
         self.output = self.data / "up.log"  # the sentinel rotates this file
 
-    def list_installed_paths(self) -> list[Path]:
-        """Return every entry that a deployment may create in `root`."""
-        paths = [value for value in vars(self).values() if isinstance(value, Path)]
-        return [path for path in paths if path.parent == self.root and path != self.data]
+    def list_files(self) -> list[Path]:
+        """Return the files and links that a deployment may write in `root`."""
+        return [
+            self.current,
+            self.previous,
+            self.finalized,
+            self.env_file,
+            self.applied,
+            self.trial,
+            self.rejected,
+            self.start_script,
+            self.stopped,
+            self.stale,
+            self.root_key,
+        ]
 
     def read_last_profile(self) -> str:
         """Return the profile that the node last used, or the default profile."""

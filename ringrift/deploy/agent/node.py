@@ -9,6 +9,7 @@ import time
 from contextlib import closing
 from typing import Any
 
+from ringrift.deploy.agent import ownership
 from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.system import AgentError, read_json, run, write_file
 
@@ -49,7 +50,7 @@ def save_snapshot(layout: Layout) -> str:
     layout.snapshots.mkdir(exist_ok=True)
     path = layout.snapshots / time.strftime("%Y%m%dT%H%M%SZ.snap", time.gmtime())
     write_file(path, _request(layout, "/snapshot"))
-    for old in sorted(layout.snapshots.glob("*.snap"))[:-MAX_SNAPSHOTS]:
+    for old in ownership.list_owned(layout.snapshots, ownership.SNAPSHOTS)[:-MAX_SNAPSHOTS]:
         old.unlink()
     return str(path)
 

@@ -15,7 +15,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
-from ringrift.deploy.agent import builds, software
+from ringrift.deploy.agent import builds, ownership, software
 from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.software import COMPLETE
 from ringrift.deploy.agent.system import AgentError, read_text, run, write_file, write_link
@@ -69,7 +69,8 @@ def install(
     if installed == wanted.build:
         return {"build": installed, "warning": None}
     wheel = _Wheel(filename, base64.b64decode(content), python or wanted.python.specifier)
-    shutil.rmtree(layout.rebuilt, ignore_errors=True)
+    ownership.require_free_names(layout)
+    _discard_releases(layout.rebuilt)
     if installed is not None:
         _rebuild(layout, release, wheel, wanted.build, before_replace)
         return {"build": wanted.build, "warning": None}
@@ -137,7 +138,12 @@ def restore_replaced(layout: Layout, release: str) -> None:
 
 def discard_replaced(layout: Layout) -> None:
     """Delete the installation that a rebuilt release replaced, if any."""
-    shutil.rmtree(layout.replaced, ignore_errors=True)
+    _discard_releases(layout.replaced)
+
+
+def _discard_releases(directory: Path) -> None:
+    with suppress(OSError):  # A running node can add bytecode; the next installation tries again.
+        ownership.delete_owned(directory, ownership.RELEASES)
 
 
 def _build(layout: Layout, directory: Path, wheel: _Wheel, build: str) -> None:
@@ -172,7 +178,7 @@ def _rebuild(
 ) -> None:
     """Replace an installed release, which may be running, once its replacement works."""
     directory, rebuilt = layout.releases / release, layout.rebuilt / release
-    replaced = rebuilt.with_name("replaced")
+    replaced = rebuilt.with_name(f"{release}.replaced")
     # The build that the node last started with is kept until its restart is confirmed.
     if release == layout.linked_release(layout.current) and not layout.replaced.exists():
         replaced = layout.replaced / release
@@ -192,14 +198,14 @@ def _rebuild(
     finally:
         if not directory.exists():
             replaced.rename(directory)
-        shutil.rmtree(rebuilt.parent, ignore_errors=True)
+        _discard_releases(layout.rebuilt)
 
 
 def _remove_unused(layout: Layout) -> None:
     if layout.trial.exists():
         return
     kept = set(map(layout.linked_release, (layout.current, layout.previous, layout.finalized)))
-    for directory in layout.releases.glob("*"):
+    for directory in ownership.list_owned(layout.releases, ownership.RELEASES):
         if directory.name not in kept:
             (directory / COMPLETE).unlink(missing_ok=True)
             shutil.rmtree(directory)
@@ -211,6 +217,8 @@ def _find_uv(layout: Layout) -> str | Path:
     directories = [os.environ.get("PATH", ""), Path.home() / ".local/bin", layout.tools / "bin"]
     if found := shutil.which("uv", path=os.pathsep.join(map(str, directories))):
         return found
+    if ownership.list_entries(layout.tools) and not ownership.is_tools_environment(layout.tools):
+        raise ownership.build_conflict_error(layout.tools)
     try:
         run("Creating an environment", [sys.executable, "-m", "venv", "--clear", layout.tools])
         pip = [layout.tools / "bin" / "python", "-m", "pip", "install", "--quiet", "uv"]

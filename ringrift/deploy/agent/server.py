@@ -43,6 +43,7 @@ def inspect(layout: Layout) -> dict[str, Any]:
         "cluster": identity.get("incarnation"),
         "votes": bool(identity) and identity.get("votes", True),
         "signs": (layout.data / "tls" / "signer.pem").exists(),
+        "root_certificate": read_text(layout.data / "tls" / "root.pem") if identity else None,
         "has_root_key": layout.root_key.exists(),
         "configured": service.is_configured,
         "differences": service.list_differences(),

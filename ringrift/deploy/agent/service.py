@@ -126,7 +126,6 @@ class Service:
         """Stop and remove the service. This works even if the current release is broken."""
         if self.state != "missing":
             self.supervisor.uninstall()
-        self._layout.applied.unlink(missing_ok=True)
 
     def explain(self, problem: str) -> str:
         """Append the last lines of the service's output to a message."""

@@ -85,6 +85,7 @@ def undo(layout: Layout, reject: bool) -> None:
         _restore_service(layout, service, trial)
         return
     service.uninstall()
+    layout.applied.unlink(missing_ok=True)
     layout.current.unlink(missing_ok=True)
     if manual.find_sentinel(layout, service_pid=0) is None:
         manual.restore(trial["process"])

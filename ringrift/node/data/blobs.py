@@ -17,7 +17,7 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
-from ringrift.base.writing import atomic_write, create_directory, fsync_path
+from ringrift.base.writing import atomic_write, create_directory, fsync_path, remove_abandoned
 from ringrift.node.data.placement import StoredFile
 
 READ_BYTES = 1 << 20
@@ -58,7 +58,10 @@ class BlobStore:
         self._sources: dict[str, Path] = {}
         if not shared:
             with suppress(FileNotFoundError):
-                shutil.rmtree(root / INCOMING)
+                for path in (root / INCOMING).iterdir():
+                    if is_sha256(path.name.partition("-")[0]):
+                        path.unlink(missing_ok=True)
+            remove_abandoned(root / INCOMING)
 
     @property
     def directory(self) -> Path:

@@ -12,7 +12,6 @@ finishes the conversion. The caller holds the directory's lock.
 
 import datetime as dt
 import secrets
-import shutil
 from collections.abc import Callable
 from contextlib import closing
 
@@ -76,7 +75,11 @@ def finish_conversion(paths: NodePaths, now_ms: int) -> bool:
         log.write(Ready(1, HardState(entries[0].term, identity.node_id), entries=entries))
         log.sync()
         log.seal()
-    shutil.rmtree(paths.tls, ignore_errors=True)  # may hold an unused key from a failed join
+    for path in list(paths.tls.glob("*")):
+        if (paths.pending_tls / path.name).exists():
+            path.unlink()  # an unused key from a failed join
+        else:
+            path.rename(paths.pending_tls / path.name)
     paths.pending_tls.rename(paths.tls)
     fsync_path(paths.data)
     return True

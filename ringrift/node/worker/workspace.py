@@ -10,6 +10,7 @@ registers their finished shards even if the claim has ended.
 
 import hashlib
 import os
+import re
 import shutil
 import signal
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
@@ -118,6 +119,7 @@ class InputDownload:
                 raise error
 
 
+_CLAIM_NAME = re.compile(r"(0|[1-9][0-9]*)-(0|[1-9][0-9]*)")
 PROCESS_FILE = "child.json"
 OUTPUT_DIRECTORY, CACHE_DIRECTORY = "out", "kept"
 START_TIME_TOLERANCE_S = 1.5
@@ -271,9 +273,18 @@ def list_claim_directories(work: Path) -> Iterator[ClaimDirectory]:
     if not work.is_dir():
         return
     for directory in sorted(work.iterdir()):
-        item, dash, claim = directory.name.partition("-")
-        if dash and item.isdigit() and claim.isdigit() and directory.is_dir():
-            yield ClaimDirectory(int(item), int(claim), directory)
+        name = _CLAIM_NAME.fullmatch(directory.name)
+        if name is not None and _has_claim_layout(directory):
+            yield ClaimDirectory(int(name[1]), int(name[2]), directory)
+
+
+def _has_claim_layout(directory: Path) -> bool:
+    """Tell a claim's directory, which recovery deletes, from a user's, such as `work/2025-10`."""
+    try:
+        names = {path.name for path in directory.iterdir()}
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return PROCESS_FILE in names or names <= {OUTPUT_DIRECTORY}
 
 
 def read_shard_facts(path: Path) -> ShardFacts:

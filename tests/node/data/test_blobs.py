@@ -8,6 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from ringrift.node.data.blobs import BlobError, BlobStore, BlobWriter
+from tests.support.paths import create_files
 
 
 def write_source(directory: Path, content: bytes) -> tuple[Path, str]:
@@ -105,3 +106,9 @@ def test_shared_store_copies_atomically_and_keeps_active_transfers(
         shared_store.copy(source, "ab" * 32)
     assert store.hashes() == {sha256}
     assert list(incoming.parent.iterdir()) == [incoming]
+
+
+def test_opening_the_store_keeps_other_incoming_files(tmp_path: Path) -> None:
+    (other,) = create_files(tmp_path, "incoming/photo.png")
+    BlobStore(tmp_path)
+    assert other.exists()

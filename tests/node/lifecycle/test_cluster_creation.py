@@ -19,7 +19,7 @@ from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity, start_next_boot
 from ringrift.node.runtime.profile import load_settings
 from ringrift.ops.startup import check_start
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, create_files
 
 RELEASED = ROOT / "tests/released/laptop"
 
@@ -122,3 +122,10 @@ def test_unreadable_directory_is_not_announced_as_new_cluster(tmp_path, monkeypa
     with pytest.raises(SystemExit, match="2"), exit_on_error():
         check_start(tmp_path, print, is_default=False)
     assert "not readable" in capsys.readouterr().err
+
+
+def test_conversion_keeps_other_files_in_tls(paths):
+    other, unused_key = create_files(paths.tls, "site.pem node.key")
+    convert(paths)
+    assert other.exists()
+    assert "PRIVATE KEY" in unused_key.read_text()

@@ -39,7 +39,7 @@ from ringrift.train.data.shards import (
     write_shard,
 )
 from ringrift.wire.job import GameStats, ShardQuality
-from tests.support.paths import FAKE_JOB
+from tests.support.paths import FAKE_JOB, create_files
 from tests.support.power_loss import PowerLoss
 
 
@@ -239,3 +239,10 @@ async def test_missing_and_unrelated_directories_are_ignored(tmp_path: Path) -> 
     (workspace.directory / "notes").mkdir(parents=True)
     assert await workspace.recover_all() == 0
     assert (workspace.directory / "notes").is_dir()
+
+
+async def test_other_directories_in_work_are_kept(tmp_path: Path) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    files = create_files(workspace.directory, "2025-10/notes 2025-01/out/notes 7-12")
+    await workspace.recover_all()
+    assert all(path.exists() for path in files)

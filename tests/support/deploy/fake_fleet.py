@@ -74,6 +74,8 @@ class FakeHost:
     revoked: bool = False
     signs: bool = False
     root_key: str | None = None
+    root_certificate: str | None = None
+    other_files: tuple[str, ...] = ()
     settings: str | None = None
     """The installed settings. `wanted` are those in the inventory."""
     wanted: str = "good"
@@ -143,6 +145,7 @@ class FakeHost:
             "installed": list(self.installed),
             "trial": self.trial and self.trial["release"],
             "node_id": self.cluster and self.node_id,
+            "root_certificate": self.root_certificate,
             "has_root_key": self.root_key is not None,
             "configured": self.settings == self.wanted,
             "differences": ["change RINGRIFT_PIPELINE_CONFIGS"] if is_changed else [],
@@ -189,8 +192,9 @@ class FakeHost:
             raise HostError("the node did not respond")
         self.world.report = report
 
-    def erase(self, keep_data: bool) -> None:
+    def erase(self, keep_data: bool) -> list[str]:
         self.world.wipe(self.name)
+        return list(self.other_files)
 
     def finalize(self) -> None:
         pass

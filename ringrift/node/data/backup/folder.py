@@ -1,6 +1,7 @@
 """Store backup objects in a directory. Reading never writes, so read-only media work."""
 
 import os
+import re
 import shutil
 import stat
 from collections.abc import Generator, Iterable, Iterator
@@ -19,6 +20,7 @@ from ringrift.node.data.backup.store import (
 from ringrift.node.data.blobs import read_blocks
 
 MIN_FREE_BYTES = 1_000_000_000
+_UPLOAD_NAME = re.compile(r"\.(ringrift-)?[0-9a-f]{16}\.part(ial)?")
 ABANDONED_UPLOAD_S = 86_400
 
 
@@ -100,5 +102,8 @@ def _remove_abandoned_uploads(directory: Path, now: float) -> None:
     """Remove old temporary files by age, because locks may not be shared between machines."""
     for part in directory.glob(".*.part*"):
         with suppress(OSError):
-            if now - part.stat().st_mtime > ABANDONED_UPLOAD_S:
+            if (
+                _UPLOAD_NAME.fullmatch(part.name)
+                and now - part.stat().st_mtime > ABANDONED_UPLOAD_S
+            ):
                 part.unlink()
