@@ -39,7 +39,9 @@ from ringrift.train.data.kernels.targets import (
 from ringrift.train.network.features import new_lookahead_scratch
 from ringrift.train.network.inputs import pack_inputs, packed_size
 
-_HALF_FLOATS = np.arange(1 << 16, dtype=np.uint16).view(np.float16).astype(np.float32)
+# The table includes signaling NaNs. ARM converts them in hardware, which sets the invalid flag.
+with np.errstate(invalid="ignore"):
+    _HALF_FLOATS = np.arange(1 << 16, dtype=np.uint16).view(np.float16).astype(np.float32)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
