@@ -9,10 +9,10 @@ PYTEST = $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist worksteal
 # pip's arguments for the PyTorch build that suits the NVIDIA driver and GPUs. Empty for PyPI's build.
 TORCH ?= $(shell $(BIN)/python -m tools.select_software torch)
 
-.PHONY: up test test-extended integration check lint generate docs nightly soak soak-models wheel clean
+.PHONY: up test test-extended test-arm integration check lint generate docs nightly soak soak-models wheel clean
 
 # The tests start hundreds of Python processes, which load faster from cached bytecode.
-test test-extended: export PYTHONDONTWRITEBYTECODE =
+test test-extended test-arm: export PYTHONDONTWRITEBYTECODE =
 
 up: $(VENV)/.runtime  ## install ringrift, start a node and open its dashboard
 	@$(BIN)/ringrift up $(ARGS)
@@ -22,6 +22,12 @@ test: $(VENV)/.dev  ## install the development tools and run the quick tests
 
 test-extended: $(VENV)/.dev  ## run the tests that start nodes or take longer
 	@$(PYTEST) -m 'extended and not slow' $(ARGS)
+
+test-arm: build/arm/python  ## compare x86-64 with emulated ARM (Debian 12)
+	@$(BIN)/python -m tests.arm build/arm
+
+build/arm/python: $(VENV)/.dev tests/arm/install.sh
+	bash tests/arm/install.sh $(@D) $(BIN)/python
 
 integration: $(VENV)/.dev  ## run the tests that use network namespaces and real servers (Linux, root)
 	@sh tests/integration/install.sh
