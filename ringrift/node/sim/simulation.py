@@ -24,7 +24,8 @@ from ringrift.node.sim.machine import (
 from ringrift.node.sim.network import EventQueue, Network
 from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Detail, Trace
-from ringrift.node.sim.workloads import MIN_VOTERS, Operator, Reader, Worker
+from ringrift.node.sim.workloads import MIN_VOTERS, Operator, Reader, Upgrader, Worker
+from ringrift.node.state.formats import NEWEST, RELEASED
 from ringrift.wire.raft import Voters
 
 RUN_DURATION_S = 60.0
@@ -38,6 +39,7 @@ RENEW_INTERVAL_S = 1.0
 OPERATORS = ("operator", "deputy")
 READERS = ("r0", "r1")
 READER_INTERVAL_S = 0.25
+SEEDS_PER_UPGRADE = 3
 
 
 Tier = Literal["core", "driver", "pipeline"]
@@ -75,6 +77,12 @@ def build_seed_result(
     if violation is not None:
         trace.add_event("rule", str(violation))
     return SeedResult(seed, size, coverage, trace.checksum, violation, tuple(trace.lines))
+
+
+def choose_first_format(seed: int) -> int:
+    """Return the state format in which a seed starts. Some take the released formats in turn."""
+    turn, position = divmod(seed, SEEDS_PER_UPGRADE)
+    return RELEASED[turn % len(RELEASED)] if position == 1 else NEWEST
 
 
 class Simulation:
@@ -144,6 +152,16 @@ class Simulation:
         clients = (*(worker.name for worker in workers), *READERS, *OPERATORS)
         injector = FaultInjector(clients, self._context, self._fork_rng())
         injector.schedule(generate_fault_plan(self._fork_rng(), RUN_DURATION_S - FAULT_FREE_S))
+        self._start_upgrader()
+
+    def _start_upgrader(self) -> None:
+        # The old format first accumulates state, and the new format still sees faults.
+        upgrade_at = self._rng.uniform(0.2, 0.7) * (RUN_DURATION_S - FAULT_FREE_S)
+        events = self._context.events
+        upgrader = Upgrader(
+            tuple(self.machines), choose_first_format(self.seed), upgrade_at, lambda: events.now
+        )
+        Client(upgrader.name, self._context, self._fork_rng(), upgrader)
 
     def _get_latest_voters(self) -> Voters:
         """Return the voters according to the most up-to-date machine."""
@@ -168,6 +186,9 @@ class Simulation:
         """Check the final state of every node. Raises Violation."""
         cores = {n: m.process.core for n, m in self.machines.items() if m.process is not None}
         self._context.monitor.check_final_state({name: core.state for name, core in cores.items()})
+        if not any(core.state.features.is_newest for core in cores.values()):
+            text = f"no node reached state format {NEWEST}."
+            raise Violation("upgrades finish", CLUSTER, self._context.events.now, text)
         trace = self._context.trace
         for name, core in cores.items():
             state = core.state

@@ -1,10 +1,12 @@
-"""Workloads for simulated clients: workers, readers and operators."""
+"""Workloads for simulated clients: workers, readers, operators and the format upgrade."""
 
+import math
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from hashlib import sha256
 
 from ringrift.node.pipeline.cluster.expiry import ClaimKey
+from ringrift.node.sim.checkers.history import Now
 from ringrift.node.sim.clients import (
     Propose,
     Read,
@@ -19,7 +21,7 @@ from ringrift.node.state import formats
 from ringrift.node.state.members import Abilities, Boot
 from ringrift.node.state.results import Claimed, Queued, SessionLost, SessionOpened
 from ringrift.node.state.shards import ShardFacts
-from ringrift.node.state.work import SelfplayOutcome, SelfplayWork
+from ringrift.node.state.work import Kind, SelfplayOutcome, SelfplayWork
 from ringrift.wire.raft import NO_SESSION, Voters
 
 CONFIG = "hex8_2p"
@@ -27,6 +29,8 @@ WORK = SelfplayWork(8, 8, 8, 16, 8, 8, 4, 0.25)
 MAX_QUEUED = 30
 MIN_VOTERS = 3
 PARTITIONED_INTERVAL_S = 1.2
+UPGRADE_DURATION_S = 4.0
+"""Total pause between the steps of an upgrade, so that faults can interrupt it."""
 
 
 class Worker:
@@ -63,7 +67,11 @@ class Worker:
             opened = c.OpenSession(owner=self.name, boot=self._boot)
             return Propose(NO_SESSION, 0, c.encode_command(opened))
         if not self._member:
-            self._todo = self._make_join_commands()
+            self._todo = [
+                *_make_admission(self.name),
+                _make_join(self.name, self._boot, formats.NEWEST, ("selfplay",)),
+                c.SetConfigMode(config=CONFIG, mode="active", by=self.name),
+            ]
             self._member = True
         if self._stale_request is not None:
             stale, self._stale_request, self._sent_stale_request = self._stale_request, None, True
@@ -90,27 +98,6 @@ class Worker:
                 self._queued = max(0, self._queued - len(items))
             case _:
                 pass
-
-    def _make_join_commands(self) -> list[c.Command]:
-        """Return the commands that join the cluster. Most are no-ops after the first boot."""
-        hashes = (sha256(f"{label} of {self.name}".encode()) for label in ("token", "key"))
-        token, key = (hashed.hexdigest() for hashed in hashes)
-        return [
-            c.CreateToken(token=token, role="node", lifetime_s=900, by=self.name),
-            c.AdmitMember(token=token, member=self.name, name=self.name, key=key, by=self.name),
-            self._make_join_command(key),
-            c.SetConfigMode(config=CONFIG, mode="active", by=self.name),
-        ]
-
-    def _make_join_command(self, key: str) -> c.JoinMember:
-        boot = Boot(
-            boot=self._boot,
-            nonce=f"{self._boot:032x}",
-            version="1",
-            supports=formats.NEWEST,
-            abilities=Abilities(kinds=("selfplay",), slots=2, cores=2, memory_bytes=0),
-        )
-        return c.JoinMember(node=self.name, name=self.name, boot_record=boot, key=key)
 
     def _choose_command(self) -> c.Command | None:
         rng = self._rng
@@ -231,6 +218,81 @@ class Operator:
 
     def on_response(self, response: Response) -> None:
         pass
+
+
+class Upgrader:
+    """A workload that registers the machines as members and raises the state format.
+
+    The cluster starts in `first_format`. If that is not the newest, each machine announces a newer
+    build from `upgrade_at`, and the format then rises one step at a time, as it does in production.
+    """
+
+    name = "upgrader"
+
+    def __init__(
+        self, nodes: Sequence[str], first_format: int, upgrade_at: float, now: Now
+    ) -> None:
+        self._now = now
+        self._session: int | None = None
+        self._seq = 0
+        setup: list[c.Command] = []
+        for node in nodes:
+            setup += [*_make_admission(node), _make_join(node, 1, first_format)]
+        if first_format > 1:
+            setup.append(c.RaiseFormat(format=first_format, by=self.name))
+        upgrade: list[c.Command] = []
+        if targets := range(first_format + 1, formats.NEWEST + 1):
+            upgrade += [_make_join(node, 2, formats.NEWEST) for node in nodes]
+            upgrade += [c.RaiseFormat(format=target, by=self.name) for target in targets]
+        self._schedule = [(0.0, command) for command in setup] + [
+            (upgrade_at + UPGRADE_DURATION_S * step / len(upgrade), command)
+            for step, command in enumerate(upgrade)
+        ]
+
+    def next_delay(self) -> float:
+        return max(0.0, self._schedule[0][0] - self._now()) if self._schedule else math.inf
+
+    def next_request(self) -> RequestBody:
+        if self._session is None:
+            return Propose(NO_SESSION, 0, c.encode_command(c.OpenSession(owner=self.name, boot=1)))
+        self._seq += 1
+        return Propose(self._session, self._seq, c.encode_command(self._schedule[0][1]))
+
+    def on_response(self, response: Response) -> None:
+        match response.result:
+            case SessionOpened(session=session):
+                self._session = session
+                self._seq = 0
+            case SessionLost():
+                self._session = None  # Every command is safe to repeat in the next session.
+            case _:
+                del self._schedule[0]
+
+
+def _derive_secret(label: str, node: str) -> str:
+    return sha256(f"{label} of {node}".encode()).hexdigest()
+
+
+def _make_admission(node: str) -> list[c.Command]:
+    """Return the commands that admit a node. They have no effect on a member."""
+    token = _derive_secret("token", node)
+    return [
+        c.CreateToken(token=token, role="node", lifetime_s=900, by=node),
+        c.AdmitMember(
+            token=token, member=node, name=node, key=_derive_secret("key", node), by=node
+        ),
+    ]
+
+
+def _make_join(node: str, boot: int, supports: int, kinds: tuple[Kind, ...] = ()) -> c.JoinMember:
+    record = Boot(
+        boot=boot,
+        nonce=f"{boot:032x}",
+        version="1",
+        supports=supports,
+        abilities=Abilities(kinds=kinds, slots=2, cores=2, memory_bytes=0),
+    )
+    return c.JoinMember(node=node, name=node, boot_record=record, key=_derive_secret("key", node))
 
 
 def _make_add_work(

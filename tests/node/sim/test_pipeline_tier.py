@@ -13,7 +13,7 @@ from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, SCENARIOS, generate_p
 from ringrift.node.sim.pipeline.simulation import run_plan
 from ringrift.node.sim.pipeline_coverage import COMMAND_NAMES, PipelineCounts
 from ringrift.node.sim.runner import run_seed
-from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST, PANELS
+from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST, PANELS, RELEASED
 from tests.support.node.sim.find_seeds import PAGE
 from tests.support.node.sim.pipeline_mutants import PIPELINE_MUTANTS
 
@@ -32,6 +32,7 @@ for seed, detail in (0, "{}"), (12, "none"):
     [
         ("crashing", "auto", PANELS),
         ("limit_values", "auto", LOOKAHEAD_MODELS),
+        ("full_disk", "auto", RELEASED[0]),
         ("inflating", "required", NEWEST),
     ],
 )
@@ -65,7 +66,7 @@ def test_replay_is_independent_of_hash_seed_and_trace_level() -> None:
 def test_hundred_seeds_cover_every_scenario_in_both_modes_and_every_upgrade() -> None:
     plans = [generate_plan(seed, None, DEFAULT_HOURS) for seed in range(100)]
     assert len({(plan.scenario, plan.consensus) for plan in plans}) == 2 * len(SCENARIOS)
-    assert {plan.first_format for plan in plans} == {LOOKAHEAD_MODELS, PANELS, NEWEST}
+    assert {plan.first_format for plan in plans} == {*RELEASED, NEWEST}
 
 
 def test_unapplied_command_is_a_coverage_gap_from_hundred_seeds() -> None:

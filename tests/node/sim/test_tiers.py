@@ -10,7 +10,12 @@ import pytest
 from ringrift.node.raft.voter_core import VoterCore
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.runner import Summary, run_seed, run_seeds
-from ringrift.node.sim.simulation import Tier
+from ringrift.node.sim.simulation import FAULT_FREE_S, RUN_DURATION_S, Tier, choose_first_format
+from ringrift.node.sim.checkers.work import WorkChecker
+from ringrift.node.sim.workloads import Upgrader
+from ringrift.node.state.formats import NEWEST, RELEASED
+from ringrift.wire.events import FormatRaised
+from itertools import count
 from ringrift.node.sim.trace import Detail
 from tests.support.replacing import ConstantPatcher
 
@@ -46,6 +51,30 @@ def test_seeds_pass_with_sufficient_coverage(tier: Tier, seeds: int, size: int) 
     assert summary.coverage_gaps() == []
     print(f"{tier}: {seeds} seeds, {size} nodes, {summary.speedup:.0f} times real time per core")
     print("\n".join(summary.format_counts()))
+
+
+@pytest.mark.parametrize("first_format", sorted({*RELEASED, NEWEST}))
+def test_seed_reaches_the_newest_format_during_faults(first_format: int, monkeypatch) -> None:
+    raised_at: dict[int, float] = {}
+    on_commit = WorkChecker.on_commit
+
+    def record(checker, committed) -> None:
+        for event in committed.applied.events:
+            if isinstance(event, FormatRaised):
+                raised_at[event.format] = checker._now()
+        on_commit(checker, committed)
+
+    monkeypatch.setattr(WorkChecker, "on_commit", record)
+    seed = next(seed for seed in count() if choose_first_format(seed) == first_format)
+    assert run_seed("core", seed, 5).violation is None
+    assert list(raised_at) == list(range(max(2, first_format), NEWEST + 1))
+    assert raised_at[NEWEST] < RUN_DURATION_S - FAULT_FREE_S
+
+
+@pytest.mark.compatibility
+def test_run_that_stays_in_an_old_format_is_a_violation(monkeypatch) -> None:
+    monkeypatch.setattr(Upgrader, "next_delay", lambda _: RUN_DURATION_S)
+    assert run_seed("core", 0, 3).violation.rule == "upgrades finish"
 
 
 def _compute_checksums(hash_seed: int) -> str:

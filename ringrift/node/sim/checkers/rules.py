@@ -37,6 +37,7 @@ Rule = Literal[
     "voters catch up",
     "operations terminate",
     "no unexpected exceptions",
+    "upgrades finish",
     # Only the pipeline tier checks the remaining rules.
     "no command is refused forever",
     "controllers converge",
@@ -51,7 +52,6 @@ Rule = Literal[
     "stronger models are promoted",
     "self-play and training continue",
     "health explains stalls",
-    "upgrades finish",
 ]
 
 RELEASED_NAMES: Final[dict[Rule, str]] = {

@@ -177,6 +177,8 @@ class Fleet:
         """Copy the new files to the nodes that the placement policy selects."""
         cluster = self._cluster
         self._replicate_at = cluster.now + SHARD_REPLICATION_INTERVAL_S
+        if not cluster.state.features.replica_tracking:
+            return
         running = {node.name for node in cluster.list_running()}
         placement = ReplicaPlacement.from_state(cluster.state, cluster.nodes.keys() - running)
         received = defaultdict[str, list[str]](list)
