@@ -8,7 +8,7 @@ import math
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -282,14 +282,15 @@ def _measure_velocity(state: ClusterState, config: str, inputs: FeedbackInputs) 
 
 def _list_recently_decided_models(state: ClusterState, config: str, now_ms: int) -> list[Model]:
     """Return the last day's promoted and rejected models, oldest first."""
-    newest = islice(iter_track(state, config, find_champion_track(state, config)), MAX_VERDICTS)
-    return [
+    models = iter_track(state, config, find_champion_track(state, config))
+    recent = takewhile(lambda model: now_ms - model.at_ms < DAY_MS, models)
+    # Most models are never tested, so the limit applies to verdicts and not to models.
+    decided = (
         model
-        for model in newest
-        if model.verdict is not None
-        and model.verdict.decision != "undecided"
-        and now_ms - model.at_ms < DAY_MS
-    ][::-1]
+        for model in recent
+        if model.verdict is not None and model.verdict.decision != "undecided"
+    )
+    return list(islice(decided, MAX_VERDICTS))[::-1]
 
 
 def _measure_promotions(state: ClusterState, config: str, inputs: FeedbackInputs) -> FeedbackView:
