@@ -86,8 +86,12 @@ def schedule_rating_matches(
     waiting = [
         item for item in active if item.state == "pending" and not is_automatic_rating_match(item)
     ]
-    if any(now_ms - item.queued_at_ms >= MAX_WAIT_MS for item in waiting):
-        return [CancelWork(item=item.id, by=NAME) for item in live]
+    if overdue := [item for item in waiting if now_ms - item.queued_at_ms >= MAX_WAIT_MS]:
+        return [
+            CancelWork(item=item.id, by=NAME)
+            for item in live
+            if state.could_claim_instead(item, overdue)
+        ]
     nodes = count_evaluation_nodes(state)
     if waiting or len(live) >= nodes or models is None or not settings.rating_precision:
         return []
