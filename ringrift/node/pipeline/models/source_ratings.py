@@ -10,7 +10,7 @@ from typing import Final
 
 from ringrift.node.pipeline.models.ratings import ANCHOR, ANCHOR_ELO
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import SourceElo
+from ringrift.node.state.work import RATING_PREFIX, SourceElo
 from ringrift.train.stats.scores import Histogram
 
 UNRATED_ELO: Final = 400
@@ -29,7 +29,8 @@ def estimate_source_elos(
     elos = dict.fromkeys(sorted(sources), UNRATED_ELO)
     latest = None
     for model in state.models.for_config(config):
-        latest = model.matches.get(ANCHOR, latest)
+        # A manually promoted model meets the anchor only in a rating match.
+        latest = model.matches.get(ANCHOR) or model.matches.get(RATING_PREFIX + ANCHOR, latest)
         if latest is not None and model.sha256 in sources:
             elos[model.sha256] = _estimate_elo(latest.histogram)
     return tuple((source[:HASH_PREFIX_LENGTH], elo) for source, elo in elos.items())
