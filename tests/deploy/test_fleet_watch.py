@@ -73,6 +73,13 @@ def test_silent_nodes_are_restarted_only_after_the_sentinel_had_its_turn(site, n
     assert (site.world.restarts, len(site.world.audit)) == (list(names), len(names))
 
 
+def test_silence_is_timed_afresh_after_a_node_recovers(site: Site) -> None:
+    for _ in range(2):
+        site.world["x"].paused_until = site.world.time + HUNG_AFTER_S / 2
+        site.run(2 * HUNG_AFTER_S)
+    assert site.world.restarts == []
+
+
 def test_failing_restarts_back_off(site: Site) -> None:
     world, times = site.world, []
     world["x"].settings = "bad"
