@@ -50,7 +50,7 @@ SNAPSHOT, ENTRIES = 1_000, 1_400
 
 def build_format_1() -> list[Entry]:
     """Format 1: every command, both applied and refused, and one promotion."""
-    ledger = Ledger.bootstrap()
+    ledger = Ledger.bootstrap(1)
     voters = Entry(4, 1, 900, 0, 0, c.encode_command(c.ChangeVoters()), ("m", "n", "o"))
     ledger.entries.append(voters)
     ledger.state.apply(voters)
@@ -71,7 +71,7 @@ def build_format_1() -> list[Entry]:
 
 def make_ledger(state_format: int) -> Ledger:
     """Create a single-voter ledger in the given state format."""
-    ledger = Ledger.bootstrap()
+    ledger = Ledger.bootstrap(1)
     ledger.do(join_command("n", supports=state_format))
     voters = Entry(ledger.state.index + 1, 1, 900, 0, 0, c.encode_command(c.ChangeVoters()), ("n",))
     ledger.entries.append(voters)

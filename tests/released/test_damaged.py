@@ -1,7 +1,6 @@
 """Data that faulty workers damaged at 85ae028 opens, and is repaired; see README.md."""
 
 import json
-import tarfile
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing, suppress
@@ -23,6 +22,7 @@ from tests.support.node.data.backup_site import cli
 from tests.support.node.process import NodeProcess
 from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, Ledger, join_command
 from tests.support.node.state.consumers import consume, reload
+from tests.support.released.releases import extract_fixture
 
 REPAIRS = {"matches": 3, "models": 1, "shards": 3, "items": 2, "sessions": 1_984}
 
@@ -31,12 +31,7 @@ REPAIRS = {"matches": 3, "models": 1, "shards": 3, "items": 2, "sessions": 1_984
 def root() -> Iterator[Path]:
     # A short path, because it contains a Unix socket.
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
-        with tarfile.open(Path(__file__).with_name("damaged.tar.xz")) as archive:
-            for member in archive:
-                if member.isfile():
-                    path = Path(directory, member.name)
-                    path.parent.mkdir(parents=True, exist_ok=True)
-                    path.write_bytes(archive.extractfile(member).read())
+        extract_fixture(Path(__file__).with_name("damaged.tar.xz"), Path(directory))
         yield Path(directory)
 
 

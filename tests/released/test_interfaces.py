@@ -1,32 +1,41 @@
-"""The commands, flags, variables, routes, fields and metrics of 93622d3 still exist."""
+"""The names, commands, flags, variables, routes, fields and metrics of each release still exist."""
 
 import re
 import shutil
 import tempfile
+from collections.abc import Iterable
 from pathlib import Path
+from pkgutil import resolve_name
 
 import httpx
 import pytest
 from msgspec import inspect
 
 from ringrift.cli.main import build_parser
+from ringrift.node.api.metric_catalog import METRICS, exported_name
 from ringrift.node.runtime.settings import SECTIONS
-from ringrift.wire.views import ModelsView, SentinelView, StatusView
+from ringrift.wire.setting_names import display_field
 from tests.support.node.process import NodeProcess
 from tests.support.released.names import is_missing
+from tests.support.released.releases import RELEASES
 from tests.support.waiting import DEADLINE_S
+from tools.docgen.http_api import read_routes
 
 HERE = Path(__file__).parent
 PORTS = {"node": 8770, "sentinel": 8790}
-VIEWS = {"node /status": StatusView, "node /models": ModelsView, "sentinel /status": SentinelView}
+LINES = {
+    commit: (HERE / f"interfaces/{commit}.txt").read_text().splitlines() for commit in RELEASES
+}
 
 
-def released(prefix: str) -> list[str]:
+def released(prefix: str, commits: Iterable[str] = RELEASES) -> list[str]:
     """Return the rest of each recorded line that starts with this prefix."""
-    lines = (HERE / "interfaces-93622d3.txt").read_text().splitlines()
-    found = [line.removeprefix(prefix) for line in lines if line.startswith(prefix)]
-    assert found, prefix
-    return found
+    lines = {line for commit in commits for line in LINES[commit] if line.startswith(prefix)}
+    assert lines, prefix
+    return sorted(line.removeprefix(prefix) for line in lines)
+
+
+ROUTES = sorted({" ".join(line.split()[:2]) for line in released("http ")})
 
 
 def has_field(kind: inspect.Type, path: list[str]) -> bool:
@@ -36,6 +45,8 @@ def has_field(kind: inspect.Type, path: list[str]) -> bool:
             return True
         case inspect.UnionType(types=options), _:
             return any(has_field(option, path) for option in options)
+        case inspect.StructType(tag_field=tag_field), [name] if name == tag_field:
+            return True
         case inspect.StructType(fields=fields), [name, *rest]:
             return any(
                 field.encode_name == name and has_field(field.type, rest) for field in fields
@@ -49,7 +60,7 @@ def has_field(kind: inspect.Type, path: list[str]) -> bool:
 
 
 def test_python_names_accept_their_released_arguments():
-    assert [name for name in released("python ringrift.") if is_missing(name)] == []
+    assert [name for name in released("python ") if is_missing(name)] == []
 
 
 def test_commands_accept_their_released_flags():
@@ -67,19 +78,30 @@ def test_commands_accept_their_released_flags():
 
 def test_released_environment_variables_still_map_to_settings():
     current = {
-        f"{section}_{field}".upper()
+        f"{section}_{name}".upper()
         for section, kind in SECTIONS.items()
         for field in kind.__struct_fields__
+        for name in (field, display_field(section, field))
     }
     assert set(released("env RINGRIFT_")) - current == set()
 
 
 def test_responses_keep_their_released_fields():
-    for route, view in VIEWS.items():
-        kind = inspect.type_info(view)
+    documented = read_routes()
+    for route in ROUTES:
+        server, url = route.split()
+        view = documented[f"GET {url}" if server == "node" else f"GET {url} ({server})"].response
+        if view is None:
+            continue  # Probes and metrics are flat, and are checked on a running node.
+        kind = inspect.type_info(resolve_name(f"ringrift.{view}"))
         assert not has_field(kind, ["no_such_field"])
         for path in released(f"http {route} "):
             assert has_field(kind, path.replace("[]", ".[]").split(".")), f"{route} {path}"
+
+
+def test_released_metrics_are_in_the_catalog():
+    names = {*released("http node /metrics "), *released("http sentinel /metrics ")}
+    assert names - set(map(exported_name, METRICS)) == set()
 
 
 @pytest.mark.extended
@@ -89,13 +111,20 @@ def test_running_node_serves_released_routes_and_metrics():
         url = f"http://127.0.0.1:{PORTS[server] + site.offset}{path}"
         return httpx.get(url, timeout=DEADLINE_S, trust_env=False).raise_for_status()
 
+    def list_names(route: str) -> set[str]:
+        if route.endswith("/metrics"):
+            return set(re.findall(r"^# TYPE (\S+)", get(route).text, re.MULTILINE))
+        return set(get(route).json())
+
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
         site = NodeProcess(Path(directory))
         shutil.copytree(HERE / "laptop", site.data)
         with site.client, site.running("ringrift.node.lifecycle.sentinel"):
             site.until(lambda status: status.readiness == "ready" and bool(status.configs))
-            for route in (*VIEWS, "node /health", "sentinel /health"):
-                top_level = {path for path in released(f"http {route} ") if "." not in path}
-                assert top_level <= get(route).json().keys(), route
-            metrics = re.findall(r"^# TYPE (\S+)", get("node /metrics").text, re.MULTILINE)
-    assert set(released("http node /metrics ")) - set(metrics) == set()
+            for route in ROUTES:
+                # Later lists include metrics that only a busy node has.
+                commits = ["93622d3"] if route == "node /metrics" else RELEASES
+                top_level = {
+                    path for path in released(f"http {route} ", commits) if "." not in path
+                }
+                assert top_level - list_names(route) == set(), route

@@ -1,19 +1,10 @@
-"""Python names released in 64d2d05 remain importable with compatible signatures."""
+"""The aliases of moved modules fail like ordinary modules."""
 
 import importlib
-from pathlib import Path
 
 import pytest
 
 from ringrift.moved import MODULES
-from tests.support.released.names import is_missing
-
-# module:name or module:name(parameter,…), below `ringrift`
-RELEASED = Path(__file__).with_name("names.txt").read_text().split()
-
-
-def test_released_names_accept_their_original_parameters():
-    assert [line for line in RELEASED if is_missing(line)] == []
 
 
 @pytest.mark.parametrize("old", MODULES)

@@ -7,7 +7,7 @@ import inspect
 def is_missing(line: str) -> bool:
     module, _, rest = line.partition(":")
     path, _, given = rest.partition("(")
-    target = importlib.import_module(f"ringrift.{module}")
+    target = importlib.import_module(module)
     for part in path.split("."):
         if not hasattr(target, part):
             return True

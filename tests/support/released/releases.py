@@ -1,0 +1,17 @@
+"""The released builds, and access to their archived data."""
+
+import tarfile
+from pathlib import Path
+
+RELEASES = {"64d2d05": 1, "93622d3": 9, "85ae028": 14, "b8d5557": 15}
+"""The newest state format of each release, by commit."""
+
+
+def extract_fixture(archive_path: Path, directory: Path) -> None:
+    """Extract an archive's files. Python before 3.11.4 has no safe `extractall`."""
+    with tarfile.open(archive_path) as archive:
+        for member in archive:
+            if member.isfile():
+                path = directory / member.name
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(archive.extractfile(member).read())
