@@ -20,6 +20,9 @@ import pytest
 import structlog
 
 from ringrift.node.runtime.limits import detect_usable_cores
+from ringrift.node.state import parameters
+from ringrift.node.state.formats import NEWEST
+from tests.support.format_guard import FormatGuard
 from tests.support.power_loss import PowerLoss, track_power_loss
 from tests.support.replacing import ConstantPatcher, ObjectPatcher
 
@@ -46,6 +49,10 @@ DIRECTORIES_WITHOUT_KERNELS = frozenset(
 # Shells ignore SIGINT in background jobs, and test subprocesses would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(FormatGuard())
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
@@ -120,6 +127,12 @@ def power(
         tmp_path, tmp_path_factory.mktemp("left") / "copies", monkeypatch
     ) as found:
         yield found
+
+
+@pytest.fixture
+def newest_format(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start empty states in the newest format, for tests whose logs have no upgrade entries."""
+    monkeypatch.setattr(parameters, "INITIAL", parameters.ClusterParameters(format=NEWEST))
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from tests.node.test_remote_process import get_peer_url, join, run_rejected
 from tests.support.cli import ringrift as run_cli
 from tests.support.node.process import NodeProcess
 from tests.support.node.process_cluster import SETTINGS, ringrift
-from tests.support.registry import CHAMPION, NODE_DIRECTORY, blob_path
+from tests.support.registry import CHAMPION, blob_path, stopped_node
 
 pytestmark = pytest.mark.extended
 
@@ -30,7 +30,8 @@ def make_node(directory: Path, settings: str, stack: ExitStack) -> NodeProcess:
 
 
 def test_export_through_a_node_that_lacks_the_file(tmp_path: Path) -> None:
-    shard = read_stopped_node(NODE_DIRECTORY).list_shards(ShardQuery()).shards[0].sha256
+    with stopped_node() as source:
+        shard = read_stopped_node(source).list_shards(ShardQuery()).shards[0].sha256
     with tempfile.TemporaryDirectory(prefix="rr-") as name, ExitStack() as stack:
         directory = Path(name)
         voter = make_node(directory / "voter", IDLE_SETTINGS, stack)

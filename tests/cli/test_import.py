@@ -22,7 +22,7 @@ from ringrift.client import node_socket_path
 from ringrift.engine import trace
 from ringrift.node.api.actions import build_command
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.state import commands, formats
+from ringrift.node.state import commands
 from ringrift.node.state.results import Refused
 from ringrift.node.state.shards import ShardFacts
 from ringrift.ops.imports import games as import_games
@@ -51,7 +51,7 @@ def data() -> Iterator[Path]:
 
 @pytest.fixture
 def ledger() -> Ledger:
-    return Ledger.bootstrap(formats.SAFE_OPERATIONS)
+    return Ledger.bootstrap()
 
 
 def publish(node: FakeNode, ledger: Ledger) -> None:

@@ -32,6 +32,8 @@ from tests.support.node.net.peer_server import (
     run_peer_server,
 )
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 in_thread = trio.to_thread.run_sync
 PAUSE = SetConfigMode(config="hex8_2p", mode="paused")
 

@@ -50,6 +50,7 @@ def test_skew_is_described_until_peer_is_removed() -> None:
     assert clocks.describe_skew() == ""
 
 
+@pytest.mark.usefixtures("newest_format")
 @pytest.mark.extended
 @pytest.mark.parametrize("protocol", [1, 2])
 async def test_clock_reports_require_protocol_2(tmp_path: Path, protocol: int) -> None:

@@ -18,14 +18,12 @@ from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import (
     Command,
     ExpireSession,
-    RaiseFormat,
     RegisterShard,
     ResetCircuits,
     RestartNode,
     SetConfigMode,
     SetNodeMode,
 )
-from ringrift.node.state.formats import SINGLE_CIRCUIT_RESET
 from ringrift.node.state.members import Reach
 from ringrift.wire.events import AnyEvent, LoopFailed
 from ringrift.wire.views import EventView
@@ -33,6 +31,8 @@ from tests.support.blocking import run_inline
 from tests.support.node.drivers import make_membership, run_voter
 from tests.support.node.state.cluster import join_command, shard
 from tests.support.node.virtual_clock import VirtualClock
+
+pytestmark = pytest.mark.usefixtures("newest_format")
 
 
 async def test_registration_is_retried_when_a_relay_disappears(autojump_clock: MockClock) -> None:
@@ -107,10 +107,8 @@ async def test_missed_circuit_reset_resets_all_breakers(
     resets: list[str] = []
     one = ResetCircuits(node="n", circuit="training", by="n")
     async with run_voter() as harness, trio.open_nursery() as nursery:
-        await harness.propose(join_command("n", supports=SINGLE_CIRCUIT_RESET))
-        await harness.propose(RaiseFormat(format=SINGLE_CIRCUIT_RESET, by="n"))
+        await harness.propose(join_command("n"))
         member = make_membership(harness, 1, resets)
-        member.join = join_command("n", supports=SINGLE_CIRCUIT_RESET)
         nursery.start_soon(member.run, harness.reporter)
         await trio.sleep(3)
         for calls in ([one], [ResetCircuits(node="n", by="n")], [one, one]):

@@ -29,6 +29,7 @@ from ringrift.node.runtime.directory import NodePaths, write_identity
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.service import Service
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
 from tests.support.node.state.cluster import Ledger, join_command
 
@@ -114,6 +115,7 @@ def build_state() -> ClusterState:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="voter", boot=1))
     ledger.do(replace(join_command("voter"), key=fingerprint("voter")))
+    ledger.do(c.RaiseFormat(format=NEWEST, by="voter"))
     for name in ("node", "viewer", "operator", "revoked"):
         key = fingerprint(name)
         role = "operator" if name == "revoked" else name
@@ -203,6 +205,7 @@ def list_callers(apps: dict[str, ASGIApp]) -> dict[str, ASGIApp]:
     }
 
 
+@pytest.mark.usefixtures("newest_format")
 @pytest.mark.parametrize("kind", KINDS)
 async def test_loops_start_in_order(kind: str, tmp_path: Path) -> None:
     async with build_node(kind, tmp_path) as node:

@@ -37,13 +37,13 @@ from ringrift.doctor.runner import CheckResult, build_checks, resolve_installati
 from ringrift.node.membership import tailscale
 from ringrift.node.net import certificates, credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
+from ringrift.node.state.formats import NEWEST
 from ringrift.wire import views
 from tests.support.node.process import free_offset
 from tests.support.systemd import FakeSystemd
 
 NAMES = ("anvil", "bellows", "crucible")
 DAY_S = 86_400.0
-FORMAT = 11
 TORCH_RESULT = {"version": "2.13.0+cpu", "device": "cpu", "cuda": None, "error": 1e-6}
 ENGINE_REPORT = engine.EngineReport("/cache", 12, (), (), engine.Replay(9, 106, 0, (), 0.3))
 PROFILE = '[peers]\nlisten = "127.0.0.1"\n[discovery]\ninterfaces = ["127.0.0.1"]\n'
@@ -105,7 +105,7 @@ def build_status(peer_ports: dict[str, int]) -> views.StatusView:
             revoked=False,
             mode="active",
             addresses=(f"127.0.0.1:{port}",),
-            supported_format=FORMAT,
+            supported_format=NEWEST,
         )
         for name, port in peer_ports.items()
     )
@@ -144,7 +144,7 @@ def build_status(peer_ports: dict[str, int]) -> views.StatusView:
         work_counts={},
         work=(),
         problems=(),
-        active_format=FORMAT,
+        active_format=NEWEST,
         replicas=views.ReplicasView(files=9, wanted=3, fewest=3, under_replicated=0, unavailable=0),
         backups=(views.BackupAgeView(node="anvil-1", age_s=60.0, interval_s=600.0),),
     )

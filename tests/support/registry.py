@@ -3,14 +3,23 @@
 import shutil
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from ringrift.client import node_socket_path
+from ringrift.node.lifecycle.recovery import inspect_log
+from ringrift.node.raft.ready import Ready
+from ringrift.node.raft.storage import Storage
+from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.disk import RealDisk
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
 from ringrift.registry.sources import read_stopped_node
 from ringrift.wire.files import ShardQuery
+from ringrift.wire.raft import Entry
 from tests.support import dashboard
 from tests.support.fake_node import FakeNode, fake_node
 from tests.support.paths import ROOT
@@ -29,9 +38,35 @@ def blob_path(sha256: str, data: Path = NODE_DIRECTORY) -> Path:
 
 @contextmanager
 def stopped_node() -> Iterator[Path]:
-    """Yield a copy of the data directory, at a path that is short enough for a socket."""
+    """Yield an upgraded copy of the data directory, at a path short enough for a socket."""
     with tempfile.TemporaryDirectory(prefix="rr-") as folder:
-        yield shutil.copytree(NODE_DIRECTORY, Path(folder) / "d")
+        data = shutil.copytree(NODE_DIRECTORY, Path(folder) / "d")
+        _upgrade_log(NodePaths(data))
+        yield data
+
+
+def _upgrade_log(paths: NodePaths) -> None:
+    """Append the entries that raise a stopped standalone node to the newest state format."""
+    found = inspect_log(paths)
+    row = found.state.members.rows[found.identity.node_id]
+    commands = (
+        c.OpenSession(owner=row.id, boot=row.boot),
+        c.JoinMember(
+            node=row.id, name=row.name, boot_record=replace(row.boot_record, supports=NEWEST)
+        ),
+        c.RaiseFormat(format=NEWEST, by=row.id),
+    )
+    session = found.state.index + 1
+    entries = tuple(
+        Entry(session + seq, found.term, 0, session if seq else 0, seq, c.encode_command(command))
+        for seq, command in enumerate(commands)
+    )
+    with closing(RealDisk(paths.log)) as disk:
+        storage, _ = Storage.recover(disk, found.identity.incarnation, row.id)
+        storage.write(Ready(1, entries=entries))
+        storage.sync()
+        storage.seal()
+    assert inspect_log(paths).state.features.is_newest
 
 
 @contextmanager
@@ -40,7 +75,7 @@ def serving_node(data: Path) -> Iterator[FakeNode]:
     stored = read_stopped_node(NODE_DIRECTORY)
     try:
         with fake_node(node_socket_path(data)) as server:
-            server.status = dashboard.change(dashboard.CLUSTER, supported_format=11)
+            server.status = dashboard.change(dashboard.CLUSTER, supported_format=NEWEST)
             server.raw["/models"] = 200, msgspec.json.encode(stored.models)
             server.raw["/shards"] = 200, msgspec.json.encode(stored.list_shards(ShardQuery()))
             for path in NODE_DIRECTORY.glob("blobs/??/*"):

@@ -27,6 +27,10 @@ class ClusterParameters(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     transfer: Transfer | None = None
 
 
+INITIAL = ClusterParameters()
+"""The parameters of a cluster whose log has not changed any."""
+
+
 class ParameterTable:
     """The single-row table of cluster parameters, which is empty until one is set."""
 
@@ -35,7 +39,7 @@ class ParameterTable:
 
     @property
     def current(self) -> ClusterParameters:
-        return self.rows.get(_KEY, ClusterParameters())
+        return self.rows.get(_KEY, INITIAL)
 
     def store(self, text: Text) -> Text:
         """Return the representation of a message that the active state format stores."""

@@ -9,17 +9,15 @@ from trio.testing import MockClock
 
 from ringrift.node.api.actions import COMMAND_TYPES, ActionHandler, build_command
 from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.cluster.devices import LARGE_MODEL_BYTES
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.raft.replica import CommitResult, NotLeaderError
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.commands import Command
 from ringrift.node.state.formats import (
-    CPU_FALLBACK,
-    FINE_TUNING,
-    IMPORTS,
-    LOOKAHEAD_MODELS,
-    WARM_STARTS,
+    NEWEST,
+    PANELS,
 )
 from ringrift.node.state.models import Imported
 from ringrift.node.state.work import EvaluationWork, SelfplayWork, TrainingWork
@@ -182,7 +180,7 @@ async def test_reply_has_log_index_and_refusal_responds_with_409() -> None:
 
 
 async def test_first_setting_change_can_be_undone() -> None:
-    ledger = Ledger.bootstrap(state_format=4)
+    ledger = Ledger.bootstrap()
     await make_handler(ledger).act(ShareSettings(values=(("pipeline.batch_size", "32"),)))
     row = ledger.state.settings.rows["pipeline.batch_size"]
     assert (row.value, row.by) == ("32", "n")
@@ -269,7 +267,7 @@ async def test_manual_selfplay_applies_overrides() -> None:
 
 
 async def test_manual_selfplay_uses_warm_start_teacher() -> None:
-    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
+    ledger = Ledger.bootstrap()
     handler = make_handler(ledger)
     await handler.act(ShareSettings(values=(("pipeline.warm_start", '"heuristic-2"'),)))
     for teacher in ("heuristic-2", None):
@@ -289,20 +287,25 @@ async def test_manual_training_is_queued_before_it_is_due() -> None:
     item = ledger.state.work.rows[reply.index]
     assert isinstance(item.payload, TrainingWork)
     assert (item.payload.shards, item.target) == ((sha(1),), "x-2")
-    with pytest.raises(RequestError, match="open already"):
+    with pytest.raises(RequestError, match="already has an open training job"):
         await make_handler(ledger).act(AddTraining(config="hex8_2p"))
 
 
 @pytest.mark.parametrize(("node", "needs_gpu"), [(None, True), ("n", False)])
 async def test_explicit_node_overrides_gpu_requirement(node: str | None, needs_gpu: bool) -> None:
-    ledger = Ledger.bootstrap(state_format=CPU_FALLBACK)
-    metadata = make_boot(supports=CPU_FALLBACK, abilities=make_abilities(gpu="H100"))
+    ledger = Ledger.bootstrap()
+    metadata = make_boot(abilities=make_abilities(gpu="H100"))
     ledger.do(c.JoinMember(node="g", name="g", boot_record=metadata))
     ledger.register(1)
     large = c.ImportNetwork(
-        config="hex8_2p", model=sha(8), bytes=27_000_000, parent=None, state=None, source="x",
+        config="hex8_2p",
+        model=sha(8),
+        bytes=LARGE_MODEL_BYTES,
+        parent=None,
+        state=None,
+        source="x",
         by="n",
-    )  # fmt: skip
+    )
     ledger.do(large)
     reply = await make_handler(ledger).act(AddTraining(config="hex8_2p", node=node))
     assert ledger.state.work.rows[reply.index].needs.gpu == needs_gpu
@@ -429,13 +432,11 @@ def import_action(number: int) -> ImportGames:
 
 
 async def test_import_requires_local_files() -> None:
-    ledger = Ledger.bootstrap(state_format=IMPORTS)
+    ledger = Ledger.bootstrap()
     for missing in (import_action(6), ImportNetwork("hex8_2p", sha(8), "x", state=sha(6))):
         with pytest.raises(RequestError, match="`ringrift import`"):
             await make_handler(ledger).act(missing)
-    assert (
-        await make_handler(ledger).act(import_action(7))
-    ).text == "32 games of hex8_2p are imported"
+    assert (await make_handler(ledger).act(import_action(7))).text == "imported 32 hex8_2p games"
     assert ledger.state.shards.rows[sha(7)].facts == shard(7)
     network = ImportNetwork(config="hex8_2p", model=sha(8), source="gpu-3", state=sha(9))
     await make_handler(ledger).act(network, "ada")
@@ -444,7 +445,9 @@ async def test_import_requires_local_files() -> None:
         await make_handler(ledger).act(replace(network, config="square8_2p"))
 
 
-@pytest.mark.parametrize("state_format", [FINE_TUNING - 1, FINE_TUNING])
+@pytest.mark.parametrize(
+    "state_format", [pytest.param(PANELS, marks=pytest.mark.compatibility), NEWEST]
+)
 async def test_import_records_the_architecture(state_format: int) -> None:
     async def read_architecture(sha256: str) -> str:
         return "4 × 48"
@@ -454,21 +457,4 @@ async def test_import_records_the_architecture(state_format: int) -> None:
     handler.read_architecture = read_architecture
     await handler.act(ImportNetwork("hex8_2p", sha(8), "laptop"))
     recorded = ledger.state.models.rows[sha(8)].imported.architecture or None
-    assert recorded == ("4 × 48" if state_format == FINE_TUNING else None)
-
-
-async def test_import_requires_supporting_state_format() -> None:
-    ledger = Ledger.bootstrap(state_format=IMPORTS - 1)
-    before = ledger.state.index
-    with pytest.raises(RequestError, match="format"):
-        await make_handler(ledger).act(import_action(7))
-    assert ledger.state.index == before
-
-
-async def test_lookahead_model_import_requires_supporting_state_format() -> None:
-    scout = ImportNetwork("hex8_2p", sha(8), "laptop", outlook=True)
-    with pytest.raises(RequestError, match="format"):
-        await make_handler(Ledger.bootstrap(state_format=LOOKAHEAD_MODELS - 1)).act(scout)
-    ledger = Ledger.bootstrap(state_format=LOOKAHEAD_MODELS)
-    await make_handler(ledger).act(scout)
-    assert sha(8) in ledger.state.models.rows
+    assert recorded == ("4 × 48" if state_format == NEWEST else None)

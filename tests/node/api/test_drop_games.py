@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.training.training_jobs import count_new_samples, plan_training_job
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.wire.actions import DropGames
 from tests.support.node.api.operator_actions import PROFILE, perform
 from tests.support.node.state.cluster import CONFIG, Ledger, sha, shard, training
@@ -14,7 +13,7 @@ from tests.support.node.state.cluster import CONFIG, Ledger, sha, shard, trainin
 
 @pytest.fixture
 def ledger():
-    return Ledger.bootstrap(SAFE_OPERATIONS)
+    return Ledger.bootstrap()
 
 
 def add_games(ledger):

@@ -18,7 +18,6 @@ from ringrift.node.pipeline.models import ratings
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.views import ModelsView
 from tests.support.node.state.cluster import CONFIG, Ledger
@@ -31,7 +30,7 @@ class Site:
     """A node's rating tracker, and the number of times that the solver ran."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.ledger = Ledger.bootstrap(SAFE_OPERATIONS)
+        self.ledger = Ledger.bootstrap()
         self.leads = False
         self.solved = 0
         self.tracker = RatingTracker(

@@ -10,7 +10,6 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training.training_jobs import plan_training_job
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.results import Refused
 from ringrift.node.state.snapshot import Loader
 from ringrift.node.state.state import ClusterState
@@ -29,7 +28,7 @@ from tests.support.node.state.cluster import (
 
 @pytest.fixture
 def ledger():
-    return Ledger.bootstrap(SAFE_OPERATIONS)
+    return Ledger.bootstrap()
 
 
 ROLLBACK = SetChampion(config=CONFIG)
@@ -95,7 +94,7 @@ def test_rollback_undoes_the_promotion_of_a_former_champion(ledger):
 @pytest.mark.extended
 @given(st.lists(st.integers(0, 4), min_size=1, max_size=8), st.integers(0, 4))
 def test_rollback_reverses_any_promotion(earlier, last):
-    ledger = Ledger.bootstrap(SAFE_OPERATIONS)
+    ledger = Ledger.bootstrap()
     models = lineage(ledger, 5)
     promote(ledger, *(models[index] for index in earlier))
     if last != earlier[-1]:
@@ -140,14 +139,6 @@ def test_ambiguous_or_unknown_prefix_is_rejected(ledger, prefix):
     with pytest.raises(RequestError) as caught:
         promote(ledger, prefix)
     assert caught.value.status == 404
-
-
-def test_rollback_in_a_partly_upgraded_cluster_warns():
-    ledger = Ledger.bootstrap(SAFE_OPERATIONS - 1)
-    first, second = lineage(ledger, 2)
-    promote(ledger, first, second)
-    assert "Warning" in perform(ledger, ROLLBACK).text
-    assert ledger.state.configs.rows[CONFIG].champion == first
 
 
 @pytest.mark.extended

@@ -8,7 +8,6 @@ from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.shared import effective_settings, share_leader_profile
 from ringrift.node.runtime.conflicts import find_conflicts
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.wire.actions import ShareSettings
 from ringrift.wire.views import FROM_PROFILE
 from tests.support.node.api.operator_actions import PROFILE, perform
@@ -17,7 +16,7 @@ from tests.support.node.state.cluster import Ledger, join_command
 
 @pytest.fixture
 def ledger():
-    return Ledger.bootstrap(SAFE_OPERATIONS)
+    return Ledger.bootstrap()
 
 
 BATCH = "pipeline.batch_size"
@@ -51,7 +50,7 @@ def test_single_node_follows_its_profile_after_undo(ledger):
 
 def test_unset_settings_do_not_depend_on_which_node_leads(ledger):
     change(ledger, {BATCH: FROM_PROFILE})
-    ledger.do(join_command("m", supports=SAFE_OPERATIONS))
+    ledger.do(join_command("m"))
     ledger.do(*share_leader_profile(ledger.state, PROFILE))
     assert batch_size_with_edited_profile(ledger) == 128
     change(ledger, {BATCH: 32})

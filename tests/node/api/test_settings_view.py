@@ -28,7 +28,7 @@ def get_history(ledger: Ledger, name: str) -> list[tuple[str, str | None]]:
 
 
 def test_setting_has_default_bounds_and_description() -> None:
-    size = get_setting(Ledger.bootstrap(state_format=3), "pipeline.batch_size")
+    size = get_setting(Ledger.bootstrap(), "pipeline.batch_size")
     assert (size.value, size.default, size.before, size.by) == ("128", "128", None, None)
     assert size.bounds == "≥ 1, ≤ 10,000,000"
     assert "training step" in size.meaning
@@ -36,7 +36,7 @@ def test_setting_has_default_bounds_and_description() -> None:
 
 
 def test_history_lists_only_actual_changes_newest_first() -> None:
-    ledger = Ledger.bootstrap(state_format=3)
+    ledger = Ledger.bootstrap()
     share(ledger, batch_size="32")
     share(ledger, configs='["hex8_2p","hex8_3p"]', batch_size="32")
     share(ledger, batch_size="128")
@@ -49,14 +49,14 @@ def test_history_lists_only_actual_changes_newest_first() -> None:
     assert newest.at == ledger.state.audit.rows[newest.index].at_ms / 1000
 
 
-def test_value_truncated_from_audit_log_is_unknown() -> None:
-    ledger = Ledger.bootstrap(state_format=3)
-    ledger.do(join_command("m", supports=3))
+def test_history_keeps_a_value_that_the_audit_log_truncates() -> None:
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     (adopted,) = shared.share_leader_profile(ledger.state, PROFILE)
     ledger.do(adopted)
     name = "promotion.minimum_games"  # Beyond the length limit of an audit entry.
     assert get_history(ledger, name) == [("settings", "40")]
     for value in ("80", "120"):
         ledger.do(c.ShareSettings(values=((name, value),), by="n"))
-    assert get_history(ledger, name) == [("n", "120"), ("n", "80"), ("settings", None)]
+    assert get_history(ledger, name) == [("n", "120"), ("n", "80"), ("settings", "40")]
     assert get_history(ledger, "pipeline.batch_size") == [("settings", "128")]

@@ -30,6 +30,7 @@ PROCESS = ProcessInfo("0" * 32, "n", "n", "1", "laptop", 42)
 T = TypeVar("T")
 
 
+@pytest.mark.usefixtures("newest_format")
 @pytest.mark.extended
 async def test_views_follow_the_applied_state(
     autojump_clock: MockClock,

@@ -20,7 +20,6 @@ from ringrift.node.pipeline.models.ratings import (
 from ringrift.node.pipeline.selfplay.allocation import Shares
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import IMPORTS
 from ringrift.present.live_view import format_new_model
 from ringrift.present.model_index import NO_MODELS
 from ringrift.tui.draw.lines import to_plain
@@ -50,9 +49,9 @@ def test_new_node_reports_unknown_values_as_none() -> None:
 
 
 def test_member_view_warns_about_sole_signer_and_sole_replicas() -> None:
-    ledger = Ledger.bootstrap(state_format=3)
+    ledger = Ledger.bootstrap()
     for node, signs in (("n", True), ("m", False)):
-        report = replace(make_boot(supports=3), signs=signs)
+        report = replace(make_boot(), signs=signs)
         ledger.do(c.JoinMember(node=node, name=node, boot_record=report))
     observation = dataclasses.replace(make_observation(), sole_replicas={"n": 3, "m": 1})
     warnings = {member.id: member.warnings for member in make_status(ledger, observation).members}
@@ -64,7 +63,7 @@ def test_member_view_warns_about_sole_signer_and_sole_replicas() -> None:
 
 
 def test_node_with_sole_replicas_remains_draining() -> None:
-    ledger = Ledger.bootstrap(state_format=3)
+    ledger = Ledger.bootstrap()
     ledger.do(c.SetNodeMode(node="n", mode="draining", by="n"))
     for drained, mode in ((None, "drained"), (frozenset(), "draining"), ({"n"}, "drained")):
         status = make_status(ledger, dataclasses.replace(make_observation(), drained=drained))
@@ -283,7 +282,7 @@ def test_metrics_omit_unknown_values() -> None:
 
 
 def test_status_reports_the_games_that_fine_tuning_waits_for() -> None:
-    ledger = Ledger.bootstrap(state_format=IMPORTS)
+    ledger = Ledger.bootstrap()
     ledger.do(
         c.ImportNetwork(
             config=CONFIG, model=sha(7), bytes=9, parent=None, state=None, source="S", by="n"
@@ -300,7 +299,7 @@ def test_status_reports_the_games_that_fine_tuning_waits_for() -> None:
 
 
 def test_imported_model_has_origin_but_no_training_statistics() -> None:
-    ledger = Ledger.bootstrap(state_format=IMPORTS)
+    ledger = Ledger.bootstrap()
     command = c.ImportNetwork(
         config=CONFIG, model=sha(5), bytes=9, parent=None, state=None, source="gpu-3, last winter",
         by="ada",

@@ -7,7 +7,6 @@ from ringrift.node.api.tokens import build_tokens_view
 from ringrift.node.net.access import RequestError, authorize_proposal
 from ringrift.node.pipeline.cluster.departures import MemberExpiry
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.results import Done, Refused
 from ringrift.wire.actions import CreateToken, RevokeToken
 from tests.support.node.api.operator_actions import TOKEN, perform
@@ -16,7 +15,7 @@ from tests.support.node.state.cluster import Ledger, join_command, sha
 
 @pytest.fixture
 def ledger():
-    return Ledger.bootstrap(SAFE_OPERATIONS)
+    return Ledger.bootstrap()
 
 
 WORKER_TOKEN = CreateToken(role="node", lifetime_s=60, reusable=True, ephemeral=True)
@@ -29,9 +28,7 @@ def admit(ledger, number):
 
 
 def start(ledger, number, boot=1):
-    return ledger.do(
-        replace(join_command(f"w{number}", boot, supports=SAFE_OPERATIONS), key=sha(number))
-    )
+    return ledger.do(replace(join_command(f"w{number}", boot), key=sha(number)))
 
 
 def test_reusable_token_admits_workers_until_it_is_revoked(ledger):

@@ -26,7 +26,7 @@ from ringrift.node.state.models import Verdict
 from ringrift.node.worker.workspace import publish_locally
 from tests.support.blocking import run_inline
 from tests.support.node.data.blob_cluster import put_blob, random_content
-from tests.support.node.data.replication import EMPTY, FORMAT, Fleet
+from tests.support.node.data.replication import EMPTY, Fleet
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
@@ -112,7 +112,7 @@ def test_recorded_holders_are_limited() -> None:
 
 def test_training_nodes_are_preferred_for_replicas() -> None:
     fleet = Fleet(["a"])
-    boot = make_boot(supports=FORMAT, abilities=make_abilities(kinds=("selfplay",)))
+    boot = make_boot(abilities=make_abilities(kinds=("selfplay",)))
     for node in ("b", "c"):
         fleet.join(node)
         fleet.ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
@@ -178,7 +178,7 @@ async def test_optimizer_state_added_after_scan_is_not_obsolete(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     """Training can submit an optimizer state between scans, and the next job needs it."""
-    ledger = Ledger.bootstrap(state_format=FORMAT)
+    ledger = Ledger.bootstrap()
 
     async def propose(command: c.Command) -> object:
         return ledger.apply(command)
@@ -205,8 +205,8 @@ async def test_optimizer_state_added_after_scan_is_not_obsolete(
 async def test_replication_fetches_reports_and_repairs_files(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
-    ledger = Ledger.bootstrap(state_format=FORMAT)
-    ledger.do(join_command("m", supports=FORMAT))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     data = [random_content(number, 4_000) for number in range(3)]
     remote, local = BlobStore(tmp_path / "n"), BlobStore(tmp_path / "m")
     for blob in data:

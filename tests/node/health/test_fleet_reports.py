@@ -7,6 +7,7 @@ from ringrift.node.api.fleet import FleetInbox
 from ringrift.node.health.detectors.format_hold import MAX_HOLD_S
 from ringrift.node.health.reports import ReceivedReport
 from ringrift.node.net.access import RequestError
+from ringrift.node.state.formats import NEWEST
 from ringrift.wire import reports as r
 from ringrift.wire.fleet import (
     MAX_INSTANCES,
@@ -122,7 +123,11 @@ def test_upgrade_progress_counts_the_build_that_a_hold_names():
 
 @pytest.mark.parametrize(
     ("age_s", "supported", "is_reported"),
-    [(MAX_HOLD_S - 1, 14, False), (MAX_HOLD_S, 14, True), (MAX_HOLD_S, 3, False)],
+    [
+        (MAX_HOLD_S - 1, NEWEST + 1, False),
+        (MAX_HOLD_S, NEWEST + 1, True),
+        (MAX_HOLD_S, NEWEST, False),
+    ],
 )
 def test_old_hold_is_reported_if_it_keeps_the_format_back(age_s, supported, is_reported):
     reports = {"a": received(format_hold=r.FormatHoldReport(age_s, supported))}

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from ringrift.node.health.problems import ProblemTracker
 from ringrift.node.health.score import score_cluster_health
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import IMPORTS
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.work import EvaluationWork, Kind, Outcome, Payload
 from ringrift.present.problems import summarize_health
@@ -92,13 +91,11 @@ class Scenario:
 
     @staticmethod
     def create(rng: random.Random) -> "Scenario":
-        ledger = Ledger.bootstrap(state_format=IMPORTS)
+        ledger = Ledger.bootstrap()
         ledger.register(1)
         scenario = Scenario(rng, make_machines(rng), ledger)
         for machine in scenario.machines:
-            boot = replace(
-                make_boot(2, supports=IMPORTS), abilities=make_abilities(kinds=machine.kinds)
-            )
+            boot = replace(make_boot(2), abilities=make_abilities(kinds=machine.kinds))
             ledger.do(c.JoinMember(node=machine.name, name=machine.name, boot_record=boot))
         ledger.state.voters = tuple(each.name for each in scenario.machines if each.votes)
         return scenario

@@ -7,13 +7,10 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.cli import health as command
-from ringrift.node.api.routes import mark_truncation
 from ringrift.node.health.host import cpu_percent
 from ringrift.node.health.reachability import MAX_RESTART_DOWNTIME_S
 from ringrift.node.state import commands as c
-from ringrift.node.state.legacy_messages import render
 from ringrift.node.state.members import Reach
-from ringrift.node.state.results import format_result_message
 from ringrift.node.state.state import ClusterState
 from ringrift.present.problems import summarize_health
 from ringrift.tui.panels.configs import STAGES, get_stage_age
@@ -207,12 +204,3 @@ def test_cpu_usage_is_unknown_until_time_has_passed() -> None:
     before = {"user": 1.0, "guest": 0.0, "idle": 1.0}
     assert cpu_percent(before, before) is None
     assert cpu_percent(before, {"user": 4.0, "guest": 2.0, "idle": 2.0}) == 75.0
-
-
-def test_truncated_audit_line_ends_at_a_whole_setting() -> None:
-    values = [(f"pipeline.setting_{number}", "128") for number in range(20)]
-    assert "128, …" in mark_truncation(
-        render(
-            format_result_message(Monitor().ledger.state.settings.update(values, "n", 1, 0).result)
-        )
-    )

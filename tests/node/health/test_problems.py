@@ -64,7 +64,7 @@ def test_unreachable_node_is_a_warning_unless_quorum_is_at_risk() -> None:
 
 def test_unreachable_ephemeral_node_is_ignored() -> None:
     ledger = cluster("a", "b")
-    boot = replace(make_boot(supports=3), ephemeral=True)
+    boot = replace(make_boot(), ephemeral=True)
     ledger.do(c.JoinMember(node="spot", name="spot", boot_record=boot))
     assert problems_by_kind(ledger, observed(("spot",))) == {}
 
@@ -109,7 +109,7 @@ def test_unschedulable_work_counts_nodes_by_reason() -> None:
     ledger = cluster("a", "b")
     abilities = Abilities(kinds=("selfplay",), slots=1, cores=1, memory_bytes=1)
     for node in ("n", "x"):
-        boot = replace(make_boot(boot=2, supports=3), abilities=abilities)
+        boot = replace(make_boot(boot=2), abilities=abilities)
         ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     ledger.register(1)
     ledger.do(c.SetNodeMode(node="a", mode="draining", by="n"))
@@ -127,7 +127,7 @@ def test_work_blocked_by_an_unreachable_node_is_merged_into_its_problem() -> Non
     ledger = cluster("a", "b")
     abilities = Abilities(kinds=("selfplay",), slots=1, cores=1, memory_bytes=1)
     for node in ("n", "a", "b"):
-        boot = replace(make_boot(boot=2, supports=3), abilities=abilities)
+        boot = replace(make_boot(boot=2), abilities=abilities)
         ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     (found,) = list_problems(ledger, observed(("x",)))
     assert (found.severity, found.so) == ("warning", TAKEOVER)
@@ -438,9 +438,9 @@ def test_stall_keeps_its_age_when_another_configuration_stalls() -> None:
 
 def test_drained_and_stopped_node_is_reported_as_one_problem() -> None:
     ledger = cluster("a", "b")
-    selfplay_only = replace(make_boot(supports=3).abilities, kinds=("selfplay",))
+    selfplay_only = replace(make_boot().abilities, kinds=("selfplay",))
     for node in ("n", "a", "b"):
-        boot = replace(make_boot(supports=3), abilities=selfplay_only)
+        boot = replace(make_boot(), abilities=selfplay_only)
         ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     ledger.register(1)
     ledger.add(training((sha(1),)))
@@ -520,7 +520,7 @@ def test_work_blocked_by_a_drain_is_not_attributed_to_memory() -> None:
 
 def test_ephemeral_node_problems_clear_when_it_disappears() -> None:
     ledger, tracker = cluster("a", "b"), ProblemTracker()
-    boot = replace(make_boot(supports=3), ephemeral=True)
+    boot = replace(make_boot(), ephemeral=True)
     ledger.do(c.JoinMember(node="spot", name="spot", boot_record=boot))
     full = SoftState(hindered=(("selfplay", "disk: 1 GB free, 10 GB needed"),))
     assert tracker.update(ledger.state, observed(soft={"spot": full}), 0.0) != ()

@@ -17,6 +17,8 @@ from tests.support.node.process import PROFILE, NodeProcess, games
 from tests.support.node.state.cluster import join_command
 from tests.support.waiting import DEADLINE_S
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 GPUS = (
     GpuReading("Tesla T4", number=0, id="GPU-a"),
     GpuReading("NVIDIA H100", number=1, id="GPU-b"),

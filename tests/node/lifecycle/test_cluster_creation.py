@@ -21,6 +21,9 @@ from ringrift.node.runtime.profile import load_settings
 from ringrift.ops.startup import check_start
 from tests.support.paths import ROOT, create_files
 
+# Every log starts in format 1, and is upgraded only once the node runs.
+pytestmark = pytest.mark.compatibility
+
 RELEASED = ROOT / "tests/released/laptop"
 
 

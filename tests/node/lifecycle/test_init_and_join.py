@@ -38,6 +38,8 @@ from tests.support.blocking import run_inline
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.virtual_clock import VirtualClock
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 SECRET = bytes(range(32))
 HASH = hashlib.sha256(SECRET).hexdigest()

@@ -16,6 +16,8 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire.raft import NO_SESSION, Entry
 from tests.support.node.virtual_clock import VirtualClock
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 OPEN = OpenSession(owner="n", boot=1)
 
 

@@ -26,11 +26,17 @@ from tests.support.node.virtual_clock import VirtualClock
 def ledger() -> Ledger:
     made = Ledger.bootstrap()
     made.do(join_command("m"))
+    made.do(c.SetTiming(timing="lan", by="n"))
     return made
 
 
 def make_identity(node: str, *, votes: bool) -> Identity:
     return Identity(node, CLUSTER_ID, 3, votes=votes, timing="lan")
+
+
+def test_initial_timing_is_kept_until_the_log_stores_one() -> None:
+    identity = make_identity("n", votes=True)
+    assert desired_identity(identity, ClusterState()) == identity
 
 
 def test_identity_is_unchanged_by_default(ledger: Ledger) -> None:

@@ -12,6 +12,8 @@ from ringrift.node.lifecycle.shutdown import REQUEST_TIMEOUT_S, RequestTracker, 
 from tests.support.node.raft.voters import ADD, cluster, open_session
 from tests.support.node.virtual_clock import VirtualClock
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 
 @pytest.mark.parametrize(("duration_s", "messages"), [(2, 2), (3600, 0)])
 async def test_drain_waits_a_limited_time_for_responses(

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from ringrift.node.net.access import authorize_request
 from ringrift.node.net.certificates import Subject
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
 from tests.support.node.state.cluster import Ledger, join_command
 
@@ -23,6 +24,7 @@ def state() -> ClusterState:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="voter", boot=1))
     ledger.do(replace(join_command("voter"), key=key("voter")))
+    ledger.do(c.RaiseFormat(format=NEWEST, by="voter"))
     roles = {"node": "node", "op": "operator", "viewer": "viewer", "gone": "operator"}
     for name, role in roles.items():
         token = key("token" + name)

@@ -28,7 +28,7 @@ from tests.support.node.net.authority import NOW, Certificates
 from tests.support.node.net.peer_server import MAX_BODY, ClientIdentity, PeerServer, run_peer_server
 from tests.support.replacing import ConstantPatcher
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("newest_format")]
 
 PAUSE = msgspec.json.encode(SetConfigMode(config="hex8_2p", mode="paused"))
 READ_PATHS = ("/status", "/health", "/models", "/events", "/events/recent", "/metrics")

@@ -27,6 +27,8 @@ from ringrift.wire.raft import Append, RequestVote, TimeoutNow
 from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
 from tests.support.node.virtual_clock import VirtualClock
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 T = TypeVar("T")
 VOTERS = ("a", "b", "c")
 TIMING = TIMINGS["local"]

@@ -17,7 +17,7 @@ from ringrift.wire.actions import CreateToken
 from tests.support.node.net.mesh_network import MeshNetwork
 from tests.support.node.process import games
 from tests.support.node.process_cluster import cluster, ringrift
-from tests.support.node.state.cluster import ledger_with_replica_tracking
+from tests.support.node.state.cluster import ledger_with_nodes
 from tests.support.waiting import DEADLINE_S
 
 
@@ -85,7 +85,7 @@ def test_reachability_changes_after_two_failures_or_one_success() -> None:
 
 
 def test_only_voters_with_the_new_protocol_dial_back() -> None:
-    state = ledger_with_replica_tracking("me", "neighbor").state
+    state = ledger_with_nodes("me", "neighbor").state
     old, new = SimpleNamespace(supports=lambda _: False), SimpleNamespace(supports=lambda _: True)
     assert choose_probers(state, "me", {"n": old, "neighbor": new}) == []
     assert choose_probers(state, "me", {"n": new}) == [new]

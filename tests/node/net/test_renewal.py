@@ -30,6 +30,8 @@ from tests.support.node.net.peer_server import (
 from tests.support.node.state.cluster import Ledger, make_boot
 from tests.support.node.virtual_clock import VirtualClock
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 
 class FakeHolder:
     """A fake `CredentialHolder` with a fixed set of peers."""
@@ -194,7 +196,7 @@ async def test_cluster_without_signers_is_reported(
     key = harness.holder.credentials.subject.fingerprint
 
     def register_boot(*, signs: bool) -> None:
-        boot = replace(make_boot(supports=3), signs=signs)
+        boot = replace(make_boot(), signs=signs)
         ledger.do(c.JoinMember(node="gpu", name="gpu", key=key, boot_record=boot))
 
     register_boot(signs=False)

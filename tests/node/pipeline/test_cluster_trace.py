@@ -9,7 +9,6 @@ import os
 from ringrift.node.pipeline.cluster import expiry
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import RESULT_CODES
 from ringrift.node.state.results import Claimed, Queued, format_result_message
 from tests.support.node.state.cluster import (
     CONFIG,
@@ -29,7 +28,7 @@ class ScriptedCluster:
     """A leader whose controllers run every ten seconds, with scripted nodes."""
 
     def __init__(self) -> None:
-        self.ledger = Ledger.bootstrap(RESULT_CODES)
+        self.ledger = Ledger.bootstrap()
         timeouts = LeaseTimeouts(claim_s=30.0, session_s=1e9, overrun_s=20.0, unclaimed_s=60.0)
         self.leases = LeaseTable(timeouts)
         self.renewing: set[tuple[str, int, int]] = set()
@@ -86,7 +85,7 @@ class ScriptedCluster:
 def test_failure_handling_matches_the_golden_trace() -> None:
     cluster = ScriptedCluster()
     for node in ("m", "o"):
-        cluster.ledger.do(join_command(node, supports=RESULT_CODES))
+        cluster.ledger.do(join_command(node))
     cluster.lines.append("-- an item fails on one node and no other node claims it")
     cluster.add()
     held = cluster.claim("m")

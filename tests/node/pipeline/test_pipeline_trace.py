@@ -27,7 +27,7 @@ from tests.support.node.state.cluster import (
     match,
     sha,
     shard,
-    training_outcome,
+    training_outcome_for,
 )
 
 GOLDEN = Path(__file__).with_name("golden")
@@ -46,7 +46,7 @@ class StandaloneNode:
     """A two-slot node that alternates between running controllers and completing work."""
 
     def __init__(self) -> None:
-        self.ledger = Ledger.bootstrap(state_format=2)
+        self.ledger = Ledger.bootstrap()
         self.populator = selfplay_jobs.SelfplayScheduler()
         self.shards = 0
         self.lines: list[str] = []
@@ -84,7 +84,7 @@ class StandaloneNode:
                         )
                 case TrainingWork():
                     generation = self.ledger.state.configs.rows[CONFIG].generation + 1
-                    outcome = training_outcome(sha(generation))
+                    outcome = training_outcome_for(item.payload, sha(generation))
                     self.lines.append(f"  worker: generation {generation} trained")
                 case EvaluationWork(candidate=candidate, opponent=opponent):
                     outcome = self.play_match(candidate, opponent)

@@ -22,24 +22,21 @@ def share(ledger: Ledger, **values: str) -> object:
 
 
 def test_leader_profile_becomes_cluster_settings_when_a_second_node_joins() -> None:
-    ledger = Ledger.bootstrap(state_format=3)
+    ledger = Ledger.bootstrap()
     assert shared.share_leader_profile(ledger.state, FIRST) == []
     assert effective_section(ledger.state, SECOND.pipeline) is SECOND.pipeline
-    ledger.do(join_command("m", supports=3))
+    ledger.do(join_command("m"))
     (command,) = shared.share_leader_profile(ledger.state, FIRST)
     ledger.do(command)
     assert shared.share_leader_profile(ledger.state, SECOND) == []
     assert effective_section(ledger.state, SECOND.pipeline) == FIRST.pipeline
     assert effective_section(ledger.state, SECOND.promotion) == PromotionSettings()
-    older = Ledger.bootstrap()
-    older.do(join_command("m"))
-    assert shared.share_leader_profile(older.state, FIRST) == []
 
 
 def test_change_overrides_every_profile_and_records_the_previous_value() -> None:
-    ledger = Ledger.bootstrap(state_format=3)
-    assert share(ledger, pipeline__batch_size="32") == Done(
-        "pipeline.batch_size is now 32 for the whole cluster"
+    ledger = Ledger.bootstrap()
+    assert share(ledger, pipeline__batch_size="32") == Done.of(
+        "settings_changed", changes="pipeline.batch_size=32"
     )
     share(ledger, pipeline__batch_size="256", promotion__minimum_games="80")
     for profile in (FIRST, SECOND):
@@ -48,12 +45,12 @@ def test_change_overrides_every_profile_and_records_the_previous_value() -> None
         assert effective_section(ledger.state, profile.promotion).minimum_games == 80
     row = ledger.state.settings.rows["pipeline.batch_size"]
     assert (row.value, row.before, row.by) == ("256", "32", "n")
-    same = Done("these are the cluster's settings already")
+    same = Done.of("settings_unchanged")
     assert share(ledger, pipeline__batch_size="256") == same
 
 
 def test_unsupported_settings_are_ignored() -> None:
-    ledger = Ledger.bootstrap(state_format=3)
+    ledger = Ledger.bootstrap()
     share(ledger, pipeline__of_tomorrow="1", pipeline__batch_size="32")
     share(ledger, pipeline__configs='["a_board_of_tomorrow"]')
     assert effective_section(ledger.state, FIRST.pipeline) == replace(FIRST.pipeline, batch_size=32)
@@ -70,9 +67,6 @@ def test_unsupported_settings_are_ignored() -> None:
         ({"pipeline.full_considered": "64"}, 400, "must not exceed full_simulations"),
         ({"pipeline.priorities": '["hex9_2p=2"]'}, 400, "'hex9_2p' is unknown"),
         ({"pipeline.priorities": '["hex8_2p=5"]'}, 400, "'hex8_2p=5' needs a number from 0.25 to"),
-        ({"pipeline.network": '"scout"'}, 409, "upgrade"),
-        ({"pipeline.searches": '["hex8_2p=2"]'}, 409, "simulation_factors: some nodes"),
-        ({"pipeline.feedback_growth": "true"}, 409, "feedback_growth: some nodes"),
         ({"pipeline.searches": '["hex8_2p=64"]'}, 400, "'hex8_2p=64' needs a number"),
         ({"pipeline.priorities": '["hex8_2p"]'}, 400, "needs a number .*, as in hex8_2p=2"),
         ({"pipeline.priorities": '["hex8_2p=nan"]'}, 400, "needs a number from 0.25 to 4"),
@@ -83,13 +77,13 @@ def test_invalid_setting_is_rejected_with_a_reason(
     values: dict[str, str], status: int, message: str
 ) -> None:
     with pytest.raises(RequestError, match=message) as caught:
-        build_setting_commands(Ledger.bootstrap(state_format=3).state, FIRST, values, "n")
+        build_setting_commands(Ledger.bootstrap().state, FIRST, values, "n")
     assert caught.value.status == status
 
 
 def test_related_settings_are_validated_together() -> None:
-    ledger = Ledger.bootstrap(state_format=3)
-    ledger.do(join_command("m", supports=3))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     ledger.do(shared.share_leader_profile(ledger.state, FIRST)[0])
     together = {"pipeline.full_considered": "64", "pipeline.full_simulations": "128"}
     build_setting_commands(ledger.state, SECOND, together, "n")
@@ -98,9 +92,9 @@ def test_related_settings_are_validated_together() -> None:
 
 
 def test_leader_profile_fills_only_unset_settings() -> None:
-    ledger = Ledger.bootstrap(state_format=3)
+    ledger = Ledger.bootstrap()
     share(ledger, pipeline__batch_size="32")
-    ledger.do(join_command("m", supports=3))
+    ledger.do(join_command("m"))
     (command,) = shared.share_leader_profile(ledger.state, FIRST)
     ledger.do(command)
     assert effective_section(ledger.state, SECOND.pipeline) == replace(

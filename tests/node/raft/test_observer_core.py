@@ -145,6 +145,7 @@ def test_invalid_message_ends_the_stream(
     assert core.state.digest() == digests[20]
 
 
+@pytest.mark.usefixtures("newest_format")
 def test_entries_before_an_invalid_entry_are_reported() -> None:
     entries, _, _ = build_history()
     core = open_stream()
@@ -315,6 +316,7 @@ async def test_observer_feed_resumes_after_snapshot(autojump_clock: MockClock) -
     assert replica.state.digest() == digests[50] and last
 
 
+@pytest.mark.usefixtures("newest_format")
 async def test_stopping_observer_ends_its_feeds(autojump_clock: MockClock) -> None:
     entries, _, _ = build_history()
     replica = make_observer()
@@ -336,6 +338,7 @@ async def test_stopping_observer_ends_its_feeds(autojump_clock: MockClock) -> No
     assert stopped == ["fed"]
 
 
+@pytest.mark.usefixtures("newest_format")
 async def test_unknown_command_stops_the_observer(
     autojump_clock: MockClock,
 ) -> None:

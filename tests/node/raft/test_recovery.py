@@ -33,6 +33,8 @@ from tests.support.node.raft.storage import (
 )
 from tests.support.node.state.cluster import CLUSTER_ID
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 # Bootstrap
 
 

@@ -9,7 +9,6 @@ import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from msgspec import UNSET
 from msgspec.structs import replace
 from trio.testing import MockClock
 
@@ -27,9 +26,11 @@ from ringrift.node.state.results import Done, Queued, SessionOpened
 from ringrift.node.state.sessions import WINDOW
 from tests.support.node.context import fake_context
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY, make_boot
+from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
 from tests.support.node.virtual_clock import VirtualClock
 from tests.support.replacing import ConstantPatcher
+
+pytestmark = pytest.mark.usefixtures("newest_format")
 
 T = TypeVar("T")
 ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, timeout_s=60)
@@ -402,26 +403,6 @@ async def test_full_disk_is_reported_and_retried(autojump_clock: MockClock) -> N
         await trio.sleep(5)
         assert not replica.disk_is_full
         assert [isinstance(committed.result, Queued) for committed in results] == [True]
-        nursery.cancel_scope.cancel()
-
-
-async def test_command_that_needs_a_newer_state_format_is_rejected(
-    autojump_clock: MockClock, bounds: ConstantPatcher
-) -> None:
-    bounds("ringrift.node.state.formats", NEWEST=2)
-    bounds("ringrift.node.state.formats", SINCE={"SetTiming": 2, "SelfplayWork.weights": 2})
-    replica = await open_voter(CountingDisk())
-    unset = replace(ADD, payload=replace(SELFPLAY, weights=UNSET))
-    async with trio.open_nursery() as nursery:
-        await nursery.start(replica.run)
-        session = await open_session(replica)
-        for newer in (c.SetTiming(timing="lan", by="n"), ADD):
-            with pytest.raises(c.CommandError, match="format 2"):
-                await session.propose(newer)
-        assert isinstance((await session.propose(unset)).result, Queued)
-        await session.propose(c.JoinMember(node="n", name="n", boot_record=make_boot(supports=2)))
-        await session.propose(c.RaiseFormat(format=2, by="n"))
-        assert isinstance((await session.propose(ADD)).result, Queued)
         nursery.cancel_scope.cancel()
 
 

@@ -23,7 +23,7 @@ from ringrift.wire.raft import Entry, Voters
 from tests.support.crashing_disk import CrashingDisk, PowerCut
 from tests.support.node.state.cluster import CLUSTER_ID
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("newest_format")]
 
 NODES = ("a", "b", "c")
 SEGMENT_BYTES = (350, 2_500)

@@ -11,6 +11,8 @@ from ringrift.node.state.results import Queued
 from ringrift.wire.raft import Append, Entry
 from tests.support.node.raft.voters import ADD, NAMES, cluster, open_session
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 
 async def test_three_voters_elect_leader_and_converge(autojump_clock: MockClock) -> None:
     async with cluster() as machines:

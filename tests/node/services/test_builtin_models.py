@@ -20,7 +20,7 @@ from ringrift.node.runtime.profile import list_builtin_profiles, load_settings
 from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.services.builtin_models import BuiltinImporter
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import FINE_TUNING
+from ringrift.node.state.formats import NEWEST
 from ringrift.wire.actions import AddEvaluation, SetChampion
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.api.operator_actions import perform
@@ -32,7 +32,7 @@ OTHER = "square8_3p"
 SETTINGS = PipelineSettings(configs=(CONFIG, OTHER), initial_models="builtin")
 
 
-def new_cluster(state_format: int = FINE_TUNING) -> Ledger:
+def new_cluster(state_format: int = NEWEST) -> Ledger:
     ledger = Ledger.bootstrap(state_format)
     ledger.do(c.SetConfigMode(config=OTHER, mode="active", by="n"))
     return ledger
@@ -69,10 +69,6 @@ def test_only_active_configurations_without_any_model_get_one():
     assert list_configs_awaiting_builtin(ledger.state, SETTINGS) == [OTHER]
     ledger.do(c.SetConfigMode(config=OTHER, mode="paused", by="n"))
     assert list_configs_awaiting_builtin(ledger.state, SETTINGS) == []
-
-
-def test_cluster_with_an_earlier_release_does_not_wait():
-    assert list_configs_awaiting_builtin(new_cluster(FINE_TUNING - 1).state, SETTINGS) == []
 
 
 def test_selfplay_waits_for_the_import():

@@ -12,6 +12,8 @@ from ringrift.node.state.results import Done, Refused, SessionLost
 from tests.support.node.sim.checkers import VOTERS, Cluster, expect_violation, make_applied
 from tests.support.node.state.cluster import CONFIG, SELFPLAY
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 DRAIN = c.SetNodeMode(node="n", mode="draining", by="n")
 ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=50, max_attempts=3, timeout_s=60)
 

@@ -1,9 +1,13 @@
 """The lease checker detects claims that expire early."""
 
+import pytest
+
 from ringrift.node.sim.checkers.raft import LeaseChecker
 from ringrift.node.state import commands as c
 from tests.support.node.sim.checkers import Cluster, expect_violation
 from tests.support.node.state.cluster import CONFIG, SELFPLAY
+
+pytestmark = pytest.mark.usefixtures("newest_format")
 
 CLAIM = (4, 5)
 LEASE_S = 4.0

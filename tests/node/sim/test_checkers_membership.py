@@ -1,7 +1,11 @@
 """The membership checker enforces single-server changes."""
 
+import pytest
+
 from ringrift.node.raft.ready import SnapshotMetadata
 from tests.support.node.sim.checkers import VOTERS, Cluster, expect_violation, make_applied
+
+pytestmark = pytest.mark.usefixtures("newest_format")
 
 
 def test_committed_change_of_two_voters_is_detected() -> None:

@@ -9,8 +9,16 @@ from ringrift.node.raft.ready import SnapshotMetadata
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import SessionLost
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import EvaluationOutcome
 from tests.support.node.sim.checkers import VOTERS, Cluster, expect_violation
-from tests.support.node.state.cluster import CONFIG, Ledger, apply_random_commands
+from tests.support.node.state.cluster import (
+    CONFIG,
+    SELFPLAY,
+    Ledger,
+    draw_random_command,
+)
+
+pytestmark = pytest.mark.usefixtures("newest_format")
 
 DRAIN = c.SetNodeMode(node="n", mode="draining", by="n")
 
@@ -139,11 +147,25 @@ def test_divergent_final_state_is_detected() -> None:
         cluster.monitor.check_final_state({"a": cluster.state, "b": cluster.state, "c": divergent})
 
 
+def _is_modeled(command: c.Command) -> bool:
+    """Exclude removals, and partial or impossible reports, which no simulated client sends."""
+    match command:
+        case c.RegisterShard(shard=facts):
+            return facts.games <= SELFPLAY.games_per_shard
+        case c.CompleteWork(outcome=EvaluationOutcome(histogram=histogram)):
+            return sum(histogram) == 20
+        case _:
+            return not isinstance(command, c.DropGames | c.LeaveCluster | c.RetireModels)
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(5))
 def test_long_valid_history_is_not_flagged(seed: int) -> None:
     ledger = Ledger.bootstrap()
-    apply_random_commands(ledger, random.Random(seed), 1_500)
+    rng = random.Random(seed)
+    while len(ledger.entries) < 1_500:
+        if _is_modeled(command := draw_random_command(ledger, rng)):
+            ledger.do(command)
     cluster = Cluster()
     for entry in ledger.entries:
         applied = cluster.apply(c.decode_command(entry.command), entry.session, entry.seq)

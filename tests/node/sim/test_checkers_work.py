@@ -30,6 +30,8 @@ from tests.support.node.state.cluster import (
 )
 from tests.support.node.state.cluster import match as match_of
 
+pytestmark = pytest.mark.usefixtures("newest_format")
+
 SHARD = shard(1, games=8)
 
 

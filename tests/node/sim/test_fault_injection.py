@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from ringrift.node.sim.clients import Propose, Request
 from ringrift.node.sim.faults import FAULT_PROBABILITIES, Fault, generate_fault_plan
 from ringrift.node.sim.machine import Machine
@@ -9,6 +11,8 @@ from ringrift.node.sim.network import NetworkConditions, links_between_sides
 from ringrift.node.state.commands import OpenSession, encode_command
 from ringrift.wire.raft import NO_SESSION
 from tests.support.node.sim.faults import FaultHarness
+
+pytestmark = pytest.mark.usefixtures("newest_format")
 
 
 def test_strongest_overlapping_fault_applies() -> None:

@@ -1,11 +1,15 @@
 """Faults triggered by protocol events."""
 
+import pytest
+
 from ringrift.node.raft.ready import Envelope, Ready, StoreChunk, WriteLog
 from ringrift.node.raft.voter_core import ReadBarrier, Step
 from ringrift.node.sim.faults import Fault
 from ringrift.node.sim.machine import WEIGHTED_TRIGGERS, Trigger, find_triggers
 from ringrift.wire.raft import Entry, VoteReply
 from tests.support.node.sim.faults import FaultHarness
+
+pytestmark = pytest.mark.usefixtures("newest_format")
 
 
 def make_triggered_fault(trigger: Trigger) -> Fault:

@@ -3,20 +3,20 @@
 import os
 import subprocess
 import sys
+from itertools import count, islice
 from unittest import mock
 
 import pytest
 
 from ringrift.node.raft.voter_core import VoterCore
+from ringrift.node.sim.checkers.work import WorkChecker
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.sim.runner import Summary, run_seed, run_seeds
 from ringrift.node.sim.simulation import FAULT_FREE_S, RUN_DURATION_S, Tier, choose_first_format
-from ringrift.node.sim.checkers.work import WorkChecker
+from ringrift.node.sim.trace import Detail
 from ringrift.node.sim.workloads import Upgrader
 from ringrift.node.state.formats import NEWEST, RELEASED
 from ringrift.wire.events import FormatRaised
-from itertools import count
-from ringrift.node.sim.trace import Detail
 from tests.support.replacing import ConstantPatcher
 
 pytestmark = pytest.mark.extended
@@ -54,7 +54,7 @@ def test_seeds_pass_with_sufficient_coverage(tier: Tier, seeds: int, size: int) 
 
 
 @pytest.mark.parametrize("first_format", sorted({*RELEASED, NEWEST}))
-def test_seed_reaches_the_newest_format_during_faults(first_format: int, monkeypatch) -> None:
+def test_seeds_reach_the_newest_format_during_faults(first_format: int, monkeypatch) -> None:
     raised_at: dict[int, float] = {}
     on_commit = WorkChecker.on_commit
 
@@ -65,10 +65,14 @@ def test_seed_reaches_the_newest_format_during_faults(first_format: int, monkeyp
         on_commit(checker, committed)
 
     monkeypatch.setattr(WorkChecker, "on_commit", record)
-    seed = next(seed for seed in count() if choose_first_format(seed) == first_format)
-    assert run_seed("core", seed, 5).violation is None
-    assert list(raised_at) == list(range(max(2, first_format), NEWEST + 1))
-    assert raised_at[NEWEST] < RUN_DURATION_S - FAULT_FREE_S
+    seeds = (seed for seed in count() if choose_first_format(seed) == first_format)
+    for seed in islice(seeds, 4):  # Severe faults can postpone the upgrade until they end.
+        raised_at.clear()
+        assert run_seed("core", seed, 5).violation is None
+        assert list(raised_at) == list(range(max(2, first_format), NEWEST + 1))
+        if raised_at[NEWEST] < RUN_DURATION_S - FAULT_FREE_S:
+            return
+    pytest.fail("no seed upgraded during the faults")
 
 
 @pytest.mark.compatibility
@@ -102,6 +106,7 @@ def test_trace_level_does_not_affect_the_run(tier: Tier, bounds: ConstantPatcher
     assert (len(silent.trace) == 0) and (100 < len(plain.trace) < len(verbose.trace))
 
 
+@pytest.mark.usefixtures("newest_format")
 @pytest.mark.parametrize("tier", ["core", "driver"])
 def test_production_exception_becomes_a_violation(tier: Tier) -> None:
     receive, calls = VoterCore.receive, 0

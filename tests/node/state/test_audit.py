@@ -13,7 +13,7 @@ from tests.support.replacing import ConstantPatcher
 
 def audit_records(ledger: Ledger, after: int = 0) -> list[tuple[str, str, str, bool]]:
     return [
-        (line.actor, line.action, line.result, line.refused)
+        (line.actor, line.action, str(line.result), line.refused)
         for _, line in ledger.state.audit.after(after)
     ]
 
@@ -28,8 +28,8 @@ def test_operations_are_recorded_with_actor_and_result() -> None:
     ledger.do(c.SetNodeMode(node="x", mode="draining", by="bob"))
     ledger.do(c.CreateToken(token=sha(7), role="node", lifetime_s=900, by="bob"))
     assert audit_records(ledger, start) == [
-        ("alice", f"cancel_work item={item}", f"selfplay #{item} is cancelled", False),
-        ("alice", f"retry_work item={item}", f"#{item + 2} is queued", False),
+        ("alice", f"cancel_work item={item}", f"cancelled selfplay #{item}", False),
+        ("alice", f"retry_work item={item}", f"queued work item #{item + 2}", False),
         (
             "bob",
             "set_node_mode node=n mode=draining deadline_s=60",
@@ -40,7 +40,7 @@ def test_operations_are_recorded_with_actor_and_result() -> None:
         (
             "bob",
             f"create_token token={sha(7)[:12]} role=node lifetime_s=900",
-            f"token {sha(7)[:12]} lets one node in",
+            f"created single-use node token {sha(7)[:12]}",
             False,
         ),
     ]
@@ -80,7 +80,7 @@ def test_revoked_and_viewer_commands_are_refused_and_audited() -> None:
     admit(ledger, create_token(ledger, 3, "operator"), "bob", 503)
     ledger.do(c.RevokeMember(member="bob", by="alice"))
     start = ledger.state.index
-    for actor, words in (("eve", "may only look"), ("bob", "is revoked")):
+    for actor, words in (("eve", "read-only access"), ("bob", "has been revoked")):
         refused = ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by=actor))
         assert isinstance(refused, Refused) and words in refused.reason
     assert ledger.state.configs.is_active(CONFIG)
@@ -101,7 +101,7 @@ def test_old_records_can_be_archived_before_eviction(
         archived += [index for index, _ in ledger.state.audit.after(max(archived, default=0))]
     kept = [index for index, _ in ledger.state.audit.after(0)]
     assert kept == archived[-5:] == list(ledger.state.audit.rows)
-    assert len(archived) == len(set(archived)) == 21
+    assert len(archived) == len(set(archived)) == 2 + 20  # The bootstrap is audited too.
     ledger.state.check()
     loader = Loader(CLUSTER_ID)
     for chunk in ledger.state.snapshot(CLUSTER_ID):
@@ -132,7 +132,7 @@ def test_long_audit_action_is_truncated() -> None:
 
 def test_result_of_a_recorded_action_is_its_text() -> None:
     """`ringrift audit` prints results, not commands."""
-    ledger = Ledger.bootstrap(state_format=15)
+    ledger = Ledger.bootstrap()
     ledger.do(c.RecordAction(text="fleet watch: {gpu-1}: restarted", by="n"))
     (_, line) = ledger.state.audit.after(0)[-1]
     assert str(line.result) == "fleet watch: {gpu-1}: restarted"

@@ -26,15 +26,14 @@ from tests.support.node.state.cluster import (
 )
 from tests.support.replacing import ConstantPatcher
 
-FORMAT = 3
 NO_NODES = frozenset[str]()
 
 
 def make_ledger(*nodes: str) -> Ledger:
     """Create a format 3 ledger with node "n" and the given nodes."""
-    ledger = Ledger.bootstrap(state_format=FORMAT)
+    ledger = Ledger.bootstrap()
     for node in nodes:
-        ledger.do(join_command(node, supports=FORMAT))
+        ledger.do(join_command(node))
     return ledger
 
 
@@ -85,8 +84,6 @@ def test_file_is_available_only_if_a_reachable_member_holds_it() -> None:
     assert not state.has_reachable_holder((), NO_NODES)
     ledger.do(c.RevokeMember(member="m", by="n"))
     assert not state.has_reachable_holder(("m",), NO_NODES)
-    # Replicas are not tracked before format 3.
-    assert Ledger.bootstrap().state.has_reachable_holder(("m",), {"m"})
 
 
 def test_models_are_retained_while_in_use_or_needed_for_rollback() -> None:
@@ -102,12 +99,13 @@ def test_models_are_retained_while_in_use_or_needed_for_rollback() -> None:
     ledger.do(c.SetGenerator(config=CONFIG, model=models[6], reason="newest"))
     kinds = {file.sha256: file.kind for file in ledger.state.needed_files()}
     weights = {sha256 for sha256, kind in kinds.items() if kind == "network"}
-    # The last three champions, the self-play model and the two newest models.
-    assert weights == {*models[2:5], models[6], *models[8:]}
+    # The recent champions, the self-play model and the two newest models.
+    assert weights == {*models[:5], models[6], *models[8:]}
     optimizers = {sha256 for sha256, kind in kinds.items() if kind == "optimiser"}
-    assert optimizers == {sha(109), sha(113), sha(114)}
-    ledger.add(training((sha(1),), models[0]))
-    assert {models[0], sha(105)} <= holders(ledger.state).keys()
+    # A rollback resumes training from the previous champion.
+    assert optimizers == {sha(108), sha(109), sha(113), sha(114)}
+    ledger.add(training((sha(1),), models[5]))
+    assert {models[5], sha(110)} <= holders(ledger.state).keys()
 
 
 def test_retired_shards_still_count_and_cannot_be_resubmitted() -> None:
@@ -120,7 +118,7 @@ def test_retired_shards_still_count_and_cannot_be_resubmitted() -> None:
     shards = ledger.state.shards
     assert (shards.totals_for(CONFIG), shards.by_age(CONFIG)) == (totals, [sha(3), sha(4), sha(5)])
     again = ledger.register(2)
-    assert isinstance(again, Refused) and "counted already" in again.reason
+    assert isinstance(again, Refused) and "already been counted" in again.reason
     # A run can continue after one of its shards is retired.
     later = c.RegisterShard(item=1, claim=1, shard=shard(9, run=2, first=32))
     assert ledger.do(later) == ShardKept(sha(9), True)
@@ -184,7 +182,7 @@ def test_champion_can_be_set_manually_and_cleared() -> None:
     promote(ledger, first)
     reason = "it won the match of yesterday"
     chosen = c.SetChampion(config=CONFIG, model=second, reason=reason, by="n")
-    assert ledger.do(chosen) == Done(f"{second[:12]} is champion of {CONFIG}")
+    assert ledger.do(chosen) == Done.of("model_promoted", model=second[:12], config=CONFIG)
     row = ledger.state.models.rows[second]
     assert row.verdict == Verdict("promoted", first, (), reason)
     ledger.do(replace(chosen, model=first))
@@ -200,7 +198,7 @@ def test_signers_are_unknown_until_all_nodes_report() -> None:
     members = ledger.state.members
 
     def announce(node: str, *, signs: bool) -> None:
-        boot = replace(make_boot(supports=FORMAT), signs=signs)
+        boot = replace(make_boot(), signs=signs)
         ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
 
     announce("n", signs=True)

@@ -29,7 +29,7 @@ SETTINGS = PipelineSettings(configs=(CONFIG,), fit_first_rows=1)
 
 
 def make_ledger() -> Ledger:
-    return Ledger.bootstrap(state_format=IMPORTS)
+    return Ledger.bootstrap()
 
 
 def import_games(number: int, **more: int) -> c.ImportGames:
@@ -69,7 +69,7 @@ def test_imported_games_count_once_and_are_used_for_training() -> None:
     ledger = make_ledger()
     ledger.register(1)
     applied = ledger.apply(import_games(2))
-    assert applied.result == Done(f"32 games of {CONFIG} are imported")
+    assert applied.result == Done.of("games_imported", games=32, config=CONFIG)
     assert applied.events == (
         GamesImported(config=CONFIG, shard=sha(2), games=32, total=64, source="last winter"),
     )

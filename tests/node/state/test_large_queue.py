@@ -37,12 +37,12 @@ def reload(state: ClusterState) -> ClusterState:
 
 @pytest.mark.extended
 def test_fifty_large_nodes_fill_every_slot() -> None:
-    ledger = Ledger.bootstrap(LARGE_QUEUES)
+    ledger = Ledger.bootstrap()
     state = ledger.state
     nodes = [f"worker-{number}" for number in range(NODES)]
     abilities = Abilities(("selfplay",), SLOTS, SLOTS, 1 << 38)
     for node in nodes:
-        boot = make_boot(supports=LARGE_QUEUES, abilities=abilities)
+        boot = make_boot(abilities=abilities)
         ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     settings = PipelineSettings()
     shares = ShareAllocator().compute(state, settings, None, 0)

@@ -18,6 +18,7 @@ from ringrift.node.state import (
     tokens,
 )
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Done, Refused, SessionOpened, ShardKept
 from ringrift.node.state.table import encode_row
 from tests.support.node.state.cluster import (
@@ -51,7 +52,7 @@ def test_member_count_is_limited(bounds: ConstantPatcher) -> None:
 def test_session_count_is_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     bounds("ringrift.node.state.sessions", MAX_SESSIONS=1)
-    assert_refused(ledger.submit(0, 0, c.OpenSession(owner="m", boot=1)), "1 sessions")
+    assert_refused(ledger.submit(0, 0, c.OpenSession(owner="m", boot=1)), "Too many open sessions")
     # A new boot replaces the owner's earlier session, so it needs no extra capacity.
     assert not isinstance(ledger.submit(0, 0, c.OpenSession(owner="n", boot=2)), Refused)
 
@@ -60,11 +61,11 @@ def test_live_and_total_work_items_are_limited(bounds: ConstantPatcher) -> None:
     ledger = Ledger.bootstrap()
     items = [ledger.add(), ledger.add()]
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
-    bounds("ringrift.node.state.work", MAX_LIVE_ITEMS=2)
-    assert_refused(ledger.do(add), "queued or claimed")
+    bounds("ringrift.node.state.work", MAX_LIVE_ITEMS_V15=2)
+    assert_refused(ledger.do(add), "queue is full")
     ledger.do(c.CancelWork(item=items[0], by="n"))
-    bounds("ringrift.node.state.work", MAX_ITEMS=2)
-    assert_refused(ledger.do(add), "evict some")
+    bounds("ringrift.node.state.work", MAX_ITEMS_V15=2)
+    assert_refused(ledger.do(add), "Too many work items")
     ledger.do(c.EvictWork(items=(items[0],)))
     ledger.add()
 
@@ -131,7 +132,7 @@ def test_token_count_is_limited(bounds: ConstantPatcher) -> None:
     bounds("ringrift.node.state.tokens", MAX_TOKENS=1)
     make = partial(c.CreateToken, by="n", role="node", lifetime_s=9)
     assert isinstance(ledger.do(make(token=sha(1))), Done)
-    assert_refused(ledger.do(make(token=sha(2))), "1 tokens")
+    assert_refused(ledger.do(make(token=sha(2))), "Too many tokens")
     ledger.do(c.ExpireToken(token=sha(1), by="n"))
     assert isinstance(ledger.do(make(token=sha(2))), Done)
 
@@ -154,7 +155,7 @@ def test_full_state_refuses_new_data_but_finishes_and_evicts_work(
         c.AdmitMember(by="n", token=sha(1), member="m", name="m", key=sha(2)),
         c.RetryWork(item=item, by="n"),
     ):
-        assert_refused(ledger.do(command), "is the most")
+        assert_refused(ledger.do(command), "state is full")
     assert (
         selfplay_jobs.SelfplayScheduler().decide(ledger.state, PipelineSettings(), 2, NO_SHARES)
         == []
@@ -182,12 +183,15 @@ def test_unknown_configuration_accepts_no_work_or_shards() -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
     ledger.do(join_command("n"))
+    ledger.do(c.RaiseFormat(format=NEWEST, by="n"))
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
-    assert_refused(ledger.do(add), f"Config {CONFIG} is not in the cluster")
-    assert_refused(ledger.register(1), f"Config {CONFIG} is not in the cluster")
+    assert_refused(ledger.do(add), f"{CONFIG} is not enabled")
+    assert_refused(ledger.register(1), f"{CONFIG} is not enabled")
     other = c.SetConfigMode(config="square8_2p", mode="active", by="n")
     ledger.do(other)
     item = c.AddWork(config="square8_2p", payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
     ledger.do(item)
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-    assert_refused(ledger.register(1, item=ledger.state.index - 1), "not its shard's maker")
+    assert_refused(
+        ledger.register(1, item=ledger.state.index - 1), "cannot have produced this shard"
+    )

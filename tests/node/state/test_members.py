@@ -29,15 +29,15 @@ def test_open_cluster_makes_only_the_first_member_a_voter() -> None:
     ledger.do(join_command("m"))
     assert [row.role for row in ledger.state.members.rows.values()] == ["voter", "node"]
     keyed = c.JoinMember(node="k", name="k", boot_record=make_boot(), key=sha(3))
-    assert "needs a token" in refusal(ledger.do(keyed))
+    assert "has not been admitted" in refusal(ledger.do(keyed))
 
 
 def test_closed_cluster_requires_admission_and_a_matching_key() -> None:
     ledger = make_closed_cluster()
     assert ledger.state.members.rows["n"].key == sha(500)
-    assert "needs a token" in refusal(ledger.do(join_command("m")))
+    assert "has not been admitted" in refusal(ledger.do(join_command("m")))
     secret = create_token(ledger, 2, "node")
-    assert "needs a token" in refusal(ledger.do(join_command("m")))
+    assert "has not been admitted" in refusal(ledger.do(join_command("m")))
     applied = ledger.apply(c.AdmitMember(by="n", token=secret, member="m", name="m", key=sha(502)))
     assert applied.events == (MemberAdmitted(member="m", role="node"),)
     row = ledger.state.members.rows["m"]
@@ -48,7 +48,7 @@ def test_closed_cluster_requires_admission_and_a_matching_key() -> None:
         0,
         False,
     )
-    assert "another key" in refusal(ledger.do(join_command("m")))
+    assert "different key" in refusal(ledger.do(join_command("m")))
     started = ledger.apply(c.JoinMember(node="m", name="m", boot_record=make_boot(), key=sha(502)))
     assert started.events == (NodeStarted(node="m", boot=1),)
     assert ledger.state.members.rows["m"].is_schedulable
@@ -60,33 +60,33 @@ def test_single_use_token_admits_one_key_idempotently() -> None:
     first = admit(ledger, secret, "m", 502)
     assert isinstance(first, Done)
     assert admit(ledger, secret, "m", 502) == first
-    assert "used already" in refusal(admit(ledger, secret, "m", 503))
-    assert "used already" in refusal(admit(ledger, secret, "o", 502))
-    assert "not known" in refusal(admit(ledger, sha(99), "o", 504))
+    assert "already been used" in refusal(admit(ledger, secret, "m", 503))
+    assert "already been used" in refusal(admit(ledger, secret, "o", 502))
+    assert "token is unknown" in refusal(admit(ledger, sha(99), "o", 504))
     ledger.do(c.RevokeMember(member="m", by="alice"))
-    assert "used already" in refusal(admit(ledger, secret, "m", 502))
+    assert "already been used" in refusal(admit(ledger, secret, "m", 502))
     ledger.do(c.ExpireToken(token=secret, by="token-expiry"))
-    assert "not known" in refusal(admit(ledger, secret, "m", 502))
+    assert "token is unknown" in refusal(admit(ledger, secret, "m", 502))
 
 
 def test_member_ids_and_keys_are_unique() -> None:
     ledger = make_closed_cluster()
     secret = create_token(ledger, 2, "node")
-    assert "member already" in refusal(admit(ledger, secret, "alice", 502))
-    assert "another member's" in refusal(admit(ledger, secret, "m", 501))
+    assert "already a member" in refusal(admit(ledger, secret, "alice", 502))
+    assert "belongs to another member" in refusal(admit(ledger, secret, "m", 501))
     assert isinstance(admit(ledger, secret, "m", 502), Done)
     again = c.CreateToken(by="n", token=secret, role="voter", lifetime_s=9)
-    assert "exists already" in refusal(ledger.do(again))
+    assert "already exists" in refusal(ledger.do(again))
 
 
 def test_keyless_member_needs_a_token_issued_for_its_id() -> None:
     ledger = Ledger.bootstrap()
     unrestricted = create_token(ledger, 1, "voter")
-    assert "member already" in refusal(admit(ledger, unrestricted, "n", 500))
+    assert "already a member" in refusal(admit(ledger, unrestricted, "n", 500))
     other = create_token(ledger, 2, "voter", member="m")
-    assert "not for n" in refusal(admit(ledger, other, "n", 500))
+    assert "not issued for n" in refusal(admit(ledger, other, "n", 500))
     viewer = create_token(ledger, 3, "viewer", member="n")
-    assert "is a voter" in refusal(admit(ledger, viewer, "n", 500))
+    assert "has the role voter" in refusal(admit(ledger, viewer, "n", 500))
     own = create_token(ledger, 4, "voter", member="n")
     assert isinstance(admit(ledger, own, "n", 500), Done)
     row = ledger.state.members.rows["n"]
@@ -103,12 +103,12 @@ def test_only_the_original_process_can_update_its_boot() -> None:
     assert "another process" in refusal(ledger.do(twin))
     moved = make_boot(reach=Reach(addresses=(Place("10.0.0.7", 8775),)))
     again = ledger.apply(c.JoinMember(node="n", name="new name", boot_record=moved))
-    assert (again.result, again.events) == (Done("node n is up already"), ())
+    assert (again.result, again.events) == (Done.of("node_updated", node="n"), ())
     assert ledger.state.members.rows["n"].boot_record == moved
     assert ledger.state.members.rows["n"].name == "new name"
     after = c.JoinMember(node="n", name="n", boot_record=make_boot(2, nonce=2))
     assert isinstance(ledger.do(after), Done)
-    assert "life 1 is over" in refusal(ledger.do(join_command("n")))
+    assert "boot 1 is outdated" in refusal(ledger.do(join_command("n")))
 
 
 def test_node_commands_are_refused_for_operators() -> None:
@@ -121,7 +121,7 @@ def test_node_commands_are_refused_for_operators() -> None:
         c.ResetCircuits(node="alice", by="n"),
     ]
     for request in requests:
-        assert "no node of the cluster" in refusal(ledger.do(request))
+        assert "is not a node" in refusal(ledger.do(request))
     claim = c.ClaimWork(node="alice", boot=1, kinds=("selfplay",), slots=1)
     assert isinstance(ledger.do(claim), Refused)
 
@@ -139,13 +139,13 @@ def test_relays_must_be_distinct_reachable_nodes_including_two_voters() -> None:
         reach = Reach(inbound=False, anchors=relays)
         return ledger.do(c.JoinMember(node="x", name="x", boot_record=make_boot(reach=reach)))
 
-    assert "different nodes" in refusal(join_with_relays("a", "a"))
-    assert "different nodes" in refusal(join_with_relays("a", "n", "x"))
-    assert "cannot be an anchor" in refusal(join_with_relays("a", "n", "stranger"))
-    assert "2 of the anchors of x must be voters" in refusal(join_with_relays("a", "b", "c"))
+    assert "must be distinct" in refusal(join_with_relays("a", "a"))
+    assert "must be distinct" in refusal(join_with_relays("a", "n", "x"))
+    assert "cannot be a relay" in refusal(join_with_relays("a", "n", "stranger"))
+    assert "2 relays of x must be voters" in refusal(join_with_relays("a", "b", "c"))
     assert isinstance(join_with_relays("a", "n", "c"), Done)
     needless = make_boot(reach=Reach(anchors=("a",)))
-    assert "needs no anchors" in refusal(
+    assert "must not use relays" in refusal(
         ledger.do(c.JoinMember(node="y", name="y", boot_record=needless))
     )
     with pytest.raises(c.CommandError):
@@ -185,9 +185,9 @@ def test_revocation_closes_sessions_and_releases_work() -> None:
     assert (rows[held].state, rows[held].attempts, rows[targeted].target) == ("pending", 0, None)
     done = c.ReturnWork(item=held, claim=claimed.claim, reason="late")
     assert isinstance(ledger.submit(opened.session, 1, done), SessionLost)
-    assert "is revoked" in refusal(ledger.submit(0, 0, c.OpenSession(owner="m", boot=2)))
+    assert "has been revoked" in refusal(ledger.submit(0, 0, c.OpenSession(owner="m", boot=2)))
     again = c.JoinMember(node="m", name="m", boot_record=make_boot(2), key=sha(502))
-    assert "is revoked" in refusal(ledger.do(again))
+    assert "has been revoked" in refusal(ledger.do(again))
     assert isinstance(
         ledger.do(c.ClaimWork(node="m", boot=1, kinds=("selfplay",), slots=1)), Refused
     )
@@ -206,7 +206,7 @@ def test_current_voters_and_the_last_operator_cannot_be_revoked() -> None:
     voters = c.encode_command(c.ChangeVoters())
     ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, voters, ("n",)))
     reason = refusal(ledger.do(c.RevokeMember(member="n", by="n")))
-    assert "one of the voters" in reason
+    assert "is a voter" in reason
     assert isinstance(ledger.do(c.RevokeMember(member="m", by="n")), Done)
     assert isinstance(ledger.do(c.ChangeRole(member="alice", role="viewer", by="n")), Done)
     assert "is the last operator" in refusal(ledger.do(c.RevokeMember(member="bob", by="n")))
@@ -216,9 +216,11 @@ def test_role_cannot_change_between_node_and_operator() -> None:
     ledger = make_closed_cluster()
     for member, role in (("n", "operator"), ("alice", "node")):
         change = c.ChangeRole(member=member, role=role, by="n")
-        assert "cannot become" in refusal(ledger.do(change))
+        assert "Cannot change the role" in refusal(ledger.do(change))
     assert isinstance(ledger.do(c.ChangeRole(member="n", role="voter", by="n")), Done)
-    assert "not a member" in refusal(ledger.do(c.ChangeRole(member="x", role="node", by="n")))
+    assert "unknown or has been revoked" in refusal(
+        ledger.do(c.ChangeRole(member="x", role="node", by="n"))
+    )
 
 
 def test_full_table_evicts_the_oldest_revoked_member(bounds: ConstantPatcher) -> None:
@@ -233,43 +235,10 @@ def test_full_table_evicts_the_oldest_revoked_member(bounds: ConstantPatcher) ->
     assert isinstance(admit(ledger, secret, "p", 502), Done)
     assert list(ledger.state.members.rows) == ["n", "alice", "m", "p"]
     gone = c.JoinMember(node="o", name="o", boot_record=make_boot(), key=sha(511))
-    assert "needs a token" in refusal(ledger.do(gone))
+    assert "has not been admitted" in refusal(ledger.do(gone))
 
 
 # Cluster parameters
-
-
-def test_format_upgrade_requires_support_from_every_node(
-    bounds: ConstantPatcher,
-) -> None:
-    bounds("ringrift.node.state.formats", NEWEST=1)
-    ledger = make_closed_cluster()
-    admit(ledger, create_token(ledger, 2, "node"), "m", 502)
-    ledger.do(c.JoinMember(node="m", name="m", boot_record=make_boot(), key=sha(502)))
-    raised = c.RaiseFormat(format=2, by="alice")
-    assert refusal(ledger.do(raised)) == "m, n must be updated or revoked first."
-    ledger.do(c.JoinMember(node="n", name="n", boot_record=make_boot(2, supports=2), key=sha(500)))
-    assert "m must be" in refusal(ledger.do(raised))
-    ledger.do(c.RevokeMember(member="m", by="alice"))
-    before = ledger.state.digest()
-    with pytest.raises(c.CommandError, match="supports up to 1"):
-        ledger.do(raised)
-    assert ledger.state.digest() == before
-    bounds("ringrift.node.state.formats", NEWEST=2)
-    assert isinstance(ledger.do(raised), Done)
-    assert ledger.state.parameters.current.format == 2
-    assert "has format 2 already" in refusal(ledger.do(raised))
-    admit(ledger, create_token(ledger, 3, "node"), "old", 503)
-    late = c.JoinMember(node="old", name="old", boot_record=make_boot(), key=sha(503))
-    assert "must be updated first" in refusal(ledger.do(late))
-
-
-def test_voter_that_never_started_blocks_the_format_upgrade() -> None:
-    ledger = make_closed_cluster()
-    voters = c.encode_command(c.ChangeVoters())
-    ledger.state.apply(Entry(ledger.state.index + 1, 1, 0, 0, 0, voters, ("n", "z")))
-    ledger.do(c.JoinMember(node="n", name="n", boot_record=make_boot(2, supports=9), key=sha(500)))
-    assert "z must be" in refusal(ledger.do(c.RaiseFormat(format=2, by="alice")))
 
 
 def test_timing_profile_is_cluster_wide() -> None:

@@ -4,7 +4,6 @@ import pytest
 
 from ringrift.node.state import commands as c
 from ringrift.node.state import queue
-from ringrift.node.state.formats import CPU_FALLBACK
 from ringrift.node.state.results import Claimed, Done, Queued, Refused
 from ringrift.node.state.work import (
     MAX_EXCLUDED,
@@ -75,8 +74,8 @@ def test_failed_or_cancelled_dependency_fails_its_dependents(how: str) -> None:
         ledger.do(c.CancelWork(item=first, by="n"))
     rows = ledger.state.work.rows
     assert [rows[item].state for item in (second, third)] == ["failed", "failed"]
-    assert rows[second].error == f"it waited for #{first}, which {how}"
-    assert rows[third].error == f"it waited for #{first}, which {how}"
+    assert str(rows[second].error) == f"dependency #{first} {how}"
+    assert str(rows[third].error) == f"dependency #{first} {how}"
     assert rows[third].attempts == 0
     late = c.AddWork(
         config=CONFIG,
@@ -87,7 +86,7 @@ def test_failed_or_cancelled_dependency_fails_its_dependents(how: str) -> None:
         depends_on=(second,),
     )
     refused = ledger.do(late)
-    assert isinstance(refused, Refused) and f"item {second}, which it depends on" in refused.reason
+    assert isinstance(refused, Refused) and f"depend on work item {second}" in refused.reason
 
 
 def test_failure_propagates_through_the_longest_dependency_chain(
@@ -102,7 +101,7 @@ def test_failure_propagates_through_the_longest_dependency_chain(
     command = c.FailWork(item=chain[0], claim=claim, reason="crashed")
     applied = ledger.apply(command)
     assert [e.item for e in applied.events if isinstance(e, WorkFailed)] == chain
-    assert ledger.state.work.rows[chain[-1]].error == f"it waited for #{chain[-2]}, which failed"
+    assert str(ledger.state.work.rows[chain[-1]].error) == f"dependency #{chain[-2]} failed"
     assert ledger.state.work.live_count == 0
     ledger.state.check()
 
@@ -177,7 +176,7 @@ def test_any_node_can_claim_a_targeted_item_after_release() -> None:
 
 
 def test_gpu_requirement_is_dropped_only_on_request() -> None:
-    ledger = Ledger.bootstrap(state_format=CPU_FALLBACK)
+    ledger = Ledger.bootstrap()
     item = ledger.add(needs=Needs(gpu=True, memory_bytes=5))
     ledger.do(c.ReleaseWork(item=item))
     assert claim_rejections(ledger) == {"gpu": 1}
@@ -209,7 +208,7 @@ def test_timed_out_claim_counts_as_a_failure() -> None:
     ledger.do(c.ReapClaim(item=item, claim=claim))
     row = ledger.state.work.rows[item]
     assert (row.state, row.attempts, row.excluded) == ("pending", 1, ("n",))
-    assert row.error == "it ran for longer than 60 s"
+    assert str(row.error) == "timed out after 60 s"
     assert isinstance(ledger.do(c.ReapClaim(item=item, claim=claim)), Refused)
 
 
@@ -225,7 +224,7 @@ def test_retry_resets_the_item_and_cannot_be_duplicated() -> None:
     row = ledger.state.work.rows[again.item]
     assert (row.retry_of, row.waits_for, row.target, row.attempts) == (item, (), None, 0)
     twice = ledger.do(c.RetryWork(item=item, by="n"))
-    assert isinstance(twice, Refused) and f"as #{again.item} already" in twice.reason
+    assert isinstance(twice, Refused) and f"retried as #{again.item}" in twice.reason
     assert fail(ledger) == again.item
     assert isinstance(ledger.do(c.RetryWork(item=item, by="n")), Queued)
     assert isinstance(ledger.do(c.RetryWork(item=4711, by="n")), Refused)
@@ -238,7 +237,7 @@ def test_retry_is_validated_like_new_work() -> None:
     ledger.do(c.CancelWork(item=item, by="n"))
     ledger.add(training((sha(1),)))
     refused = ledger.do(c.RetryWork(item=item, by="n"))
-    assert isinstance(refused, Refused) and "has training" in refused.reason
+    assert isinstance(refused, Refused) and "open training job" in refused.reason
 
 
 # Limits
@@ -250,7 +249,7 @@ def test_pending_limit_is_per_kind_and_exempts_requeued_items() -> None:
         ledger.add()
     add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=1, timeout_s=1)
     full = ledger.do(add)
-    assert full == Refused("100 selfplay items are pending, the most of that kind.")
+    assert full == Refused.of("too_many_pending", limit=100, kind="selfplay")
     model = ledger.publish(5)
     ledger.add(EvaluationWork(model, "random-1", 20, 32))
     claimed = ledger.claim(slots=10)

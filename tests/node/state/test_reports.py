@@ -5,10 +5,9 @@ from msgspec.structs import replace
 
 from ringrift.node.state import apply_files, reports
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import CHECKED_REPORTS
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import SessionOpened, ShardKept
 from ringrift.node.state.sessions import MAX_SESSIONS_PER_OWNER
-from ringrift.node.state.table import MAX_STORED_INT
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.panels import TaskResult
 from tests.support.node.pipeline.panels import PanelCluster
@@ -30,7 +29,7 @@ from tests.support.node.state.invalid_reports import (
 )
 
 
-def start(state_format: int = CHECKED_REPORTS) -> Ledger:
+def start(state_format: int = NEWEST) -> Ledger:
     ledger = Ledger.bootstrap(state_format)
     ledger.publish(int(MODEL, 16))
     return ledger
@@ -108,16 +107,6 @@ def test_totals_are_limited_even_by_undropping(monkeypatch: pytest.MonkeyPatch) 
     ledger.do(c.DropGames(**selection))
     assert isinstance(ledger.register(3), ShardKept)
     assert ledger.do(c.UndropGames(**selection)).code == "too_many_shards"
-
-
-def test_earlier_format_stops_a_match_before_its_sum_overflows() -> None:
-    ledger = start(CHECKED_REPORTS - 1)
-    models = ledger.state.models
-    total = replace(match(0, 0, 1), distinct_games=MAX_STORED_INT - 1)
-    models.record_match(MODEL, "random-1", total)
-    item, claim = start_attempt(ledger, EvaluationWork(MODEL, "random-1", 1, 32, None, 1))
-    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=match(0, 0, 1)))
-    assert models.rows[MODEL].matches["random-1"] == total
 
 
 def test_new_session_replaces_the_owners_least_recently_used_one() -> None:

@@ -104,7 +104,13 @@ class WorkMachine(RuleBasedStateMachine):
         if kind == "selfplay":
             return SELFPLAY
         self.matches += 1
-        return EvaluationWork(self.candidates[config], f"opponent-{self.matches}", 20, 32)
+        opponent = sha(1_000 + self.matches)
+        self.ledger.do(
+            c.ImportNetwork(
+                config=config, model=opponent, bytes=1, parent=None, state=None, source="x", by="n"
+            )
+        )
+        return EvaluationWork(self.candidates[config], opponent, 20, 32)
 
     @rule(
         node=st.sampled_from(NODES),
@@ -216,7 +222,7 @@ class WorkMachine(RuleBasedStateMachine):
         self._join(node)
         self.model.restart(node)
 
-    @rule(pick=ANY, games=st.integers(1, 40))
+    @rule(pick=ANY, games=st.integers(1, SELFPLAY.games_per_shard))
     def register(self, pick: int, games: int) -> None:
         grant = self._pick_claim(pick)
         row = self.model.items.get(grant[0]) if grant is not None else None

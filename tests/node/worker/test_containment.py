@@ -19,7 +19,7 @@ from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
 from ringrift.node.runtime.settings import PipelineSettings, WorkerSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES, require
+from ringrift.node.state.formats import NEWEST, RESULT_CODES, require
 from ringrift.node.worker.admission import Admission, Slots
 from ringrift.node.worker.attempt import Attempt, FinalCommand
 from ringrift.node.worker.worker import Worker
@@ -117,7 +117,7 @@ def open_site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     async def open_site(
         configs: tuple[str, ...] = (BROKEN, HEALTHY),
         slots: int = 1,
-        state_format: int = LEARNING_CONTROLS,
+        state_format: int = NEWEST,
     ) -> AsyncIterator[Site]:
         site = Site(tmp_path, configs, slots, state_format)
 
@@ -213,6 +213,7 @@ async def test_added_configuration_does_not_inherit_the_backoff(
         assert site.completed[HEALTHY]
 
 
+@pytest.mark.compatibility
 async def test_earlier_state_format_uses_one_breaker_per_kind(
     open_site, autojump_clock: MockClock
 ) -> None:

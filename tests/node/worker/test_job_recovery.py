@@ -19,7 +19,7 @@ from ringrift.node.runtime.job_log_files import JobLogFiles
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import Command, RegisterShard
 from ringrift.node.state.features import Features
-from ringrift.node.state.formats import LEARNING_CONTROLS, SHARD_QUALITY
+from ringrift.node.state.formats import LEARNING_CONTROLS, NEWEST, SHARD_QUALITY
 from ringrift.node.state.results import Refused, ShardKept
 from ringrift.node.worker.workspace import (
     OFFLINE_ITEM,
@@ -64,7 +64,7 @@ class FakeWorkspace:
         kept = ShardKept(command.shard.sha256, late=True)
         return CommitResult(1, Refused("overlapping games") if self.refuse else kept)
 
-    async def recover_all(self, state_format: int = 1) -> int:
+    async def recover_all(self, state_format: int = NEWEST) -> int:
         settings = WorkerSettings(stop_grace_s=0.3)
         with trio.fail_after(180):
             return await JobRecovery(

@@ -6,10 +6,8 @@ from pathlib import Path
 import pytest
 
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.state.commands import RaiseFormat
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.work import EvaluationWork
-from tests.support.node.worker.harness import NODE, open_node
+from tests.support.node.worker.harness import open_node
 from tests.support.replacing import ConstantPatcher
 from tests.support.waiting import sleep_until
 
@@ -23,8 +21,7 @@ async def test_match_at_its_time_limit_submits_a_result_or_fails(
     path = BlobStore(tmp_path / "blobs").path(MODEL)
     path.parent.mkdir(parents=True)
     path.write_bytes(b"weights")
-    async with open_node(tmp_path, supports=LEARNING_CONTROLS) as node:
-        await node.propose(RaiseFormat(format=LEARNING_CONTROLS, by=NODE))
+    async with open_node(tmp_path) as node:
         await node.set_selfplay_model(MODEL)
         item = await node.add(EvaluationWork(MODEL, "random-1", 40, 8), max_attempts=1)
         worker = node.worker("partial" if has_result else "good", 600)

@@ -9,7 +9,7 @@ import pytest
 
 from ringrift.node.health.repairs import suggest_repair
 from ringrift.node.state.features import Features
-from ringrift.node.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS
+from ringrift.node.state.formats import ARCHITECTURE_NAMES, LEARNING_CONTROLS, NEWEST
 from ringrift.node.state.work import (
     EvaluationOutcome,
     EvaluationWork,
@@ -74,7 +74,7 @@ def build_job(
 
 
 def validate(
-    job: JobSpec, result: object, games: int, out_dir: Path = OUT, state_format: int = 1
+    job: JobSpec, result: object, games: int, out_dir: Path = OUT, state_format: int = NEWEST
 ) -> Outcome:
     context = ResultContext(
         out_dir=out_dir, features=Features(state_format), registered_games=games
@@ -298,7 +298,7 @@ def test_valid_results_become_outcomes() -> None:
         (TRAINING, training_result(parameters_changed=False), 0, "changed no parameter"),
         (EVALUATION, match_result(opponent="heuristic-1"), 0, "expected random-1"),
         (EVALUATION, match_result(rotations=3), 0, "2 rotations"),
-        (EVALUATION, match_result(blocks=(1,) * 19), 0, "20 openings"),
+        (EVALUATION, match_result(blocks=(1,) * 21), 0, "20 openings"),
         (EVALUATION, match_result(blocks=(3,) * 20), 0, "3 wins"),
     ],
 )

@@ -10,7 +10,6 @@ from pathlib import Path
 import msgspec
 import pytest
 import trio
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.data.blobs import BlobError, BlobStore
@@ -18,11 +17,9 @@ from ringrift.node.sim.disk import MemoryDisk
 from ringrift.node.state.commands import (
     CancelWork,
     ClaimWork,
-    RaiseFormat,
     RegisterShard,
     SetNodeMode,
 )
-from ringrift.node.state.formats import SHARD_QUALITY
 from ringrift.node.worker.attempt import REGISTER_TIMEOUT_S
 from ringrift.node.worker.kinds import list_input_files
 from ringrift.node.worker.worker import MAX_CLAIMED_ITEMS
@@ -50,22 +47,6 @@ async def test_claimed_work_is_completed_and_cleaned_up(tmp_path: Path) -> None:
         assert node.state.shards.totals_for("hex8_2p").games == 16
         blobs = BlobStore(tmp_path / "blobs")
         assert all(blobs.verify(sha256) for sha256 in node.state.shards.rows)
-
-
-async def test_shard_quality_is_recorded_only_after_format_upgrade(
-    tmp_path: Path,
-) -> None:
-    async with open_node(tmp_path, supports=SHARD_QUALITY) as node:
-        async with node.run_worker(node.worker("good", 0.0)):
-            for raised in (False, True):
-                if raised:
-                    await node.propose(RaiseFormat(format=SHARD_QUALITY, by="n"))
-                item = await node.queue()
-                await sleep_until(lambda item=item: node.item(item).state == "completed")
-        has_quality = {
-            row.item: row.facts.quality is not UNSET for row in node.state.shards.rows.values()
-        }
-        assert [*has_quality.values()] == [False, True]
 
 
 async def test_slots_limit_concurrent_jobs(tmp_path: Path) -> None:
@@ -394,8 +375,7 @@ async def test_drain_cancels_download_and_releases_claim(tmp_path: Path) -> None
 async def test_drained_training_job_publishes_checkpoint(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         for member in (NODE, "other"):
-            await node.propose(join_command(member, supports=3))
-        await node.propose(RaiseFormat(format=3, by="n"))
+            await node.propose(join_command(member))
         blobs = BlobStore(tmp_path / "blobs")
         games = put_blob(blobs, random_content(1, 1_000))
         await node.propose(RegisterShard(item=1, claim=1, shard=replace(shard(1), sha256=games)))

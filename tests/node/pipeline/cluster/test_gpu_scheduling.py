@@ -14,6 +14,7 @@ from ringrift.node.health.problems import find_problems
 from ringrift.node.health.scan import Scan
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.tracks import GPU_MODEL_BYTES
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
@@ -21,7 +22,6 @@ from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.results import Claimed
 from ringrift.node.state.work import EvaluationWork, Item, Kind, Outcome, SelfplayWork, TrainingWork
 from ringrift.node.worker.admission import choose_kinds
@@ -35,7 +35,7 @@ from tests.support.node.state.cluster import (
     match,
     sha,
     shard,
-    training_outcome,
+    training_outcome_for,
 )
 
 pytestmark = pytest.mark.extended
@@ -44,10 +44,11 @@ KINDS: tuple[Kind, ...] = ("selfplay", "training", "evaluation")
 CONFIGS = ("hex8_2p", "square8_2p", "square19_2p")
 VOTERS, CPU_NODES = ("n", "v", "w"), tuple(f"cpu-{number}" for number in range(10))
 GPU_NODES = tuple(f"gpu-{number}" for number in range(4))
-PIPELINE = PipelineSettings(configs=CONFIGS, fit_first_rows=960, fit_most_rows=2_000)
+PIPELINE = PipelineSettings(configs=CONFIGS, network="v2", fit_first_rows=960, fit_most_rows=2_000)
 TIMEOUTS = LeaseTimeouts(claim_s=30.0, session_s=1e9, overrun_s=60.0, unclaimed_s=300.0)
 POLL_INTERVAL_S, DEAD_AFTER_S, HOUR_S = 10.0, 20.0, 3_600.0
-LARGE, SMALL = 27_000_000, 700_000
+# A larger model would move to the GPU track, which never falls back; see test_tracks.py.
+LARGE, SMALL = GPU_MODEL_BYTES - 1, 700_000
 
 
 class Fleet:
@@ -58,7 +59,7 @@ class Fleet:
         self.size, self.events, self.ledger = (
             size,
             EventQueue(),
-            Ledger.bootstrap(state_format=LEARNING_CONTROLS),
+            Ledger.bootstrap(),
         )
         self.slots = {
             node: 4 if node in gpu_nodes else 2 for node in (*VOTERS, *CPU_NODES, *GPU_NODES)
@@ -74,7 +75,7 @@ class Fleet:
             abilities = replace(
                 make_abilities(gpu="H100" if node in gpu_nodes else None), slots=slots, cores=slots
             )
-            boot = replace(make_boot(supports=LEARNING_CONTROLS), abilities=abilities)
+            boot = replace(make_boot(), abilities=abilities)
             self.ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
             self.events.call_later(POLL_INTERVAL_S, self.poll, node)
         self.ledger.state.voters = VOTERS
@@ -193,7 +194,7 @@ class Fleet:
                 facts = replace(shard(int(sha256, 16)), config=item.config, source=source)
                 self.do(c.RegisterShard(item=item.id, claim=claim, shard=facts))
             case TrainingWork():
-                outcome = replace(training_outcome(sha256), bytes=self.size)
+                outcome = replace(training_outcome_for(item.payload, sha256), bytes=self.size)
             case EvaluationWork(openings=openings):
                 outcome = match(0, openings // 2, openings - openings // 2)
         self.do(c.CompleteWork(item=item.id, claim=claim, outcome=outcome))

@@ -60,8 +60,8 @@ def test_new_claim_gets_a_fresh_lease_that_only_its_holder_can_renew() -> None:
 
 
 def test_unavailable_champion_is_replaced_after_ten_minutes() -> None:
-    ledger, unreachable = Ledger.bootstrap(state_format=3), frozenset({"n"})
-    ledger.do(join_command("m", supports=3))
+    ledger, unreachable = Ledger.bootstrap(), frozenset({"n"})
+    ledger.do(join_command("m"))
     former, champion = ledger.publish(5), ledger.publish(6)
     for model, against in ((former, None), (champion, former)):
         verdict = Verdict("promoted", against, (), "better")

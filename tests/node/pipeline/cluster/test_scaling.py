@@ -6,14 +6,13 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.cluster.scaling import measure_scale
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import RegisterShard
-from ringrift.node.state.formats import GPU_MODELS
 from ringrift.wire.job import ShardQuality
 from tests.support.node.state.cluster import CONFIG, Ledger, shard
 
 
 @pytest.mark.parametrize("interval_ms", [50, 2_000])
 def test_scale_does_not_depend_on_the_shard_size(interval_ms):
-    ledger = Ledger.bootstrap(GPU_MODELS)
+    ledger = Ledger.bootstrap()
     rows = 12 * interval_ms
     for number in range(70_000 // interval_ms):
         ledger.clock_offset_ms += interval_ms

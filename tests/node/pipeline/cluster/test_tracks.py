@@ -12,7 +12,7 @@ from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_mode
 from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import GPU_MODELS, LEARNING_CONTROLS
+from ringrift.node.state.formats import GPU_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.job import ShardQuality
@@ -26,7 +26,7 @@ from tests.support.node.state.cluster import (
     match,
     sha,
     shard,
-    training_outcome,
+    training_outcome_for,
 )
 
 GPU_GONE = frozenset({"gpu"})
@@ -35,7 +35,7 @@ GPU_GONE = frozenset({"gpu"})
 class Cluster:
     """A CPU node "n" with a `scout` champion, whose controllers are run by hand."""
 
-    def __init__(self, state_format=GPU_MODELS, core_gflops=100, **settings):
+    def __init__(self, state_format=NEWEST, core_gflops=100, **settings):
         self.ledger, self.files = Ledger.bootstrap(state_format), 10
         self.state, self.do = self.ledger.state, self.ledger.do
         self.settings = PipelineSettings(fit_first_rows=900, fit_most_rows=900, **settings)
@@ -49,7 +49,7 @@ class Cluster:
 
     def join(self, node, gpu=None, **measured):
         abilities = replace(make_abilities(gpu), **measured)
-        boot = make_boot(supports=GPU_MODELS, abilities=abilities)
+        boot = make_boot(abilities=abilities)
         self.do(c.JoinMember(node=node, name=node, boot_record=boot))
 
     def add_gpu(self, memory_bytes=24 << 30, gflops=50_000):
@@ -74,7 +74,7 @@ class Cluster:
             preset = work.preset or find_preset(parent.provenance.architecture)
             self.files += 2
             outcome = replace(
-                training_outcome(sha(self.files)),
+                training_outcome_for(work, sha(self.files)),
                 bytes=4 * PARAMETERS[preset],
                 state=sha(self.files - 1),
                 architecture=(TRUNKS | LOOKAHEAD_TRUNKS)[preset],
@@ -197,17 +197,6 @@ def test_rollback_of_the_cpu_model_stops_its_selfplay():
     assert cluster.row.get_selfplay_model(has_gpu=False) == cluster.row.champion != rejected
 
 
-def test_large_model_from_an_older_version_moves_to_the_gpu_track():
-    cluster = Cluster(LEARNING_CONTROLS, network="v3")
-    cluster.join("gpu", "H100")
-    large = cluster.train()[""]
-    cluster.join("n")
-    cluster.do(c.RaiseFormat(format=GPU_MODELS, by="n"))
-    jobs = cluster.plan()
-    assert jobs["gpu"].payload.parent == large
-    assert jobs[""].payload.parent == cluster.row.champion
-
-
 def test_each_track_evaluates_its_own_candidate():
     cluster = Cluster(evaluation_share=1.0)
     cluster.add_gpu()
@@ -313,7 +302,9 @@ def test_settings_scale_with_search_throughput(samples_per_s, simulations, full_
     for _ in range(25):
         cluster.ledger.clock_offset_ms += 30_000
         rows = 30 * samples_per_s
-        cluster.play(full_rows=rows, decisions=rows, quality=ShardQuality(simulations, 0.5, 0))
+        cluster.play(
+            games=10_000, full_rows=rows, decisions=rows, quality=ShardQuality(simulations, 0.5, 0)
+        )
     assert measure_scale(cluster.state, CONFIG, settings) == scale
     scaled, search = scale_settings(cluster.state, CONFIG, settings), {8: 2, 64: 4}.get(scale, 1)
     assert scaled.full_simulations == 12 * search

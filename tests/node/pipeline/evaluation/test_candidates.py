@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from ringrift.consensus import verify_certificate
 from ringrift.node.pipeline.evaluation import evaluators, panels
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import PANELS
+from ringrift.node.state.formats import NEWEST, PANELS
 from ringrift.train.stats.promotion import error_budget
 from tests.support.node.pipeline.panels import PanelCluster
 from tests.support.node.state.cluster import (
@@ -38,7 +38,9 @@ def count_champion_games(cluster: PanelCluster, model: str) -> int:
     return 2 * sum(cluster.state.models.rows[model].matches[sha(100)].histogram)
 
 
-@pytest.mark.parametrize("state_format", [PANELS, PANELS + 1])
+@pytest.mark.parametrize(
+    "state_format", [pytest.param(PANELS, marks=pytest.mark.compatibility), NEWEST]
+)
 def test_crashing_third_evaluator_does_not_stop_promotions(state_format: int) -> None:
     cluster, model = start(3, state_format=state_format)
     cluster.broken.add("n2")

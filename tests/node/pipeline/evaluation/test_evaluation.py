@@ -9,7 +9,7 @@ from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS, NEWEST
+from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done
 from ringrift.node.state.work import EvaluationWork, TransferOutcome, TransferWork
@@ -21,7 +21,7 @@ from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
     join_command,
-    ledger_with_replica_tracking,
+    ledger_with_nodes,
     make_abilities,
     make_boot,
     match,
@@ -54,40 +54,16 @@ def test_candidate_plays_the_champion_before_the_baselines() -> None:
     assert schedule_evaluations(ledger.state, PIPELINE) == []
     first = ledger.publish(5)
     planned = schedule_evaluations(ledger.state, PIPELINE)
-    assert opponents(planned) == [(first, RANDOM), (first, HEURISTIC)]
+    assert opponents(planned) == [(first, HEURISTIC)]
     apply_all(ledger, planned)
     assert schedule_evaluations(ledger.state, PIPELINE) == []
     win_promotion(ledger, first)
     second = ledger.publish(6)
     assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [(second, first)]
     ledger.record(second, first, *STRONG)
-    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [
-        (second, RANDOM),
-        (second, HEURISTIC),
-    ]
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [(second, HEURISTIC)]
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert schedule_evaluations(ledger.state, PIPELINE) == []
-
-
-def test_format_1_runs_the_champion_test_as_one_match() -> None:
-    ledger = Ledger.bootstrap()
-    champion = ledger.publish(5)
-    (fixed, _) = schedule_evaluations(ledger.state, PIPELINE)
-    win_promotion(ledger, champion)
-    errors: list[float] = []
-    for number in (6, 7):
-        ledger.publish(number)
-        (planned,) = schedule_evaluations(ledger.state, PIPELINE)
-        assert isinstance(planned, c.AddWork) and isinstance(planned.payload, EvaluationWork)
-        assert (planned.payload.openings, planned.payload.first_opening) == (500, UNSET)
-        # A sequential test can need more openings than a fixed match, so it gets more time.
-        assert isinstance(fixed, c.AddWork) and planned.timeout_s == 4 * fixed.timeout_s
-        assert planned.payload.error is not None
-        errors.append(planned.payload.error)
-        ledger.record(sha(number), champion, *WEAK)
-        apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
-        assert verdicts(ledger)[-1] == "rejected"
-    assert errors[1] < errors[0]
 
 
 def queue_chunks(ledger: Ledger, settings: PipelineSettings = PIPELINE) -> list[tuple[int, int]]:
@@ -113,8 +89,8 @@ def verdicts(ledger: Ledger) -> list[str]:
 
 
 def ledger_with_challenger() -> Ledger:
-    """Create a ledger with a champion and a candidate, in a format that supports chunks."""
-    ledger = Ledger.bootstrap(state_format=2)
+    """Create a ledger with a champion and a candidate."""
+    ledger = Ledger.bootstrap()
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6)
     return ledger
@@ -132,7 +108,7 @@ def test_champion_test_runs_in_chunks_until_it_ends() -> None:
     assert ledger.state.models.rows[sha(6)].matches[sha(5)].histogram == (12, 30, 18)
     assert queue_chunks(ledger) == [(60, 20)]
     play(ledger, *WEAK)
-    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+    finish_test(ledger, sha(6), 0.3)
     assert verdicts(ledger) == ["promoted", "rejected"]
     assert queue_chunks(ledger) == []
 
@@ -154,7 +130,7 @@ def test_match_chunks_end_at_sequential_test_analysis_points(
 def test_concurrent_chunks_are_analyzed_after_all_finish() -> None:
     ledger = ledger_with_challenger()
     for node in ("m", "o"):
-        ledger.do(msgspec.structs.replace(join_command(node), boot_record=make_boot(supports=2)))
+        ledger.do(msgspec.structs.replace(join_command(node), boot_record=make_boot()))
     for _ in range(2):
         assert len(queue_chunks(ledger)) == 1
         play(ledger, 4, 10, 6)
@@ -163,10 +139,7 @@ def test_concurrent_chunks_are_analyzed_after_all_finish() -> None:
     play(ledger, *STRONG, node="m")
     assert (queue_chunks(ledger), decide_promotions(ledger.state, PROMOTION)) == ([], [])
     play(ledger, 4, 10, 6, node="o")
-    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [
-        (sha(6), RANDOM),
-        (sha(6), HEURISTIC),
-    ]
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [(sha(6), HEURISTIC)]
 
 
 def test_promising_candidate_is_not_superseded() -> None:
@@ -175,9 +148,8 @@ def test_promising_candidate_is_not_superseded() -> None:
     play(ledger, 2, 10, 8)
     ledger.publish(7)
     assert queue_chunks(ledger) == [(20, 20)]
-    play(ledger, *WEAK)
-    apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
-    assert verdicts(ledger) == ["promoted", "rejected"]
+    finish_test(ledger, sha(6), 0.7)
+    assert verdicts(ledger) == ["promoted", "promoted"]
 
 
 def test_unpromising_candidate_is_superseded_between_chunks() -> None:
@@ -204,7 +176,11 @@ def test_started_test_is_superseded_only_after_substantially_more_training() -> 
 
 
 @pytest.mark.parametrize(
-    ("state_format", "event"), [(14, PromotionRejected), (NEWEST, CandidateSkipped)]
+    ("state_format", "event"),
+    [
+        pytest.param(14, PromotionRejected, marks=pytest.mark.compatibility),
+        (NEWEST, CandidateSkipped),
+    ],
 )
 def test_superseded_candidate_is_not_a_notable_event(state_format: int, event: type) -> None:
     ledger = Ledger.bootstrap(state_format)
@@ -240,7 +216,7 @@ def finish_test(ledger: Ledger, model: str, win_rate: float) -> list[EvaluationW
         (NEWEST, 0, 20, "promoted"),
         (NEWEST, 299, 20, "promoted"),
         (NEWEST, 0, 0, "rejected"),
-        (14, 0, 20, "rejected"),
+        pytest.param(14, 0, 20, "rejected", marks=pytest.mark.compatibility),
     ],
 )
 def test_small_gain_is_promoted_even_after_hundreds_of_tests(
@@ -341,14 +317,15 @@ def test_approaching_deadline_overrides_the_budget() -> None:
     assert len(ledger.state.work.live(CONFIG, "evaluation")) == 1
 
 
-@pytest.mark.parametrize(("slots", "share"), [(4, 2 / 4), (32, 4 / 36)])
+@pytest.mark.parametrize(("slots", "share"), [(4, 1 / 3), (32, 2 / 34)])
 def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float) -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
     machine = msgspec.structs.replace(make_abilities(), slots=slots, cores=2 * slots)
     ledger.do(msgspec.structs.replace(join_command("n"), boot_record=make_boot(abilities=machine)))
+    ledger.do(c.RaiseFormat(format=NEWEST, by="n"))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-    # Two training jobs (on 1 of 4 or 8 of 32 slots) and two matches, all equally long.
+    # Two training jobs (on 1 of 4 or 8 of 32 slots) and one match, all equally long.
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6)
     for allowed, queued in ((share - 0.01, 0), (share + 0.01, 1)):
@@ -362,9 +339,7 @@ def test_candidate_superseded_before_evaluation_is_undecided() -> None:
     apply_all(ledger, schedule_evaluations(ledger.state, PIPELINE))
     second = ledger.publish(6)
     planned = schedule_evaluations(ledger.state, PIPELINE)
-    assert [type(command) for command in planned] == [
-        c.CancelWork, c.CancelWork, c.Reject, c.AddWork, c.AddWork,
-    ]  # fmt: skip
+    assert [type(command) for command in planned] == [c.CancelWork, c.Reject, c.AddWork]
     apply_all(ledger, planned)
     verdict = ledger.state.models.rows[first].verdict
     assert verdict is not None and verdict.decision == "undecided"
@@ -402,10 +377,10 @@ def test_failed_or_cancelled_match_leaves_the_candidate_undecided(how: str) -> N
         ledger.do(c.CancelWork(item=claimed.items[0], by="n"))
     assert schedule_evaluations(ledger.state, once) == []
     planned = decide_promotions(ledger.state, PROMOTION)
-    assert [type(command) for command in planned] == [c.CancelWork, c.Reject]
+    assert [type(command) for command in planned] == [c.Reject]
     apply_all(ledger, planned)
     verdict = ledger.state.models.rows[model].verdict
-    assert verdict is not None and "random-1" in verdict.reason
+    assert verdict is not None and HEURISTIC in verdict.reason
     assert ("no weights" in verdict.reason) == (how == "fail")
     assert schedule_evaluations(ledger.state, once) == []
 
@@ -432,7 +407,7 @@ def transfer_seed(ledger: Ledger, config: str) -> str:
 def test_transferred_model_plays_only_the_needed_baselines_without_waiting_for_budget(
     results: list[tuple[int, ...]], played: list[str], decision: str
 ) -> None:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger = Ledger.bootstrap()
     seed = transfer_seed(ledger, "hexagonal_2p")
     settings = PipelineSettings(configs=("hexagonal_2p",), evaluation_share=0.0)
     for opponent, result in zip(played, results, strict=True):
@@ -446,7 +421,7 @@ def test_transferred_model_plays_only_the_needed_baselines_without_waiting_for_b
 
 
 def test_repetitive_win_against_the_heuristic_does_not_skip_the_random_baseline() -> None:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     apply_all(ledger, schedule_evaluations(ledger.state, PIPELINE))
     claimed, outcome = ledger.claim(), msgspec.structs.replace(match(*STRONG), distinct_games=3)
@@ -457,12 +432,12 @@ def test_repetitive_win_against_the_heuristic_does_not_skip_the_random_baseline(
 @pytest.mark.parametrize(
     ("state_format", "config", "setting", "expected"),
     [
-        (12, "hexagonal_4p", 32, 8),
-        (12, "square19_2p", 200, 50),
-        (12, "square19_2p", 16, 8),
-        (12, "square19_2p", 2, 2),
-        (12, "hex8_2p", 32, 32),
-        (11, "hexagonal_4p", 32, 32),
+        (NEWEST, "hexagonal_4p", 32, 8),
+        (NEWEST, "square19_2p", 200, 50),
+        (NEWEST, "square19_2p", 16, 8),
+        (NEWEST, "square19_2p", 2, 2),
+        (NEWEST, "hex8_2p", 32, 32),
+        pytest.param(LOOKAHEAD_MODELS, "hexagonal_4p", 32, 32, marks=pytest.mark.compatibility),
     ],
 )
 def test_large_board_matches_use_fewer_simulations(
@@ -480,7 +455,7 @@ def list_live_ranges(ledger: Ledger) -> list[tuple[int, int]]:
 
 
 def test_stopped_baseline_match_resumes_before_the_verdict() -> None:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger = Ledger.bootstrap()
     model = ledger.publish(5)
     queue_chunks(ledger)
     for openings, remainder in ((12, [(12, 8)]), (7, [(19, 1)]), (1, [])):
@@ -494,7 +469,7 @@ def test_stopped_baseline_match_resumes_before_the_verdict() -> None:
 
 
 def test_cancelled_remainder_leaves_the_candidate_undecided() -> None:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger = Ledger.bootstrap()
     ledger.publish(5)
     queue_chunks(ledger)
     play(ledger, 0, 0, 15)
@@ -504,8 +479,8 @@ def test_cancelled_remainder_leaves_the_candidate_undecided() -> None:
 
 
 def test_stopped_chunk_resumes_while_a_later_chunk_runs() -> None:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
-    ledger.do(join_command("m", supports=LEARNING_CONTROLS))
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6)
     for _ in range(2):
@@ -540,7 +515,7 @@ def test_verdict_waits_for_all_matches_and_records_its_reasons() -> None:
 
 @pytest.mark.parametrize(
     ("against_champion", "decision"),
-    [(STRONG, "promoted"), ((125, 250, 125), "rejected"), (WEAK, "rejected")],
+    [(STRONG, "promoted"), ((1_000, 2_000, 1_000), "rejected"), ((54, 6, 0), "rejected")],
 )
 def test_candidate_must_be_significantly_better_than_the_champion(
     against_champion: tuple[int, ...], decision: str
@@ -576,11 +551,11 @@ def test_regression_against_the_heuristic_blocks_promotion() -> None:
 def test_too_few_games_leave_the_candidate_undecided() -> None:
     ledger = Ledger.bootstrap()
     model = ledger.publish(5)
-    ledger.record(model, RANDOM, 0, 0, 5)
-    ledger.record(model, HEURISTIC, 0, 0, 5)
-    (command,) = decide_promotions(ledger.state, PROMOTION)
+    ledger.record(model, RANDOM, *STRONG)
+    ledger.record(model, HEURISTIC, *STRONG)
+    (command,) = decide_promotions(ledger.state, PromotionSettings(minimum_games=80))
     assert isinstance(command, c.Reject) and command.verdict.decision == "undecided"
-    assert "games against random: 10 (required: >= 40)" in command.verdict.reason
+    assert "games against random: 40 (required: >= 80)" in command.verdict.reason
 
 
 def select_selfplay_model(ledger: Ledger) -> str | None:
@@ -591,7 +566,7 @@ def select_selfplay_model(ledger: Ledger) -> str | None:
 
 
 def test_unavailable_model_is_not_used_for_selfplay() -> None:
-    ledger, unreachable = ledger_with_replica_tracking("m"), frozenset({"n"})
+    ledger, unreachable = ledger_with_nodes("m"), frozenset({"n"})
     older, newest = ledger.publish(5), ledger.publish(6)
     ledger.do(c.ReportFiles(node="m", has=(older,)))
     assert select_selfplay_model(ledger) == newest

@@ -332,11 +332,3 @@ def test_panel_certifies_a_small_gain_and_plays_the_baseline_with_more_simulatio
     assert assess_certificate(verdict.certificate).decision == "promoted"
     works = [item.payload for item in cluster.state.work.matching(CONFIG, "evaluation")]
     assert {(it.opponent, it.simulations) for it in works} == {(champion, 8), (HEURISTIC, 32)}
-
-
-def test_panel_of_an_older_format_keeps_the_test_that_all_members_know() -> None:
-    cluster = PanelCluster(state_format=14)
-    cluster.crown()
-    verdict = cluster.evaluate(cluster.publish(0.7))
-    assert verdict.evidence.terms.simulations == 32
-    assert assess_evidence(verdict.evidence, LARGE_GAIN_TEST).summarize() == verdict.reason

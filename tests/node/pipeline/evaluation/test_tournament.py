@@ -11,21 +11,18 @@ from benchmarks.experiments.ratings import (
     Scenario,
     measure_accuracy,
     rate_after,
-    rate_before,
 )
 from ringrift.node.api.manual_work import build_manual_work
-from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.evaluation import tournament
 from ringrift.node.pipeline.evaluation.budget import may_start_match, measure_core_time
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.files import FORMER_CHAMPIONS, RATING_OPPONENTS
-from ringrift.node.state.formats import LEARNING_CONTROLS, RATING_ANCHORS, RESULT_CODES
+from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
-from ringrift.node.state.reports import ANCHORS
 from ringrift.node.state.results import Queued, Refused
-from ringrift.node.state.work import EvaluationWork
+from ringrift.node.state.work import EvaluationWork, Needs
 from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
@@ -38,6 +35,7 @@ from tests.support.node.state.cluster import (
     join_command,
     match,
     sha,
+    training,
     win_promotion,
 )
 
@@ -45,7 +43,7 @@ SETTINGS = PipelineSettings()
 
 
 def ledger_with_champions(
-    count: int = 2, selfplay_s: float = 10_000, state_format: int = LEARNING_CONTROLS
+    count: int = 2, selfplay_s: float = 10_000, state_format: int = NEWEST
 ) -> Ledger:
     """Create a ledger whose champions are numbered from 10."""
     ledger = Ledger.bootstrap(state_format)
@@ -83,15 +81,28 @@ def get_view(ledger: Ledger, number: int) -> ModelView:
 
 def test_rating_matches_stop_when_ratings_are_precise() -> None:
     ledger = ledger_with_champions(selfplay_s=1_000_000)
+    # A rating includes the calibration error of its anchor, so the target must exceed that.
+    settings = replace(SETTINGS, rating_precision=50.0)
     before, played = get_view(ledger, 11), 0
-    while schedule(ledger):
+    while schedule(ledger, settings):
         play(ledger)
         played += 1
         assert played < 20
     after = get_view(ledger, 11)
-    assert after.rating.standard_error <= SETTINGS.rating_precision < before.rating.standard_error
+    assert after.rating.standard_error <= settings.rating_precision < before.rating.standard_error
     assert (after.matches, after.verdict) == (before.matches, before.verdict)
     assert after.rating_matches and not any(each.early for each in after.rating_matches)
+    assert schedule(ledger, replace(settings, rating_precision=30.0))
+
+
+def test_rating_matches_stop_if_the_precision_is_unreachable() -> None:
+    ledger = ledger_with_champions(selfplay_s=1_000_000)
+    settings = replace(SETTINGS, rating_precision=1.0)
+    for _ in range(20):
+        if not schedule(ledger, settings):
+            break
+        play(ledger)
+    assert schedule(ledger, settings) == []
 
 
 def test_requested_matches_do_not_use_up_the_budget():
@@ -142,9 +153,9 @@ def test_slow_games_shorten_the_match() -> None:
     assert planned.payload.openings == 6
 
 
-@pytest.mark.parametrize("reason", ["disabled", "no budget", "old format", "candidate", "paused"])
+@pytest.mark.parametrize("reason", ["disabled", "no budget", "candidate", "paused"])
 def test_no_rating_match_is_queued(reason: str) -> None:
-    ledger = ledger_with_champions(state_format=11 if reason == "old format" else 12)
+    ledger = ledger_with_champions()
     changes = {"disabled": {"rating_precision": 0.0}, "no budget": {"evaluation_share": 0.001}}
     if reason == "candidate":
         ledger.publish(20)
@@ -167,7 +178,7 @@ def test_candidate_waits_for_the_rating_match_of_the_only_evaluator() -> None:
 
 def test_running_rating_match_yields_to_a_waiting_candidate_and_backs_off() -> None:
     ledger = ledger_with_champions()
-    ledger.do(join_command("m", supports=12))
+    ledger.do(join_command("m"))
     schedule(ledger)
     (running,) = ledger.claim().items
     candidate = ledger.publish(20)
@@ -183,6 +194,26 @@ def test_running_rating_match_yields_to_a_waiting_candidate_and_backs_off() -> N
     assert schedule(ledger) != []
 
 
+@pytest.mark.parametrize(
+    ("placement", "yields"),
+    [
+        ({}, True),
+        ({"target": "n"}, True),
+        ({"target": "m"}, False),
+        ({"needs": Needs(gpu=True)}, False),
+    ],
+)
+def test_rating_match_yields_only_to_work_that_its_node_can_claim(placement, yields) -> None:
+    ledger = ledger_with_champions()
+    ledger.do(join_command("m"))
+    schedule(ledger)
+    (running,) = ledger.claim().items
+    ledger.add(training((sha(1),)), **placement)
+    ledger.clock_offset_ms += tournament.MAX_WAIT_MS
+    schedule(ledger)
+    assert ledger.state.work.rows[running].state == ("cancelled" if yields else "claimed")
+
+
 def test_superseded_model_stays_unrated() -> None:
     ledger = ledger_with_champions(1)
     verdict = Verdict("undecided", sha(10), (), "superseded")
@@ -193,7 +224,7 @@ def test_superseded_model_stays_unrated() -> None:
 
 
 def test_new_champion_first_plays_the_nearest_anchor_and_moves_towards_it() -> None:
-    ledger = ledger_with_champions(3, state_format=RATING_ANCHORS)
+    ledger = ledger_with_champions(3)
     before = get_view(ledger, 12).rating
     anchor = find_nearest_anchor(CONFIG, before.elo)
     (planned,) = schedule(ledger, replace(SETTINGS, rating_precision=1000.0))
@@ -208,19 +239,13 @@ def test_new_champion_first_plays_the_nearest_anchor_and_moves_towards_it() -> N
     assert calibrated.standard_error < after.standard_error < before.standard_error
 
 
-def test_anchors_wait_until_every_node_can_play_them() -> None:
-    ledger = ledger_with_champions(3, state_format=RATING_ANCHORS - 1)
-    while schedule(ledger):
-        play(ledger)
-    opponents = {match.opponent for match in get_view(ledger, 12).rating_matches}
-    assert HEURISTIC in opponents and not opponents & {*ANCHORS}
-    request = AddEvaluation(config=CONFIG, opponent="anchor-8")
-    with pytest.raises(RequestError) as refusal:
-        build_manual_work(ledger.state, request, SETTINGS, frozenset(), "n")
-    assert refusal.value.status == 403
-
-
-@pytest.mark.parametrize(("state_format", "kept"), [(12, RATING_OPPONENTS), (11, FORMER_CHAMPIONS)])
+@pytest.mark.parametrize(
+    ("state_format", "kept"),
+    [
+        (NEWEST, RATING_OPPONENTS),
+        pytest.param(LOOKAHEAD_MODELS, FORMER_CHAMPIONS, marks=pytest.mark.compatibility),
+    ],
+)
 def test_files_of_recent_champions_are_kept(state_format: int, kept: int) -> None:
     ledger = ledger_with_champions(12, state_format=state_format)
     assert ledger.state.available_models(frozenset()) == {sha(21 - n) for n in range(kept + 1)}
@@ -250,12 +275,6 @@ def test_intervals_cover_the_true_ratings_after_30_promotions(players: int) -> N
     results = [measure_accuracy(run, rate_after(run)) for run in runs]
     assert all(abs(result.error) <= result.margin < 500 for result in results)
     assert statistics.fmean(result.covered for result in results) >= 0.9
-
-
-@pytest.mark.extended
-def test_uncorrected_intervals_miss_the_true_ratings() -> None:
-    run = Run(Scenario(2, "large"), 0, RESULT_CODES).run()
-    assert measure_accuracy(run, rate_before(run)).covered < 0.5
 
 
 @pytest.mark.extended

@@ -17,7 +17,6 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.loops import LoopRecord
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.job import JobSpec, SelfplayJob, TrainingJob
 from tests.support.node.pipeline.feedback import (
@@ -52,7 +51,7 @@ class LedgerWorker(WorkerHarness):
         self.record, self.runs, self.leader_id = LoopRecord(), 0, NODE
         member = cluster.state.members.rows.get(NODE)
         self.boot = 1 if member is None else member.boot + 1
-        cluster.ledger.do(join_command(NODE, self.boot, supports=LEARNING_CONTROLS))
+        cluster.ledger.do(join_command(NODE, self.boot))
         blobs = BlobStore(directory / "blobs")
         for sha256, content in cluster.files.items():
             blobs.path(sha256).parent.mkdir(parents=True, exist_ok=True)
@@ -108,7 +107,7 @@ def get_intensity(job: TrainingJob) -> tuple[float, float, int]:
 def measure_claimed_odds(cluster: FeedbackCluster) -> float:
     """Return the games of `CONFIG` per game of `OTHER` among the jobs that a large node claims."""
     member = cluster.state.members.rows.get("large")
-    join = join_command("large", member.boot + 1 if member else 1, supports=LEARNING_CONTROLS)
+    join = join_command("large", member.boot + 1 if member else 1)
     boot_record = replace(join.boot_record, abilities=replace(make_abilities(), slots=96, cores=96))
     cluster.ledger.do(replace(join, boot_record=boot_record))
     cluster.configure(selfplay_games_per_item=512)

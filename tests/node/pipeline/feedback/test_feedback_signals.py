@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import get_args
 
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.engine.baselines import BASELINES
@@ -15,7 +14,8 @@ from ringrift.node.health.detectors.learning import detect
 from ringrift.node.health.scan import Scan
 from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.settings import Opponent
-from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES
+from ringrift.node.state.commands import Reject
+from ringrift.node.state.models import Verdict
 from ringrift.train.feedback.boosts import accumulate_anomalies, has_excess_spikes, is_loss_jump
 from ringrift.train.feedback.regression import Severity, grade_regression
 from ringrift.wire.views import ProblemView
@@ -29,7 +29,7 @@ from tests.support.node.pipeline.feedback import (
     REPETITIVE,
     FeedbackCluster,
 )
-from tests.support.node.state.cluster import CONFIG, join_command
+from tests.support.node.state.cluster import CONFIG
 
 RECORDED_LOSSES = Path(__file__).with_name("validation_losses.json")
 """The validation loss of each model of several real training runs."""
@@ -38,6 +38,17 @@ RECORDED_LOSSES = Path(__file__).with_name("validation_losses.json")
 def find_problems(cluster: FeedbackCluster, now_ms: int = 0) -> dict[str, ProblemView]:
     seen = dataclasses.replace(observed(now_ms=now_ms), shares=cluster.shares())
     return {each.kind: each for each in detect(Scan(cluster.state, seen)) if each.about == CONFIG}
+
+
+@pytest.mark.parametrize("untested", [0, 4, 10])
+def test_untested_models_do_not_hide_rejections(untested: int) -> None:
+    cluster = FeedbackCluster()
+    superseded = Verdict("undecided", cluster.champion, (), "superseded")
+    for _ in range(5):
+        cluster.challenge(EVEN_MATCH)
+        for _ in range(untested):
+            cluster.ledger.do(Reject(config=CONFIG, model=cluster.train(), verdict=superseded))
+    assert cluster.loop("promotion").signal == 5
 
 
 def test_losses_of_recorded_real_runs_are_not_anomalous() -> None:
@@ -154,29 +165,6 @@ def test_plateau_remedy_enables_growth_and_then_raises_the_priority() -> None:
     settings = cluster.shares().settings
     assert settings.feedback_growth
     assert settings.priorities == (f"{OTHER}=0.5", f"{CONFIG}=4")
-
-
-def test_older_state_format_gets_no_new_job_options() -> None:
-    cluster = FeedbackCluster(state_format=RESULT_CODES)
-    cluster.configure(temperature=2, weighting="late_game")
-    cluster.challenge(LOST_MATCH)
-    cluster.play(REPETITIVE, REPETITIVE)
-    items = cluster.run_controller("populator") + cluster.run_controller("training-trigger")
-    *selfplay, training = (cluster.state.work.rows[item].payload for item in items)
-    assert {work.options for work in selfplay} == {UNSET}
-    assert (training.weighting, training.learning_rate, training.batch_size) == (UNSET, 3e-3, 128)
-    assert cluster.loop("exploration").adjustments == cluster.loop("regression").adjustments == {}
-    with pytest.raises(RequestError, match="upgrade"):
-        build_setting_commands(cluster.state, cluster.profile, {"pipeline.temperature": "3"}, "n")
-
-
-def test_selfplay_with_options_waits_for_an_imminent_format_upgrade() -> None:
-    cluster = FeedbackCluster(state_format=RESULT_CODES)
-    cluster.ledger.do(join_command("n", 2, supports=LEARNING_CONTROLS))
-    cluster.configure(temperature=2)
-    assert cluster.run_controller("populator") == []
-    cluster.configure(temperature=1)
-    assert cluster.run_controller("populator")
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,6 @@ from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LOOKAHEAD_MODELS, SHARD_QUALITY
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import ShardKept
 from ringrift.node.state.work import SelfplayWork, TrainingWork
@@ -33,14 +32,19 @@ from tests.support.node.state.cluster import (
 )
 
 OTHER = "hex8_3p"
+# With transfers, the other configurations would wait for the first champion.
 PIPELINE = PipelineSettings(
-    configs=(CONFIG, OTHER), fit_first_rows=10, feedback_velocity=False, feedback_promotion=False
+    transfer=False,
+    configs=(CONFIG, OTHER),
+    fit_first_rows=10,
+    feedback_velocity=False,
+    feedback_promotion=False,
 )
 NOW_MS = 100_000
 
 
 def make_ledger() -> Ledger:
-    ledger = Ledger.bootstrap(state_format=3)
+    ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config=OTHER, mode="active", by="n"))
     return ledger
 
@@ -286,7 +290,7 @@ def add_losing_challengers(ledger: Ledger, preset: str, *games: int) -> str:
 
 def ledger_with_champion(preset: str) -> Ledger:
     """Create a cluster with growth enabled and a champion trained on 100 games."""
-    ledger = Ledger.bootstrap(state_format=LOOKAHEAD_MODELS)
+    ledger = Ledger.bootstrap()
     win_promotion(ledger, ledger.publish(100, 100, architecture=TRUNKS[preset]))
     ledger.register(2)
     switch(ledger, "growth", on=True)
@@ -342,7 +346,7 @@ def test_small_architecture_continues_if_the_larger_job_is_cancelled():
 def test_training_waits_for_an_unreachable_larger_model():
     ledger = ledger_with_champion("scout")
     add_losing_challengers(ledger, "scout64", 110)
-    ledger.do(c.JoinMember(node="m", name="m", boot_record=make_boot(supports=LOOKAHEAD_MODELS)))
+    ledger.do(c.JoinMember(node="m", name="m", boot_record=make_boot()))
     ledger.do(c.ReportFiles(node="m", has=(sha(1), sha(2), sha(100))))
     state, unreachable = ledger.state, frozenset({"n"})
     assert state.available_models(unreachable) == {sha(100)}
@@ -385,7 +389,7 @@ class QualityScenario:
         self.settings = PipelineSettings(
             configs=(CONFIG,), fit_first_rows=1_280, fit_most_rows=1_280, feedback_quality=False
         )
-        self.ledger, self.shards = Ledger.bootstrap(state_format=SHARD_QUALITY), 100
+        self.ledger, self.shards = Ledger.bootstrap(), 100
         self.play(quality, quality, quality, quality)
 
     def play(self, *qualities: ShardQuality | UnsetType) -> None:

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from ringrift.node.pipeline.models.architectures import summarize_architectures
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import ARCHITECTURE_NAMES
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.views import ArchitectureView, RatingView
 from tests.support.node.state.cluster import CONFIG, Ledger, match, sha, training, training_outcome
@@ -20,7 +19,7 @@ def publish(ledger: Ledger, model: int, games: int, name: str | UnsetType) -> No
 
 
 def test_summary_reports_games_time_and_rating_per_architecture() -> None:
-    ledger = Ledger.bootstrap(state_format=ARCHITECTURE_NAMES)
+    ledger = Ledger.bootstrap()
     ledger.register(1)
     for model, games, name in ((5, 100, UNSET), (6, 300, SMALL), (7, 700, LARGE), (8, 750, SMALL)):
         publish(ledger, model, games, name)
@@ -38,7 +37,7 @@ def test_summary_reports_games_time_and_rating_per_architecture() -> None:
 
 
 def test_slot_time_is_unknown_without_a_game_time() -> None:
-    ledger = Ledger.bootstrap(state_format=ARCHITECTURE_NAMES)
+    ledger = Ledger.bootstrap()
     assert summarize_architectures(ledger.state, [CONFIG], {}, {}) == ()
     ledger.register(1)
     publish(ledger, 5, 100, SMALL)

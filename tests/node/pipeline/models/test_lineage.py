@@ -4,7 +4,6 @@ import pytest
 
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.work import TransferOutcome, TransferWork
 from ringrift.present.model_report import format_model, format_model_table
@@ -18,7 +17,7 @@ SOURCE, SEED, CHILD, GRANDCHILD, UNRELATED = range(6, 11)
 
 @pytest.fixture
 def ledger() -> Ledger:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger = Ledger.bootstrap()
     ledger.publish(SOURCE, parent=ledger.publish(5))
     ledger.do(c.SetConfigMode(config=TARGET, mode="active", by="n"))
     item = ledger.add(TransferWork(sha(SOURCE), CONFIG, "n"), config=TARGET)

@@ -15,7 +15,7 @@ from ringrift.node.pipeline.training.training_jobs import (
 )
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.work import TransferOutcome
 from ringrift.wire.actions import TransferModel
@@ -23,7 +23,6 @@ from ringrift.wire.presets import TRUNKS
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
-    join_command,
     sha,
     shard,
     training,
@@ -35,7 +34,7 @@ SETTINGS = PipelineSettings(configs=(MULTIPLAYER, LARGE, CONFIG), transfer_sampl
 SCOUT = TRUNKS["scout"]
 
 
-def new_cluster(state_format=LEARNING_CONTROLS) -> Ledger:
+def new_cluster(state_format=NEWEST) -> Ledger:
     ledger = Ledger.bootstrap(state_format)
     for config in SETTINGS.configs:
         ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
@@ -43,7 +42,13 @@ def new_cluster(state_format=LEARNING_CONTROLS) -> Ledger:
 
 
 def add_games(ledger, config, games, samples) -> str:
-    facts = replace(shard(ledger.state.index + 100), config=config, games=games, full_rows=samples)
+    facts = replace(
+        shard(ledger.state.index + 100),
+        config=config,
+        games=games,
+        decisions=samples,
+        full_rows=samples,
+    )
     ledger.do(c.RegisterShard(item=1, claim=1, shard=facts))
     return facts.sha256
 
@@ -146,15 +151,6 @@ def test_settings_that_choose_another_start_disable_transfer(change):
     ledger, settings = new_cluster(), replace(SETTINGS, **change)
     promote(ledger, CONFIG, train(ledger, CONFIG))
     assert planned_sources(ledger, settings) == find_waiting_configs(ledger.state, settings) == {}
-
-
-def test_nothing_waits_while_a_node_is_too_old_for_transfers():
-    ledger = new_cluster(LEARNING_CONTROLS - 1)
-    promote(ledger, CONFIG, train(ledger, CONFIG))
-    assert planned_sources(ledger) == find_waiting_configs(ledger.state, SETTINGS) == {}
-    ledger.do(join_command("n", 2, supports=LEARNING_CONTROLS))
-    assert planned_sources(ledger) == {}
-    assert LARGE in find_waiting_configs(ledger.state, SETTINGS)
 
 
 def pause(ledger):

@@ -19,7 +19,10 @@ from ringrift.wire.views import RatingView, ShareView
 from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger, shard
 
 SMALL, LARGE, THIRD = "hex8_2p", "hexagonal_4p", "square8_3p"
-PIPELINE = PipelineSettings(configs=(SMALL, LARGE, THIRD), selfplay_games_per_item=64)
+# With transfers, the other configurations would wait for the first champion.
+PIPELINE = PipelineSettings(
+    configs=(SMALL, LARGE, THIRD), selfplay_games_per_item=64, transfer=False
+)
 SECONDS = {SMALL: 60, LARGE: 600, THIRD: 120}
 
 
@@ -161,7 +164,7 @@ def test_unsupported_priorities_are_ignored() -> None:
 
 
 def test_game_time_estimate_uses_the_latest_search_budget():
-    ledger = Ledger.bootstrap(state_format=3)
+    ledger = Ledger.bootstrap()
     for searches, game_s in (((), 1), ((), 1), ((f"{SMALL}=4",), 4)):
         item = ledger.add(build_selfplay_item(SMALL, PipelineSettings(searches=searches)).payload)
         claim = ledger.claim().claim

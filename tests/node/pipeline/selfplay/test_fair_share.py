@@ -16,7 +16,8 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from tests.support.node.state.cluster import Ledger
 
-SETTINGS = PipelineSettings(configs=("hex8_2p", "hexagonal_4p"))
+# With transfers, the other configurations would wait for the first champion.
+SETTINGS = PipelineSettings(configs=("hex8_2p", "hexagonal_4p"), transfer=False)
 
 
 def shares(wanted: float, seconds: dict[str, float]) -> tuple[ClusterState, Shares]:

@@ -13,7 +13,7 @@ from ringrift.node.pipeline.selfplay.allocation import NO_SHARES
 from ringrift.node.pipeline.selfplay.game_stats import GameStatsCache, summarize_recent_games
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.results import ShardKept
 from ringrift.present.game_stats import format_game_stats
 from ringrift.wire.job import GameStats, ShardQuality
 from tests.support.node.api.views import make_observation, make_status
@@ -24,7 +24,7 @@ QUALITY = ShardQuality(32, 0.5, 0)
 
 @pytest.fixture
 def ledger() -> Ledger:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger = Ledger.bootstrap()
     ledger.state.voters = ("n",)
     return ledger
 
@@ -34,8 +34,12 @@ def play(ledger: Ledger, *wins: int, source: str = sha(1), moves: int = 60) -> i
     standard = sum(wins)
     stats = GameStats(wins, (standard, standard, 0, 0, 0), 2 * standard * moves) if wins else UNSET
     facts = replace(shard(ledger.state.index, games=2 * standard or 32), quality=QUALITY)
-    ledger.do(c.RegisterShard(item=0, claim=0, shard=replace(facts, source=source, stats=stats)))
-    summary = summarize_recent_games(ledger.state, CONFIG)
+    config = f"hex8_{len(wins) or 2}p"
+    if config not in ledger.state.configs.rows:
+        ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
+    facts = replace(facts, config=config, steps=facts.games * moves, source=source, stats=stats)
+    assert isinstance(ledger.do(c.RegisterShard(item=0, claim=0, shard=facts)), ShardKept)
+    summary = summarize_recent_games(ledger.state, config)
     return summary and summary.dominant_seat
 
 

@@ -11,11 +11,13 @@ from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state import work
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_LIVE_ITEMS, SelfplayWork
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
-PIPELINE = PipelineSettings(selfplay_games_per_item=64)
+# With transfers, the other configurations would wait for the first champion.
+PIPELINE = PipelineSettings(selfplay_games_per_item=64, transfer=False)
 
 
 def populate(state: ClusterState, settings: PipelineSettings, slots: int) -> list[c.Command]:
@@ -38,6 +40,7 @@ def test_new_configuration_is_activated_before_work_is_queued() -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
     ledger.do(join_command("n"))
+    ledger.do(c.RaiseFormat(format=NEWEST, by="n"))
     activate = c.SetConfigMode(config=CONFIG, mode="active", by="populator")
     assert populate(ledger.state, PIPELINE, 2) == [activate]
     ledger.do(activate)
@@ -108,7 +111,7 @@ def test_backpressure_lasts_until_the_low_watermark(
 @pytest.mark.extended
 def test_three_thousand_slots_all_get_work() -> None:
     ledger, populator, claimed = (
-        Ledger.bootstrap(state_format=4),
+        Ledger.bootstrap(),
         selfplay_jobs.SelfplayScheduler(),
         0,
     )

@@ -5,7 +5,6 @@ from ringrift.node.pipeline.selfplay.containment import (
     count_blocked_slots,
 )
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS, RESULT_CODES
 from ringrift.wire.peer import SoftState
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command
 
@@ -17,7 +16,7 @@ def fail_items(ledger: Ledger, count: int) -> None:
 
 
 def test_repeated_permanent_failures_allow_one_probe_until_games_arrive() -> None:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger = Ledger.bootstrap()
 
     def allowances() -> dict[str, int]:
         return compute_queue_allowances(ledger.state, [CONFIG], 8, {})
@@ -35,16 +34,10 @@ def test_repeated_permanent_failures_allow_one_probe_until_games_arrive() -> Non
     assert allowances() == {}
 
 
-def test_earlier_state_format_has_no_limits() -> None:
-    ledger = Ledger.bootstrap(RESULT_CODES)
-    fail_items(ledger, 3)
-    assert compute_queue_allowances(ledger.state, [CONFIG], 8, {}) == {}
-
-
 def test_skipped_configuration_is_queued_only_for_the_other_slots() -> None:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger = Ledger.bootstrap()
     for node in ("small", "dead"):
-        ledger.do(join_command(node, supports=LEARNING_CONTROLS))
+        ledger.do(join_command(node))
     skipping = SoftState(skipped_configs=(CONFIG,))
     reports = {"n": SoftState(), "small": skipping, "dead": skipping, "unknown": skipping}
     blocked = count_blocked_slots(ledger.state, reports, {"dead"})
@@ -55,7 +48,7 @@ def test_skipped_configuration_is_queued_only_for_the_other_slots() -> None:
 
 
 def test_claim_skips_only_the_listed_kind_and_configuration() -> None:
-    ledger = Ledger.bootstrap(LEARNING_CONTROLS)
+    ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config="square8_2p", mode="active", by="n"))
     ledger.add()
     other = ledger.add(config="square8_2p")

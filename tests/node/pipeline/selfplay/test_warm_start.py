@@ -1,6 +1,5 @@
 """Warm start: a baseline plays until the first model is trained, and ratings are labeled."""
 
-import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -13,7 +12,6 @@ from ringrift.node.pipeline.training.training_jobs import (
 )
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import WARM_STARTS
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import EvaluationWork, SelfplayWork
 from ringrift.present import text
@@ -33,7 +31,7 @@ def next_games(ledger: Ledger) -> SelfplayWork:
 
 
 def test_warm_start_games_are_queued_until_the_first_model_exists() -> None:
-    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
+    ledger = Ledger.bootstrap()
     warm_games = next_games(ledger)
     assert warm_games.active_teacher == "heuristic-3"
     item = ledger.add(warm_games)
@@ -63,7 +61,7 @@ def test_warm_start_games_are_queued_until_the_first_model_exists() -> None:
 
 
 def test_refused_shard_does_not_mark_a_warm_start() -> None:
-    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
+    ledger = Ledger.bootstrap()
     ledger.register(1)
     item, claim = ledger.add(next_games(ledger)), ledger.claim().claim
     again = replace(shard(2), run_id=shard(1).run_id)
@@ -73,36 +71,19 @@ def test_refused_shard_does_not_mark_a_warm_start() -> None:
 
 
 def test_failed_first_job_does_not_repeat_the_whole_warm_start() -> None:
-    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
-    item = ledger.add(next_games(ledger))
-    claim = ledger.claim().claim
-    ledger.register(1, item, claim, games=WARM_START_SAMPLES // 5)
+    ledger = Ledger.bootstrap()
+    ledger.register(1, games=WARM_START_SAMPLES // 5)
     assert not needs_more_samples(ledger.state, CONFIG, WARM)
     job = ledger.add(training((sha(1),), games=WARM_START_SAMPLES), attempts=1)
     ledger.do(c.FailWork(item=job, claim=ledger.claim().claim, reason="x"))
     assert ledger.state.work.rows[job].state == "failed"
     assert needs_more_samples(ledger.state, CONFIG, WARM)
-    ledger.register(2, item, claim, games=WARM_START_SAMPLES // 5 // 5)
+    ledger.register(2, games=WARM_START_SAMPLES // 5 // 5)
     assert not needs_more_samples(ledger.state, CONFIG, WARM)
 
 
-@pytest.mark.parametrize("supports", [1, WARM_STARTS - 1])
-def test_older_state_format_disables_warm_start(supports: int) -> None:
-    assert next_games(Ledger.bootstrap(state_format=supports)).active_teacher is None
-
-
-def test_warm_start_waits_for_a_pending_format_upgrade() -> None:
-    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
-    fresh = Ledger()
-    for entry in ledger.entries[:-1]:  # Omit the format upgrade.
-        fresh.state.apply(entry)
-    shares = ShareAllocator().compute(fresh.state, WARM, None, 5_000)
-    assert SelfplayScheduler().decide(fresh.state, WARM, 1, shares) == []
-    assert SelfplayScheduler().decide(fresh.state, PipelineSettings(), 1, shares) != []
-
-
 def test_warm_start_is_off_by_default() -> None:
-    ledger = Ledger.bootstrap(state_format=WARM_STARTS)
+    ledger = Ledger.bootstrap()
     assert (
         compute_required_new_samples(ledger.state, CONFIG, PipelineSettings())
         == WARM.fit_first_rows

@@ -15,7 +15,6 @@ from ringrift.node.pipeline.training.training_jobs import (
 )
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import SAFE_OPERATIONS
 from ringrift.node.state.results import Refused
 from ringrift.node.state.work import MAX_TRAINING_SHARDS, TrainingWork
 from ringrift.train.data.archive.batches import MAX_SHARD_GAMES
@@ -26,7 +25,7 @@ from tests.support.node.state.cluster import (
     join_command,
     sha,
     shard,
-    training_outcome,
+    training_outcome_for,
 )
 
 SETTINGS = PipelineSettings()
@@ -36,7 +35,7 @@ PART_SAMPLES = PART_SIZE_FACTOR * SETTINGS.window_start_rows
 
 @pytest.fixture
 def ledger() -> Ledger:
-    return Ledger.bootstrap(SAFE_OPERATIONS)
+    return Ledger.bootstrap()
 
 
 def import_archive(ledger, games, *, first=100_000, policy=True) -> set[str]:
@@ -54,7 +53,7 @@ def import_archive(ledger, games, *, first=100_000, policy=True) -> set[str]:
 
 
 def move_to_new_node(ledger, hashes, node) -> None:
-    ledger.do(join_command(node, supports=SAFE_OPERATIONS))
+    ledger.do(join_command(node))
     ledger.do(c.ReportFiles(node=node, has=tuple(hashes)))
     ledger.do(c.ReportFiles(node="n", lacks=tuple(hashes)))
     assert {ledger.state.shards.rows[sha256].holders for sha256 in hashes} == {(node,)}
@@ -75,7 +74,7 @@ def train_until_idle(ledger, unreachable=frozenset()) -> list[TrainingWork]:
     while job := plan(ledger, unreachable):
         jobs.append(job)
         item = ledger.add(job)
-        outcome = training_outcome(sha(900_000 + item))
+        outcome = training_outcome_for(job, sha(900_000 + item))
         ledger.do(c.CompleteWork(item=item, claim=ledger.claim().claim, outcome=outcome))
         assert len(jobs) < 100
     ledger.state.check()
@@ -155,7 +154,7 @@ def test_retirement_and_allocation_ignore_the_archive(ledger):
             factors["few games"],
         )
 
-    control = Ledger.bootstrap(SAFE_OPERATIONS)
+    control = Ledger.bootstrap()
     for each in (ledger, control):
         for number in range(1, 101):
             facts = replace(shard(number, games=32), decisions=2_000, full_rows=900)

@@ -18,7 +18,6 @@ from ringrift.node.pipeline.training.training_jobs import (
 )
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import FINE_TUNING
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.pipeline.seeding import SeedLedger
 from tests.support.node.state.cluster import CONFIG, shard
@@ -119,11 +118,3 @@ def test_manual_job_does_not_wait_but_fine_tunes():
     ledger.promote(ledger.import_model())
     [job] = plan_training_job(ledger.state, ledger.state.configs.rows[CONFIG], SETTINGS, set())
     assert (job.payload.shards, job.payload.fine_tune) == ((earlier,), True)
-
-
-def test_older_cluster_waits_but_gets_a_regular_job():
-    ledger = SeedLedger(state_format=FINE_TUNING - 1)
-    ledger.promote(ledger.import_model())
-    games, job = play_until_training(ledger)
-    assert (games, job.payload.fine_tune) == (MIN_GAMES, UNSET)
-    assert job.payload.learning_rate == SETTINGS.learning_rate

@@ -6,12 +6,13 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.training.retirement import retire
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import SAFE_OPERATIONS
+from ringrift.node.state.files import RATING_OPPONENTS
+from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST
 from ringrift.node.state.models import Verdict
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
-    ledger_with_replica_tracking,
+    ledger_with_nodes,
     sha,
     training,
     win_promotion,
@@ -23,7 +24,7 @@ SETTINGS = PipelineSettings()
 SMALL_WINDOW = replace(SETTINGS, window_start_rows=1_600)
 
 
-def with_shards(state_format=SAFE_OPERATIONS):
+def with_shards(state_format=NEWEST):
     ledger = Ledger.bootstrap(state_format)
     for number in range(1, 101):
         ledger.register(number)
@@ -72,7 +73,9 @@ def test_shard_of_an_open_training_job_is_kept(ledger):
     assert shards_after(ledger, SMALL_WINDOW, hour=25) == 25
 
 
-@pytest.mark.parametrize("state_format", [SAFE_OPERATIONS - 1, SAFE_OPERATIONS])
+@pytest.mark.parametrize(
+    "state_format", [pytest.param(LOOKAHEAD_MODELS, marks=pytest.mark.compatibility), NEWEST]
+)
 def test_only_shards_over_the_index_limit_are_retired_early(state_format, bounds):
     ledger = with_shards(state_format)
     assert shards_after(ledger, SMALL_WINDOW, hour=0) == 100
@@ -92,7 +95,7 @@ def test_dropped_shards_are_purged_unless_undropped_in_time(ledger):
 
 
 def test_surplus_models_are_retired_before_former_champions(bounds: ConstantPatcher) -> None:
-    ledger = ledger_with_replica_tracking()
+    ledger = ledger_with_nodes()
     models = [ledger.publish(number) for number in range(10, 22)]
     champion = None
     for place, model in enumerate(models):
@@ -119,7 +122,7 @@ def test_surplus_models_are_retired_before_former_champions(bounds: ConstantPatc
 
 def test_former_champions_do_not_accumulate_without_limit(bounds: ConstantPatcher) -> None:
     bounds("ringrift.node.pipeline.training.retirement", MAX_KEPT_MODELS=8)
-    ledger = ledger_with_replica_tracking()
+    ledger = ledger_with_nodes()
     for number in range(10, 90):
         model = ledger.publish(number)
         if number % 3:
@@ -131,4 +134,4 @@ def test_former_champions_do_not_accumulate_without_limit(bounds: ConstantPatche
             continue
         for command in retire(ledger.state, SETTINGS, 0, 0):
             ledger.do(command)
-        assert len(ledger.state.models.for_config(CONFIG)) <= 12
+        assert len(ledger.state.models.for_config(CONFIG)) <= 10 + RATING_OPPONENTS

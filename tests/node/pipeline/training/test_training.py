@@ -4,19 +4,20 @@ import msgspec
 import pytest
 from msgspec import UNSET
 
-from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
+from ringrift.node.pipeline.cluster.devices import LARGE_MODEL_BYTES
 from ringrift.node.pipeline.training import training_jobs as controller
 from ringrift.node.pipeline.training.fine_tuning import MIN_GAMES
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import CPU_FALLBACK, LOOKAHEAD_MODELS, PRESET_SELECTION
+from ringrift.node.state.formats import NEWEST
+from ringrift.node.state.reports import MAX_SHARD_DECISIONS
 from ringrift.node.state.results import Done, Queued
 from ringrift.node.state.work import MAX_TRAINING_SHARDS, TrainingWork
 from ringrift.wire.presets import TRUNKS
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
-    ledger_with_replica_tracking,
+    ledger_with_nodes,
     make_abilities,
     make_boot,
     sha,
@@ -59,8 +60,13 @@ def test_new_samples_trigger_one_job_from_the_newest_model() -> None:
 
 def test_job_is_valid_for_very_large_sample_counts() -> None:
     ledger = Ledger.bootstrap()
-    many = msgspec.structs.replace(shard(1), full_rows=10**12, decisions=10**12)
-    ledger.do(c.RegisterShard(item=1, claim=1, shard=many))
+    for number in range(1, 201):
+        many = msgspec.structs.replace(
+            shard(number, games=10_000),
+            full_rows=MAX_SHARD_DECISIONS,
+            decisions=MAX_SHARD_DECISIONS,
+        )
+        ledger.do(c.RegisterShard(item=1, claim=1, shard=many))
     (due,) = controller.schedule_training(ledger.state, PIPELINE)
     assert c.decode_command(c.encode_command(due)) == due
 
@@ -99,7 +105,7 @@ def test_lost_shards_are_subtracted_from_totals_without_delaying_training() -> N
 
 
 def test_job_uses_only_files_on_reachable_nodes() -> None:
-    ledger, unreachable = ledger_with_replica_tracking("m"), frozenset({"n"})
+    ledger, unreachable = ledger_with_nodes("m"), frozenset({"n"})
     for number in (1, 2, 3):
         ledger.register(number)
     older, newest = (ledger.publish(number, state=sha(100 + number)) for number in (7, 8))
@@ -117,7 +123,7 @@ def test_job_uses_only_files_on_reachable_nodes() -> None:
 
 
 def test_training_restarts_only_if_no_member_holds_a_model() -> None:
-    ledger = ledger_with_replica_tracking("m")
+    ledger = ledger_with_nodes("m")
     model = ledger.publish(7)
     for number in (2, 3):
         ledger.register(number)
@@ -192,7 +198,7 @@ def trigger_job(ledger: Ledger) -> TrainingWork:
     """Register two more shards and return the resulting training job."""
     for _ in range(2):
         ledger.register(100 + len(ledger.state.shards.rows))
-    (due,) = controller.schedule_training(ledger.state, PIPELINE)
+    due = plan_main_track(ledger, PIPELINE)
     assert isinstance(due, c.AddWork) and isinstance(due.payload, TrainingWork)
     return due.payload
 
@@ -208,9 +214,15 @@ def test_training_item_fits_the_command_size_limit() -> None:
 
 
 def test_large_model_requires_a_gpu_if_one_is_reachable() -> None:
-    ledger = Ledger.bootstrap(state_format=CPU_FALLBACK)
+    ledger = Ledger.bootstrap()
     large = c.ImportNetwork(
-        config=CONFIG, model=sha(7), bytes=27_000_000, parent=None, state=None, source="x", by="n"
+        config=CONFIG,
+        model=sha(7),
+        bytes=LARGE_MODEL_BYTES,
+        parent=None,
+        state=None,
+        source="x",
+        by="n",
     )
     ledger.do(large)
     ledger.register(1, games=MIN_GAMES)
@@ -219,7 +231,7 @@ def test_large_model_requires_a_gpu_if_one_is_reachable() -> None:
         ("g", make_abilities(gpu="H100")),
         ("s", make_abilities(gpu="H100", kinds=("selfplay",))),
     ):
-        boot = msgspec.structs.replace(make_boot(supports=CPU_FALLBACK), abilities=abilities)
+        boot = msgspec.structs.replace(make_boot(), abilities=abilities)
         ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
     assert needs_gpu(ledger) is True
     assert needs_gpu(ledger, "g") is False
@@ -233,24 +245,27 @@ def test_large_model_requires_a_gpu_if_one_is_reachable() -> None:
     assert needs_gpu(ledger) is False  # The new model is small.
 
 
+def plan_main_track(ledger: Ledger, settings: PipelineSettings, *unreachable: str) -> c.AddWork:
+    """Return the main track's next job. A GPU node also gets a track of its own."""
+    jobs = controller.schedule_training(ledger.state, settings, frozenset(unreachable))
+    (job,) = (job for job in jobs if not job.payload.track)
+    return job
+
+
 def needs_gpu(ledger: Ledger, *unreachable: str) -> bool:
     """Return whether the next training job requires a GPU."""
-    (due,) = controller.schedule_training(ledger.state, PIPELINE, frozenset(unreachable))
-    assert isinstance(due, c.AddWork)
-    return due.needs.gpu
+    return plan_main_track(ledger, PIPELINE, *unreachable).needs.gpu
 
 
 def plan_job(ledger: Ledger, settings: PipelineSettings) -> tuple[TrainingWork, bool]:
     """Return the next job and whether it requires a GPU, checking that it can be encoded."""
-    (job,) = controller.schedule_training(ledger.state, settings)
+    job = plan_main_track(ledger, settings)
     assert isinstance(job, c.AddWork) and isinstance(job.payload, TrainingWork)
     assert c.decode_command(c.encode_command(job)) == job
     return job.payload, job.needs.gpu
 
 
-def make_ledger(
-    architecture: str | None, *, gpu: str | None, state_format=PRESET_SELECTION
-) -> Ledger:
+def make_ledger(architecture: str | None, *, gpu: str | None, state_format=NEWEST) -> Ledger:
     """Create two nodes, optionally with a GPU, and a model with the given architecture."""
     ledger = Ledger.bootstrap(state_format=state_format)
     joined = make_boot(supports=state_format, abilities=make_abilities(gpu=gpu))
@@ -274,71 +289,41 @@ LARGER = msgspec.structs.replace(PIPELINE, network="v3")
 
 
 def test_new_architecture_trains_on_all_games_and_starts_a_lineage() -> None:
-    ledger = make_ledger(TRUNKS["tiny"], gpu="H100")
+    ledger = make_ledger(TRUNKS["tiny"], gpu=None)
+    larger = msgspec.structs.replace(PIPELINE, network="v2")
     usual, needs_gpu = plan_job(ledger, PIPELINE)
     assert (usual.parent, usual.preset, needs_gpu) == (sha(7), UNSET, False)
     assert usual.new_rows == 480 - 160
-    job, needs_gpu = plan_job(ledger, LARGER)
-    assert (job.parent, job.preset, needs_gpu) == (None, "v3", True)
+    job, needs_gpu = plan_job(ledger, larger)
+    assert (job.parent, job.preset, needs_gpu) == (None, "v2", False)
     assert (job.new_rows, len(job.shards)) == (480, 3)
-    publish(ledger, 8, TRUNKS["v3"])
+    publish(ledger, 8, TRUNKS["v2"])
     for number in (4, 5, 6, 8, 9):
         ledger.register(number)
-    again, _ = plan_job(ledger, LARGER)
+    again, _ = plan_job(ledger, larger)
     assert (again.parent, again.preset) == (sha(8), UNSET)
 
 
-def test_gpu_preset_needs_a_gpu_and_a_known_current_architecture() -> None:
-    for known, gpu in ((TRUNKS["tiny"], None), (None, "H100")):
+def test_gpu_preset_never_replaces_the_main_track() -> None:
+    for known, gpu in ((TRUNKS["tiny"], None), (TRUNKS["tiny"], "H100"), (None, "H100")):
         job, needs_gpu = plan_job(make_ledger(known, gpu=gpu), LARGER)
         assert (job.parent, job.preset, needs_gpu) == (sha(7), UNSET, False)
-    small = msgspec.structs.replace(PIPELINE, network="v2")
-    job, needs_gpu = plan_job(make_ledger(TRUNKS["tiny"], gpu=None), small)
-    assert (job.parent, job.preset, needs_gpu) == (None, "v2", False)
 
 
 @pytest.mark.parametrize("network", ["", "scout", "v3"])
-@pytest.mark.parametrize(
-    ("config", "state_format", "preset"),
-    [
-        ("hex8_2p", LOOKAHEAD_MODELS, "scout"),
-        ("square8_4p", LOOKAHEAD_MODELS, "scout"),
-        ("square19_2p", LOOKAHEAD_MODELS, UNSET),
-        ("hex8_2p", LOOKAHEAD_MODELS - 1, UNSET),
-    ],
-)
-def test_cpu_clusters_start_small_boards_with_scout_once_supported(
-    network, config, state_format, preset
-) -> None:
-    ledger = Ledger.bootstrap(state_format=state_format)
+@pytest.mark.parametrize("config", ["hex8_2p", "square8_4p", "square19_2p"])
+def test_cpu_clusters_start_with_scout(network, config) -> None:
+    ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config=config, mode="active", by="n"))
     for number in (1, 2, 3):
         facts = msgspec.structs.replace(shard(number), config=config)
         ledger.do(c.ImportGames(shard=facts, written_ms=7, source="elsewhere", by="n"))
     job, _ = plan_job(ledger, msgspec.structs.replace(PIPELINE, configs=(config,), network=network))
-    assert (job.parent, job.preset) == (None, preset)
-
-
-def test_existing_architecture_is_kept_until_an_operator_changes_it() -> None:
-    ledger = make_ledger(TRUNKS["tiny"], gpu=None, state_format=LOOKAHEAD_MODELS)
-    assert plan_job(ledger, PIPELINE)[0].parent == sha(7)
-    job, _ = plan_job(ledger, msgspec.structs.replace(PIPELINE, network="scout"))
     assert (job.parent, job.preset) == (None, "scout")
 
 
-def test_job_too_slow_for_a_cpu_keeps_its_gpu_requirement() -> None:
-    ledger = make_ledger(TRUNKS["v3"], gpu=None)
-    model = msgspec.structs.replace(training_outcome(sha(8)), bytes=27_000_000)
-    item = ledger.add(training((sha(1),), games=160), priority=999)
-    ledger.do(c.CompleteWork(item=item, claim=ledger.claim().claim, outcome=model))
-    ledger.register(4)
-    ledger.register(5)
-    assert not plan_job(ledger, PIPELINE)[1]
-    slow = msgspec.structs.replace(PIPELINE, timeout_factor=1e-3)
-    assert plan_job(ledger, slow)[1]
-    timeouts = LeaseTimeouts(claim_s=1e9, session_s=1e9, overrun_s=1e9, unclaimed_s=1.0)
-    leases = LeaseTable(timeouts)
-    for command in controller.schedule_training(ledger.state, slow):
-        ledger.do(command)
-    for now in (0.0, 1e6):
-        assert leases.relax_constraints(1, ledger.state, now) == []
+def test_existing_architecture_is_kept_until_an_operator_changes_it() -> None:
+    ledger = make_ledger(TRUNKS["tiny"], gpu=None)
+    assert plan_job(ledger, PIPELINE)[0].parent == sha(7)
+    job, _ = plan_job(ledger, msgspec.structs.replace(PIPELINE, network="scout"))
+    assert (job.parent, job.preset) == (None, "scout")

@@ -10,7 +10,6 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha
 
-FORMAT = 3
 EMPTY = frozenset[str]()
 
 
@@ -18,14 +17,14 @@ class Fleet:
     """Simulated nodes that replicate files according to one shared state, without networking."""
 
     def __init__(self, nodes: list[str]) -> None:
-        self.ledger = Ledger.bootstrap(state_format=FORMAT)
+        self.ledger = Ledger.bootstrap()
         self.disks: dict[str, set[str]] = {"n": set()}
         self.full = set[str]()
         for node in nodes:
             self.join(node)
 
     def join(self, node: str, *, ephemeral: bool = False, reach: Reach | None = None) -> None:
-        boot = replace(make_boot(supports=FORMAT, reach=reach), ephemeral=ephemeral)
+        boot = replace(make_boot(reach=reach), ephemeral=ephemeral)
         self.ledger.do(c.JoinMember(node=node, name=node, boot_record=boot))
         self.disks[node] = set()
 

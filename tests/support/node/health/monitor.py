@@ -47,9 +47,7 @@ class Monitor:
 
     def reboot(self, node: str) -> None:
         boot = self.ledger.state.members.rows[node].boot + 1
-        self.ledger.do(
-            c.JoinMember(node=node, name=node, boot_record=make_boot(boot=boot, supports=3))
-        )
+        self.ledger.do(c.JoinMember(node=node, name=node, boot_record=make_boot(boot=boot)))
 
     def run(
         self,

@@ -68,9 +68,9 @@ def observed(
 
 def cluster(*voters: str) -> Ledger:
     """Return a cluster in which "n" and `voters` vote and "x" does not."""
-    ledger = Ledger.bootstrap(state_format=3)
+    ledger = Ledger.bootstrap()
     for node in (*voters, "x"):
-        ledger.do(c.JoinMember(node=node, name=node, boot_record=make_boot(supports=3)))
+        ledger.do(c.JoinMember(node=node, name=node, boot_record=make_boot()))
         role = "voter" if node in voters else "node"
         ledger.do(c.ChangeRole(member=node, role=role, by="n"))
     ledger.state.voters = tuple(sorted({"n", *voters}))

@@ -11,6 +11,7 @@ from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.members import Reach, Role
 from ringrift.node.state.results import Done, Result
 from ringrift.node.state.state import ClusterState
@@ -41,6 +42,7 @@ class StoppedCluster:
         self.set_voters("a")
         self.ledger.submit(0, 0, c.OpenSession(owner="a", boot=1))
         self._join("a")
+        self.apply(c.RaiseFormat(format=NEWEST, by="a"))
         for name in NAMES[1:]:
             role: Role = "node" if name == "plain" else "voter"
             token, key = sha(ord(name[0])), self.credentials[name].subject.fingerprint

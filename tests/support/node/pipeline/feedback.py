@@ -11,7 +11,7 @@ from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_re
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
 from ringrift.node.runtime.settings import PipelineSettings, Settings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import LEARNING_CONTROLS
+from ringrift.node.state.formats import LEARNING_CONTROLS, NEWEST
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Queued, ShardKept
 from ringrift.wire.job import ShardQuality
@@ -29,7 +29,7 @@ EVEN_MATCH, LOST_MATCH = (5, 10, 5), (18, 2, 0)
 class FeedbackCluster:
     """A healthy cluster with a champion, which trains after every two shards of 128 games."""
 
-    def __init__(self, *configs: str, state_format: int = LEARNING_CONTROLS) -> None:
+    def __init__(self, *configs: str, state_format: int = NEWEST) -> None:
         self.ledger, self.files = Ledger.bootstrap(state_format), dict[str, bytes]()
         self.state = self.ledger.state
         pipeline = PipelineSettings(

@@ -12,8 +12,9 @@ from ringrift.node.raft.voter_core import SnapshotPolicy
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
 from tests.support.node.raft.single_voter import open_single_voter
-from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY
+from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, SELFPLAY, join_command
 
 ADD = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=1, max_attempts=3, timeout_s=60)
 
@@ -32,6 +33,8 @@ async def main(directory: str, boot: int) -> None:
     async with trio.open_nursery() as nursery:
         await nursery.start(replica.run)
         session = Proposer(replica, SystemClock(), "n", boot)
+        await session.propose(join_command("n", boot))
+        await session.propose(c.RaiseFormat(format=NEWEST, by="n"))
         await session.propose(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
 
         async def work() -> None:

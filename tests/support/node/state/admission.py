@@ -1,6 +1,7 @@
 """Build clusters whose members are admitted with tokens and keys."""
 
 from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.members import Role
 from ringrift.node.state.results import Done, Result
 from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha
@@ -16,11 +17,15 @@ def admit(ledger: Ledger, secret: str, member: str, key: int) -> Result:
     return ledger.do(c.AdmitMember(by="n", token=secret, member=member, name=member, key=sha(key)))
 
 
-def make_closed_cluster() -> Ledger:
+def make_closed_cluster(state_format: int = NEWEST) -> Ledger:
     """Create a cluster with a voter "n" and an operator "alice", both with keys."""
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
-    ledger.do(c.JoinMember(node="n", name="n", boot_record=make_boot(), key=sha(500)))
+    ledger.do(
+        c.JoinMember(node="n", name="n", boot_record=make_boot(supports=state_format), key=sha(500))
+    )
+    if state_format > 1:
+        ledger.do(c.RaiseFormat(format=state_format, by="n"))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
     admit(ledger, create_token(ledger, 1, "operator"), "alice", 501)
     return ledger

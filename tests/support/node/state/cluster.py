@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from ringrift.node.runtime.settings import PromotionSettings
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import REPLICA_TRACKING, SAFE_OPERATIONS
+from ringrift.node.state.formats import NEWEST, REPLICA_TRACKING, SAFE_OPERATIONS
 from ringrift.node.state.members import Abilities, Boot, Reach, Role
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Applied, Claimed, Queued, Result
@@ -69,6 +69,12 @@ def training_outcome(model: str) -> TrainingOutcome:
     )
 
 
+def training_outcome_for(work: TrainingWork, model: str) -> TrainingOutcome:
+    """Build an outcome that stays within a planned job's sample budget."""
+    drawn = int(work.max_reuse * work.new_rows)
+    return replace(training_outcome(model), rows_drawn=drawn, reuse=work.max_reuse)
+
+
 def match(*histogram: int) -> EvaluationOutcome:
     openings = sum(histogram)
     return EvaluationOutcome(histogram, openings, openings * (len(histogram) - 1), 9.0)
@@ -102,7 +108,7 @@ def make_abilities(
 def make_boot(
     boot: int = 1,
     *,
-    supports: int = 1,
+    supports: int = NEWEST,
     nonce: int = 1,
     abilities: Abilities | None = None,
     reach: Reach | None = None,
@@ -119,7 +125,7 @@ def make_boot(
 
 
 def join_command(
-    node: str, boot: int = 1, *, name: str | None = None, supports: int = 1
+    node: str, boot: int = 1, *, name: str | None = None, supports: int = NEWEST
 ) -> c.JoinMember:
     """Build the command with which a node announces its boot."""
     return c.JoinMember(
@@ -140,14 +146,14 @@ class Ledger:
         self.seq = 0
 
     @staticmethod
-    def bootstrap(state_format: int = 1) -> "Ledger":
+    def bootstrap(state_format: int = NEWEST) -> "Ledger":
         """Open session 1, join node "n" and activate hex8_2p, as entries 1 to 3.
 
         Entry 4 upgrades the state format if `state_format` is above 1.
         """
         ledger = Ledger()
         ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
-        ledger.do(replace(join_command("n"), boot_record=make_boot(supports=state_format)))
+        ledger.do(join_command("n", supports=state_format))
         ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
         if state_format > 1:
             ledger.do(c.RaiseFormat(format=state_format, by="n"))
@@ -237,10 +243,11 @@ class Ledger:
 def apply_random_commands(ledger: Ledger, rng: random.Random, steps: int) -> None:
     """Apply `steps` random commands, valid and invalid, based on the current state."""
     for _ in range(steps):
-        ledger.do(_random_command(ledger, rng))
+        ledger.do(draw_random_command(ledger, rng))
 
 
-def _random_command(ledger: Ledger, rng: random.Random) -> c.Command:
+def draw_random_command(ledger: Ledger, rng: random.Random) -> c.Command:
+    """Return a valid or invalid command, based on the current state."""
     state = ledger.state
     items = sorted(state.work.rows)
     claimed = [item.id for item in state.work.claimed()]
@@ -355,11 +362,11 @@ def _random_command(ledger: Ledger, rng: random.Random) -> c.Command:
     return rng.choices(options, weights)[0]
 
 
-def ledger_with_replica_tracking(*nodes: str) -> Ledger:
-    """Create a format 3 ledger with node "n" and the given nodes."""
-    ledger = Ledger.bootstrap(state_format=3)
+def ledger_with_nodes(*nodes: str) -> Ledger:
+    """Create a ledger with node "n" and the given nodes."""
+    ledger = Ledger.bootstrap()
     for node in nodes:
-        ledger.do(join_command(node, supports=3))
+        ledger.do(join_command(node))
     return ledger
 
 

@@ -22,10 +22,12 @@ from ringrift.node.state.commands import (
     ClaimWork,
     Command,
     CompleteWork,
+    RaiseFormat,
     RegisterShard,
     SetConfigMode,
     SetGenerator,
 )
+from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Claimed, Queued
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Payload, SelfplayWork
@@ -173,7 +175,7 @@ class WorkerHarness:
 
 @asynccontextmanager
 async def open_node(
-    directory: Path, disk: MemoryDisk | None = None, boot: int = 1, supports: int = 1
+    directory: Path, disk: MemoryDisk | None = None, boot: int = 1, state_format: int = NEWEST
 ):
     replica = await open_single_voter(
         disk or MemoryDisk(random.Random(1)),
@@ -186,8 +188,9 @@ async def open_node(
         async with trio.open_nursery() as nursery:
             await nursery.start(replica.run)
             harness = WorkerHarness(replica, boot, directory)
-            join = join_command(NODE, boot, supports=supports)
+            join = join_command(NODE, boot)
             await harness.propose(join)
+            await harness.propose(RaiseFormat(format=state_format, by=NODE))
             await harness.propose(SetConfigMode(config="hex8_2p", mode="active", by="n"))
             yield harness
             nursery.cancel_scope.cancel()

@@ -57,12 +57,12 @@ class Cluster:
     def __init__(self) -> None:
         self.versions = dict.fromkeys(NODES, 1)
         self.states = {node: ClusterState() for node in NODES}
-        self.ledger = Ledger.bootstrap()
+        self.ledger = Ledger.bootstrap(1)
         named = Entry(4, 1, 0, 0, 0, c.encode_command(c.ChangeVoters()), VOTERS)
         self.ledger.entries.append(named)
         self.ledger.state.apply(named)
         for node in NODES[1:]:
-            self.do(join_command(node))
+            self.do(join_command(node, supports=1))
 
     def do(self, command: c.Command) -> object:
         with version(self.versions["n"]):
@@ -124,7 +124,9 @@ def test_format_is_raised_after_the_last_upgrade_without_divergence() -> None:
 
     with pytest.raises(formats.FormatError, match="supports up to 1"):
         cluster.catch_up("dead")
-    assert isinstance(cluster.do(replace(join_command("dead"), boot_record=make_boot(2))), Refused)
+    assert isinstance(
+        cluster.do(replace(join_command("dead"), boot_record=make_boot(2, supports=1))), Refused
+    )
     assert isinstance(cluster.upgrade("dead"), Done)
     assert cluster.catch_up("dead").digest() == cluster.ledger.state.digest()
 

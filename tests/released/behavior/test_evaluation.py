@@ -1,0 +1,88 @@
+"""Promotion matches in older state formats."""
+
+import msgspec
+import pytest
+from msgspec import UNSET
+
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import LOOKAHEAD_MODELS
+from ringrift.node.state.work import EvaluationWork
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM
+from tests.node.pipeline.evaluation.test_evaluation import (
+    PIPELINE,
+    PROMOTION,
+    STRONG,
+    WEAK,
+    apply_all,
+    opponents,
+    verdicts,
+)
+from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
+from tests.support.node.state.cluster import (
+    CONFIG,
+    Ledger,
+    sha,
+    win_promotion,
+)
+
+
+def test_format_1_runs_the_champion_test_as_one_match() -> None:
+    ledger = Ledger.bootstrap(1)
+    champion = ledger.publish(5)
+    (fixed, _) = schedule_evaluations(ledger.state, PIPELINE)
+    win_promotion(ledger, champion)
+    errors: list[float] = []
+    for number in (6, 7):
+        ledger.publish(number)
+        (planned,) = schedule_evaluations(ledger.state, PIPELINE)
+        assert isinstance(planned, c.AddWork) and isinstance(planned.payload, EvaluationWork)
+        assert (planned.payload.openings, planned.payload.first_opening) == (500, UNSET)
+        # A sequential test can need more openings than a fixed match, so it gets more time.
+        assert isinstance(fixed, c.AddWork) and planned.timeout_s == 4 * fixed.timeout_s
+        assert planned.payload.error is not None
+        errors.append(planned.payload.error)
+        ledger.record(sha(number), champion, *WEAK)
+        apply_all(ledger, decide_promotions(ledger.state, PROMOTION))
+        assert verdicts(ledger)[-1] == "rejected"
+    assert errors[1] < errors[0]
+
+
+def test_candidate_plays_the_champion_before_the_baselines() -> None:
+    ledger = Ledger.bootstrap(LOOKAHEAD_MODELS)
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
+    first = ledger.publish(5)
+    planned = schedule_evaluations(ledger.state, PIPELINE)
+    assert opponents(planned) == [(first, RANDOM), (first, HEURISTIC)]
+    apply_all(ledger, planned)
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
+    win_promotion(ledger, first)
+    second = ledger.publish(6)
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [(second, first)]
+    ledger.record(second, first, *STRONG)
+    assert opponents(schedule_evaluations(ledger.state, PIPELINE)) == [
+        (second, RANDOM),
+        (second, HEURISTIC),
+    ]
+    ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
+    assert schedule_evaluations(ledger.state, PIPELINE) == []
+
+
+@pytest.mark.parametrize("how", ["fail", "cancel"])
+def test_failed_or_cancelled_match_leaves_the_candidate_undecided(how: str) -> None:
+    ledger = Ledger.bootstrap(LOOKAHEAD_MODELS)
+    model = ledger.publish(5)
+    once = msgspec.structs.replace(PIPELINE, max_attempts=1)
+    apply_all(ledger, schedule_evaluations(ledger.state, once))
+    claimed = ledger.claim()
+    if how == "fail":
+        ledger.do(c.FailWork(item=claimed.items[0], claim=claimed.claim, reason="no weights"))
+    else:
+        ledger.do(c.CancelWork(item=claimed.items[0], by="n"))
+    assert schedule_evaluations(ledger.state, once) == []
+    planned = decide_promotions(ledger.state, PROMOTION)
+    assert [type(command) for command in planned] == [c.CancelWork, c.Reject]
+    apply_all(ledger, planned)
+    verdict = ledger.state.models.rows[model].verdict
+    assert verdict is not None and "random-1" in verdict.reason
+    assert ("no weights" in verdict.reason) == (how == "fail")
+    assert schedule_evaluations(ledger.state, once) == []

@@ -1,0 +1,25 @@
+"""Warm starts in older state formats."""
+
+import pytest
+
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
+from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state.formats import WARM_STARTS
+from tests.node.pipeline.selfplay.test_warm_start import WARM, next_games
+from tests.support.node.state.cluster import Ledger
+
+
+@pytest.mark.parametrize("supports", [1, WARM_STARTS - 1])
+def test_older_state_format_disables_warm_start(supports: int) -> None:
+    assert next_games(Ledger.bootstrap(state_format=supports)).active_teacher is None
+
+
+def test_warm_start_waits_for_a_pending_format_upgrade() -> None:
+    ledger = Ledger.bootstrap()
+    fresh = Ledger()
+    for entry in ledger.entries[:-1]:  # Omit the format upgrade.
+        fresh.state.apply(entry)
+    shares = ShareAllocator().compute(fresh.state, WARM, None, 5_000)
+    assert SelfplayScheduler().decide(fresh.state, WARM, 1, shares) == []
+    assert SelfplayScheduler().decide(fresh.state, PipelineSettings(), 1, shares) != []

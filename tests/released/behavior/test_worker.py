@@ -1,0 +1,28 @@
+"""Workers in older state formats."""
+
+from pathlib import Path
+
+from msgspec import UNSET
+
+from ringrift.node.state.commands import (
+    RaiseFormat,
+)
+from ringrift.node.state.formats import NEWEST
+from tests.support.node.worker.harness import open_node
+from tests.support.waiting import sleep_until
+
+
+async def test_shard_quality_is_recorded_only_after_format_upgrade(
+    tmp_path: Path,
+) -> None:
+    async with open_node(tmp_path, state_format=1) as node:
+        async with node.run_worker(node.worker("good", 0.0)):
+            for raised in (False, True):
+                if raised:
+                    await node.propose(RaiseFormat(format=NEWEST, by="n"))
+                item = await node.queue()
+                await sleep_until(lambda item=item: node.item(item).state == "completed")
+        has_quality = {
+            row.item: row.facts.quality is not UNSET for row in node.state.shards.rows.values()
+        }
+        assert [*has_quality.values()] == [False, True]
