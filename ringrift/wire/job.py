@@ -63,6 +63,9 @@ Preset = Literal[
 ]
 """A named network architecture. See docs/reference/networks.md for their sizes."""
 
+SearchRule = Literal["halving", "best-first"]
+"""How search allocates its simulations. See `train.search`."""
+
 Teacher = Literal["heuristic-2", "heuristic-3"]
 """A baseline that can play warm-start games."""
 

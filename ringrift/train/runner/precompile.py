@@ -293,6 +293,7 @@ def _compile_leaf_selection(t: Tables) -> None:
 def _compile_root_setup(t: Tables) -> None:
     search = _SearchArguments(t)
     kernels.begin(search.forest, t, search.work, 0, new_state(t), 2, False, True, seed_rng(0))
+    kernels.prepare_reused_root(search.forest, search.work, 0, 0)
 
 
 def _compile_leaf_evaluation(t: Tables) -> None:

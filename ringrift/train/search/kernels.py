@@ -28,6 +28,7 @@ from ringrift.engine.moves import move_kind
 from ringrift.engine.notation import get_board_name
 from ringrift.engine.rng import Rng, randbelow, uniform
 from ringrift.engine.state import Row, Tables
+from ringrift.train.search import best_first
 from ringrift.train.search.policy import (
     edge_visits,
     mixed_value,
@@ -192,21 +193,66 @@ def begin(
 
 
 @kernel
+def _write_priors(f: Forest, w: SearchScratch, g: int, node: int, for_best_first: bool) -> None:
+    """Convert a node's logits to priors. Best-first search flattens them and adds root noise."""
+    first = int64(f.first[g, node])
+    count = int64(f.choices[g, node])
+    for i in range(count):
+        w.score[i] = f.logit[g, first + i]
+        if for_best_first:
+            noise = f.noise[g, i] if node == 0 else 0.0
+            w.score[i] = (w.score[i] + noise) / best_first.PRIOR_TEMPERATURE
+    softmax(w.score, count)
+    for i in range(count):
+        f.prior[g, first + i] = w.score[i]
+
+
+@kernel
+def prepare_reused_root(f: Forest, w: SearchScratch, g: int, retained: int) -> None:
+    """Adapt an evaluated root to its new edges and noise, and restore `retained` nodes' visits."""
+    if not f.judged[g, 0]:
+        return
+    _write_priors(f, w, g, ROOT, f.is_best_first[g])
+    if f.is_best_first[g]:
+        best_first.restore_statistics(f, g, retained)
+
+
+@kernel
+def _select_edge(f: Forest, w: SearchScratch, g: int, node: int) -> int:
+    if f.is_best_first[g]:
+        return best_first.select_edge(f, g, node)
+    return next_root_edge(f, w, g) if node == 0 else next_edge(f, w, g, node)
+
+
+@kernel
+def _visit_leaf(f: Forest, g: int, leaf: int) -> None:
+    if f.is_best_first[g]:
+        best_first.update_path(f, g, leaf)
+    else:
+        back_up(f, g, leaf)
+
+
+@kernel
+def _is_finished(f: Forest, g: int) -> bool:
+    return f.spent[g] >= f.budget[g] or (f.is_best_first[g] and best_first.is_settled(f, g))
+
+
+@kernel
 def _descend(f: Forest, t: Tables, w: SearchScratch, g: int) -> int:
-    # Simulate until a leaf needs inference or the budget is used. Return 0, or the required edge
-    # capacity if the arrays are full.
+    # Simulate until a leaf needs inference or the search is finished. Return 0, or the required
+    # edge capacity if the arrays are full.
     node = ROOT
-    while f.spent[g] < f.budget[g]:
+    while node > 0 or not _is_finished(f, g):
         if not f.judged[g, node]:
             f.leaf[g] = node
             f.status[g] = WAITING
             return 0
         is_resolved = f.seat[g, node] < 0 or (node > 0 and f.proof[g, node] >= 0)
         if is_resolved or f.visits[g, node] == 0:
-            back_up(f, g, node)
+            _visit_leaf(f, g, node)
             node = ROOT
             continue
-        edge = next_root_edge(f, w, g) if node == 0 else next_edge(f, w, g, node)
+        edge = _select_edge(f, w, g, node)
         if f.child[g, edge] < 0:
             capacity = expand(f, t, w, g, node, edge)
             if capacity > 0:
@@ -264,23 +310,20 @@ def apply_evaluations(
 ) -> None:
     """Store and back up the evaluations of batch entries in [low, high).
 
-    `logits` is [batch, actions], and `values` is [batch, players] relative to the mover.
+    `logits` is [batch, actions], and `values` is [batch, V] relative to the mover.
     """
     for r in range(low, high):
         g = slots[r]
         node = int64(f.leaf[g])
-        first = int64(f.first[g, node])
-        count = int64(f.choices[g, node])
         read_logits(f, t, m, w, g, logits[r])
-        for i in range(count):
-            w.score[i] = f.logit[g, first + i]
-        softmax(w.score, count)
-        for i in range(count):
-            f.prior[g, first + i] = w.score[i]
-        absolute_values(values[r], int64(f.seat[g, node]), f.own[g, node])
+        _write_priors(f, w, g, node, f.is_best_first[g])
+        seat = int64(f.seat[g, node])
+        for start in range(0, f.own.shape[2], t.players):
+            end = start + t.players
+            absolute_values(values[r, start:end], seat, f.own[g, node, start:end])
         f.judged[g, node] = True
-        back_up(f, g, node)
-        f.status[g] = DONE if f.spent[g] >= f.budget[g] else SEARCHING
+        _visit_leaf(f, g, node)
+        f.status[g] = DONE if _is_finished(f, g) else SEARCHING
 
 
 @kernel
@@ -306,7 +349,11 @@ def read_root(
 
     Each seat's value is the expected completed Q-value under the improved policy.
     """
-    winner = winning_root_edge(f, w, g)
+    if f.is_best_first[g]:
+        winner = best_first.choose_root_edge(f, g)
+        _write_priors(f, w, g, ROOT, np.bool_(False))  # Targets refer to the model's own prior.
+    else:
+        winner = winning_root_edge(f, w, g)
     write_scores(f, g, ROOT, policy)
     count = int64(f.choices[g, 0])
     softmax(policy, count)

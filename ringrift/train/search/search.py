@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Protocol, TypeVar, cast, runtime_checkable
+from typing import Protocol, TypeVar, cast, get_args, runtime_checkable
 
 import numpy as np
 from numpy.typing import NDArray
@@ -25,12 +25,14 @@ from ringrift.train.search.tree import (
     new_search_scratch,
     restrict_root,
 )
+from ringrift.wire.job import SearchRule
 
 # Weight of values relative to priors (see `policy.write_scores`). On hex8_2p with an early model
 # (60 openings, two games each, 32 simulations), 1.0 scored 0.617 against 0.3 and 0.583 against 0.1,
 # and 0.3 scored 0.583 against 0.1. All 95% intervals are ±0.085.
 C_SCALE = 1.0
 
+_RULES = get_args(SearchRule)
 _SALT_MASK = 0xFFFF_FFFF_FFFF_FFFF
 
 R = TypeVar("R")
@@ -128,10 +130,13 @@ class Budget:
     Attributes:
         simulations: Number of simulations, at least 1.
         considered: Maximum number of root choices that enter sequential halving, at least 1.
+        rule: How simulations are allocated. `best-first` considers every root choice, and stops
+            early once its choice is clear.
     """
 
     simulations: int
     considered: int
+    rule: SearchRule = "halving"
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,11 +148,12 @@ class Decision:
         actions: The policy index of each choice.
         policy: The improved policy's probability for each choice.
         visits: The visit count of each choice.
-        winner: The index of the choice selected by sequential halving.
+        winner: The index of the selected choice.
         root_value: Expected completed Q-value under `policy`, indexed by absolute seat.
         raw_value: The evaluator's utilities for the root, indexed by absolute seat.
         surprise: KL divergence of `policy` from the evaluator's prior, in nats.
-        simulations: The number of simulations run.
+        simulations: The budget, or the simulations run before `cut_short`. Best-first search can
+            reach its choice with fewer.
     """
 
     moves: NDArray[np.int64]
@@ -162,13 +168,13 @@ class Decision:
 
 
 class Search:
-    """Batched Gumbel AlphaZero search for games of one configuration.
+    """Batched tree search for games of one configuration.
 
     Call `begin` for each position, call `step` until it returns that slot, then call `result`.
 
     If the evaluator's outputs are independent of the rest of the batch, a result depends only on
     the position, budget, noise and salt. Other slots, the thread count and the slot's previous
-    searches do not affect it.
+    searches do not affect it, unless `begin` is asked to retain their statistics.
 
     Args:
         tables: The game's tables, from `Game.tables` or `tables_for`.
@@ -178,6 +184,8 @@ class Search:
         c_scale: Weight of values relative to policy logits.
         symmetric: Evaluate each leaf under a random board symmetry.
         threads: Number of threads for tree traversal and encoding.
+        track_wins: With three or more players, the evaluator appends each seat's win probability
+            to the utilities, and the tree averages both.
 
     Attributes:
         evaluations: Total number of positions sent to the evaluator.
@@ -197,6 +205,7 @@ class Search:
         c_scale: float = C_SCALE,
         symmetric: bool = False,
         threads: int = 1,
+        track_wins: bool = False,
     ) -> None:
         self._tables = pin(tables)
         pipelined = isinstance(evaluator, PipelinedEvaluator)
@@ -208,12 +217,14 @@ class Search:
         self._next_group = 0
         self._pending: dict[int, NDArray[np.int64]] = {}  # slots awaiting inference, by group
         self._forest = pin(
-            new_forest(tables, slots=slots, simulations=simulations, c_scale=c_scale)
+            new_forest(
+                tables, slots=slots, simulations=simulations, c_scale=c_scale, track_wins=track_wins
+            )
         )
         self._symmetries = pin(build_leaf_symmetries(tables, symmetric))
         self._scratches = [pin(new_search_scratch(tables, simulations)) for _ in range(threads)]
         self._pool = ThreadPoolExecutor(threads) if threads > 1 else None
-        self._reusable = np.zeros(slots, dtype=np.bool_)  # slots that have searched before
+        self._is_restricted = [False] * slots  # whether each root lacks some legal choices
         self._no_rng = seed_rng(0)
         self.evaluations = 0
         self.simulations = 0
@@ -233,6 +244,7 @@ class Search:
         salt: int = 0,
         temperature: float = 1.0,
         allowed: Collection[int] | None = None,
+        retain: bool = False,
     ) -> None:
         """Start searching a position, replacing any search in progress in the slot.
 
@@ -246,6 +258,8 @@ class Search:
             salt: Seed for the leaf symmetries. Use the same value throughout a game.
             temperature: Scale of the noise. Above 1, worse choices are selected more often.
             allowed: The codes of the only choices to consider at the root, or None for all.
+            retain: Under the best-first rule, also keep up to `budget.simulations` of that
+                subtree's visits. The result then depends on the slot's previous searches.
 
         Raises:
             ValueError: The budget is out of range, or the position has fewer than two choices or
@@ -258,32 +272,42 @@ class Search:
                 "which plays the pie rule, or clear the position's swap flag."
             )
         f = self._forest
+        if budget.rule not in _RULES:
+            raise ValueError(f"Unknown search rule {budget.rule!r}: expected one of {_RULES}.")
+        if budget.considered < 1 or budget.simulations < 1:
+            raise ValueError("considered and simulations must be at least 1.")
         if budget.simulations > f.schedule.shape[1]:
             raise ValueError(
                 f"A budget of {budget.simulations} simulations exceeds this search's limit of "
                 f"{f.schedule.shape[1]}."
             )
-        if allowed is not None:
-            self._reusable[slot] = False  # A reused root's priors would cover the other choices.
         legal = self._init_root(slot, state, budget, rng)
         if legal > f.move.shape[1]:
             self._forest = f = grow_edge_arrays(f, legal)
             legal = self._init_root(slot, state, budget, rng)
-        if allowed is not None:
-            legal = restrict_root(f, slot, allowed)
-            self._reusable[slot] = False  # This root lacks edges that another search would need.
+        kept = legal if allowed is None else restrict_root(f, slot, allowed)
+        self._is_restricted[slot] = kept < legal
         if temperature != 1.0:
-            f.noise[slot, :legal] *= temperature
-        if legal < 2:
+            f.noise[slot, :kept] *= temperature
+        if kept < 2:
             f.status[slot] = IDLE
             raise ValueError("Cannot search a position with fewer than two legal choices.")
         f.salt[slot] = salt & _SALT_MASK
-        schedule = considered_visits(min(budget.considered, legal), budget.simulations)
-        f.schedule[slot, : budget.simulations] = schedule
+        f.is_best_first[slot] = budget.rule == "best-first"
+        if budget.rule == "halving":
+            schedule = considered_visits(min(budget.considered, kept), budget.simulations)
+            f.schedule[slot, : budget.simulations] = schedule
+        retained = budget.simulations if retain else 0
+        kernels.prepare_reused_root(f, self._scratches[0], slot, retained)
+
+    def _can_reuse_tree(self, slot: int, state: Row, budget: Budget) -> bool:
+        f = self._forest
+        if bool(f.is_best_first[slot]) != (budget.rule == "best-first"):
+            return False  # Each rule stores its own priors.
+        return not (self._is_restricted[slot] and np.array_equal(f.state[slot, 0], state))
 
     def _init_root(self, slot: int, state: Row, budget: Budget, rng: Rng | None) -> int:
-        reuse = bool(self._reusable[slot])
-        self._reusable[slot] = True
+        reuse = self._can_reuse_tree(slot, state, budget)
         f, t, w, simulations = self._forest, self._tables, self._scratches[0], budget.simulations
         noise = self._no_rng if rng is None else rng
         return kernels.begin(f, t, w, slot, state, simulations, reuse, rng is not None, noise)
@@ -386,7 +410,7 @@ class Search:
         value = np.zeros(self._tables.players)
         winner = kernels.read_root(f, self._scratches[0], slot, policy, visits, value)
         f.status[slot] = IDLE
-        self.simulations += int(f.budget[slot])
+        self.simulations += int(f.spent[slot])
         return Decision(
             moves=f.move[slot, :n].copy(),
             actions=f.action[slot, :n].copy(),
@@ -394,7 +418,7 @@ class Search:
             visits=visits,
             winner=int(winner),
             root_value=value,
-            raw_value=f.own[slot, 0].copy(),
+            raw_value=f.own[slot, 0, : len(value)].copy(),
             surprise=kernels.measure_surprise(f, slot, policy),
             simulations=int(f.budget[slot]),
         )

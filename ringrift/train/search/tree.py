@@ -4,8 +4,8 @@ Every array is indexed first by slot (`g` in the kernels), and slots are indepen
 root, and a node always comes after its parent. A node's edges are [first, first + choices), and an
 edge's visit count is stored in its child.
 
-Two-player searches propagate exact results (Winands, Bjornsson and Saito, "Monte-Carlo tree search
-solver", 2008):
+`back_up` serves sequential halving and rollouts; `best_first` has its own backup. With two players,
+it propagates exact results (Winands, Bjornsson and Saito, "Monte-Carlo tree search solver", 2008):
 
 - A terminal node is a proven win for its winner.
 - A node is a proven win for its mover if any child is a proven win for that seat.
@@ -13,9 +13,6 @@ solver", 2008):
 - When a node is proven, its exact value replaces all values backed up through it, including in its
   ancestors. Later simulations stop at that node.
 - Selection ranks proven wins first and proven losses last (see `policy`).
-
-With more players nothing is proven, because one seat's best result does not determine the others'
-values.
 """
 
 from collections.abc import Collection
@@ -60,7 +57,8 @@ _EDGE_ARRAYS = ("move", "action", "child", "logit", "prior", "noise")
 class Forest(NamedTuple):
     """Tree storage for G slots, each with N nodes, E edges and up to S simulations.
 
-    A search adds at most S nodes, and N leaves space for as many reused nodes.
+    A search adds at most S nodes, and N leaves space for as many reused nodes. Values have V
+    columns: each seat's utility, optionally followed by each seat's win probability.
     """
 
     c_scale: float
@@ -82,14 +80,15 @@ class Forest(NamedTuple):
     visits: NDArray[np.int32]  # [G, N] 0 for a reused node that this search has not visited
     judged: NDArray[np.bool_]  # [G, N] whether `own`, `logit` and `prior` are set
     proof: NDArray[np.int8]  # [G, N] seat that is proven to win, or -1
-    own: NDArray[np.float64]  # [G, N, players] the node's evaluation or terminal utilities
-    total: NDArray[np.float64]  # [G, N, players] sum of the utilities backed up through the node
+    own: NDArray[np.float64]  # [G, N, V] the node's evaluation or terminal utilities
+    total: NDArray[np.float64]  # [G, N, V] the node's mean values, multiplied by its visits
     move: NDArray[np.int64]  # [G, E]
     action: NDArray[np.int32]  # [G, E]
     child: NDArray[np.int32]  # [G, E] child node, or -1 if the edge is unexpanded
     logit: NDArray[np.float32]  # [G, E]
     prior: NDArray[np.float32]  # [G, E] softmax of the logits over the node's edges
     noise: NDArray[np.float64]  # [G, E] Gumbel noise, used only for root edges
+    is_best_first: NDArray[np.bool_]  # [G] the rule: best-first or sequential halving
 
 
 class SearchScratch(NamedTuple):
@@ -123,10 +122,13 @@ def new_search_scratch(t: Tables, simulations: int) -> SearchScratch:
     )
 
 
-def new_forest(t: Tables, *, slots: int, simulations: int, c_scale: float) -> Forest:
+def new_forest(
+    t: Tables, *, slots: int, simulations: int, c_scale: float, track_wins: bool = False
+) -> Forest:
     """Allocate `slots` empty trees, each sized for `simulations` simulations."""
     nodes = _node_capacity(simulations)
     edges = _EDGES_PER_NODE * nodes
+    columns = 2 * t.players if track_wins else t.players
 
     def ints(*shape: int) -> NDArray[np.int32]:
         return np.zeros(shape, dtype=np.int32)
@@ -151,14 +153,15 @@ def new_forest(t: Tables, *, slots: int, simulations: int, c_scale: float) -> Fo
         visits=ints(slots, nodes),
         judged=np.zeros((slots, nodes), dtype=np.bool_),
         proof=np.zeros((slots, nodes), dtype=np.int8),
-        own=np.zeros((slots, nodes, t.players)),
-        total=np.zeros((slots, nodes, t.players)),
+        own=np.zeros((slots, nodes, columns)),
+        total=np.zeros((slots, nodes, columns)),
         move=np.zeros((slots, edges), dtype=np.int64),
         action=ints(slots, edges),
         child=ints(slots, edges),
         logit=np.zeros((slots, edges), dtype=np.float32),
         prior=np.zeros((slots, edges), dtype=np.float32),
         noise=np.zeros((slots, edges)),
+        is_best_first=np.zeros(slots, dtype=np.bool_),
     )
 
 
@@ -172,8 +175,12 @@ def grow_edge_arrays(f: Forest, edges: int) -> Forest:
 
 
 def restrict_root(f: Forest, slot: int, allowed: Collection[int]) -> int:
-    """Remove all other edges from a root that has not been evaluated, and return the new count."""
-    kept = np.flatnonzero(np.isin(f.move[slot, : f.choices[slot, 0]], list(allowed)))
+    """Remove all other edges from an unvisited root, and return the new count."""
+    moves = f.move[slot, : f.choices[slot, 0]].tolist()
+    codes = set(allowed)
+    if codes.issuperset(moves):
+        return len(moves)
+    kept = [edge for edge, move in enumerate(moves) if move in codes]
     for name in _EDGE_ARRAYS:
         edges = getattr(f, name)[slot]
         edges[: len(kept)] = edges[kept]
@@ -272,6 +279,8 @@ def _add_node(f: Forest, t: Tables, w: SearchScratch, g: int, parent: int, legal
     if legal == 0:
         ranking(t, row, w.ranks)
         write_utilities(w.ranks, f.own[g, node])
+        for column in range(t.players, f.own.shape[2]):
+            f.own[g, node, column] = column - t.players == row[WINNER]
     _write_actions(f, t, w, g, row, int64(first), legal)
     for i in range(legal):
         e = first + i
