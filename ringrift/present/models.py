@@ -1,7 +1,9 @@
 """Describe a model's status, training job and match results."""
 
+import math
 from typing import Final, Protocol
 
+from ringrift.base.config_names import count_players
 from ringrift.base.format import plural
 
 _STATUS_LABELS: Final = {"generator": "self-play", "retired": "replaced"}
@@ -32,6 +34,22 @@ def format_losses(job: Losses) -> str:
     if job.holdout_policy_loss is None or job.holdout_value_loss is None:
         return losses
     return f"{losses}, validation {job.holdout_policy_loss:.3f} and {job.holdout_value_loss:.3f}"
+
+
+def compute_guessing_loss(config: str) -> float:
+    """Return the value loss of giving every seat the same chance, which a model should beat."""
+    return math.log(count_players(config))
+
+
+def format_value_loss(job: Losses, config: str) -> str:
+    """Compare a job's validation value loss with the loss of guessing."""
+    guessing = compute_guessing_loss(config)
+    loss = job.holdout_value_loss
+    if loss is None:
+        return f"not validated (guessing {guessing:.3f})"
+    if loss >= guessing:
+        return f"{loss:.3f}, no better than guessing ({guessing:.3f})"
+    return f"{loss:.3f} (guessing {guessing:.3f})"
 
 
 def format_match_result(wins: int, games: int, openings: int, low: float, high: float) -> str:

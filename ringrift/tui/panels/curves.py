@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.present.model_index import ModelIndex, was_champion
+from ringrift.present.models import compute_guessing_loss
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import (
     AXIS_WIDTH,
@@ -21,6 +22,8 @@ from ringrift.wire.views import ModelView
 MIN_CHART_SIZE: Final = (20, 5)
 MIN_COLUMNS_FOR_INTERVALS: Final = 2
 """Confidence intervals are hidden if models are closer together than this."""
+_THREE_LOSSES_WIDTH: Final = 46
+_LONG_LABEL_WIDTH: Final = 55
 _CHAMPION: Final = ("★", theme.CHAMPION)
 _BASELINE: Final = ("╌", theme.DIM)
 _SYMBOLS: Final = {
@@ -131,15 +134,22 @@ def draw_loss_panel(
                 loss, held_out = (stats.policy_loss, stats.holdout_policy_loss)
             training.append((model.generation, loss))
             validation += [] if held_out is None else [(model.generation, held_out)]
-    title, label = f"{head.upper()} LOSS", "validation" if width >= 44 else "val"
+    title = f"{head.upper()} LOSS"
+    guessing = compute_guessing_loss(config) if head == "value" and training else None
+    # In a narrow panel, the comparison with guessing matters more than the training loss.
+    shows_training = bool(training) and (guessing is None or width >= _THREE_LOSSES_WIDTH)
+    label = "validation" if width >= _LONG_LABEL_WIDTH else "val"
     latest = separate(
         [
-            accent(f"train {training[-1][1]:.2f}") if training else "",
+            accent(f"train {training[-1][1]:.2f}") if shows_training else "",
             Span(f"{label} {validation[-1][1]:.2f}", theme.AMBER) if validation else "",
+            "" if guessing is None else dim(f"guess {guessing:.2f}"),
         ],
         " ",
     )
     if len(training) < 2:
         return panel(title, [dim("The curve starts at the second generation.")], width, latest)
     series = [Series(smooth(validation), theme.AMBER), Series(smooth(training), theme.ACCENT)]
+    if guessing is not None:
+        series.insert(0, Series([(generation, guessing) for generation, _ in training], theme.DIM))
     return [rule(title, width, latest), *draw_lines(series, width - 1, height - 1)]

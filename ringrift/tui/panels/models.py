@@ -6,7 +6,7 @@ from typing import Final
 from ringrift.base.format import plural
 from ringrift.present import certification, text
 from ringrift.present.model_index import ModelIndex, was_champion
-from ringrift.present.models import format_status
+from ringrift.present.models import format_status, format_value_loss
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,
@@ -159,5 +159,6 @@ def describe_training(models: ModelIndex, model: ModelView) -> list[Line]:
                     validation,
                 ),
             ],
+            [dim("value"), format_value_loss(stats, model.config)],
         ]
     )

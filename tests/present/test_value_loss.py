@@ -1,0 +1,45 @@
+"""The value loss is shown beside the loss of guessing."""
+
+import pytest
+from msgspec.structs import replace
+
+from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
+from ringrift.node.state.formats import NEWEST
+from ringrift.present.model_index import ModelIndex
+from ringrift.present.model_report import format_model
+from ringrift.present.models import format_value_loss
+from ringrift.registry.lineage import build_export_metadata
+from ringrift.tui.panels.curves import draw_loss_panel
+from tests.support.node.state.cluster import CONFIG, Ledger
+
+
+@pytest.fixture
+def view():
+    ledger = Ledger.bootstrap(NEWEST)
+    ledger.publish(6, parent=ledger.publish(5))
+    return build_models_view(snapshot_registry(ledger.state, {}), 0)
+
+
+@pytest.mark.parametrize(
+    ("config", "loss", "guessing", "is_flagged"),
+    [
+        ("hex8_2p", 0.71, "0.693", True),
+        ("hex8_3p", 0.71, "1.099", False),
+        ("hex8_4p", None, "1.386", False),
+    ],
+)
+def test_loss_of_guessing_depends_on_the_player_count(view, config, loss, guessing, is_flagged):
+    text = format_value_loss(replace(view.models[0].training, holdout_value_loss=loss), config)
+    assert guessing in text
+    assert ("no better" in text) == is_flagged
+
+
+def test_model_report_includes_the_loss_of_guessing(view):
+    model = view.models[-1]
+    assert "0.693" in "".join(format_model(model, build_export_metadata(model, view), view))
+
+
+@pytest.mark.parametrize("width", [36, 46, 55, 100])
+def test_value_chart_includes_the_loss_of_guessing(view, width):
+    title, *_ = draw_loss_panel(ModelIndex(view), CONFIG, "value", width, 10)
+    assert "guess 0.69" in "".join(span.text for span in title)
