@@ -50,9 +50,10 @@ from ringrift.builtin import ladder
 from ringrift.engine.config import CONFIGS
 from ringrift.player.first_turn import is_first_turn
 from ringrift.player.levels import MAX_LEVEL
+from ringrift.player.search import plan_budget
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.process import retain_freed_memory
-from ringrift.train.games.player import Position, match_player
+from ringrift.train.games.player import Position, SearchPlayer
 from ringrift.wire.actions import SetChampion
 
 CONFIG = Config.parse("hex8_2p")
@@ -141,7 +142,7 @@ def sample_decisions(count: int) -> list[tuple[Game, list[str]]]:
 def measure_overhead(address: str, server_pid: int, model: Path, positions: int) -> bool:
     samples = sample_decisions(positions)
     evaluator = load_evaluator(CONFIG, model, seed=0, device="cpu")
-    player = match_player(samples[0][0].tables, evaluator, SIMULATIONS, slots=1)
+    player = SearchPlayer(samples[0][0].tables, evaluator, plan_budget(SIMULATIONS), slots=1)
     player.choose([Position(Game.new(CONFIG.name).row, None, None)])
     connection = http.client.HTTPConnection(address, timeout=TIMEOUT_S)
     pids = [server_pid, *(worker.pid for worker in psutil.Process(server_pid).children())]

@@ -158,6 +158,10 @@ class Game:
         """
         return list(self._get_legal_moves())
 
+    def count_legal(self) -> int:
+        """Return the number of legal moves. This is much faster than listing them."""
+        return int(legal_moves(self._tables, self._row, self._scratch.moves, self._scratch))
+
     def play(self, text: str) -> None:
         """Play one move. A turn consists of several moves, including forced ones.
 

@@ -187,5 +187,5 @@ class ModelAdvisor:
             self._model = self._model or load_resolved_model(self._resolved)
         except ModelError as error:
             raise EngineError(str(error)) from error
-        analysis = self._model.analyzers.analyze(game, strength, seed, Deadline())
+        analysis = self._model.analyzers.analyze(game, strength, seed, Deadline(), reuse_tree=True)
         return Advice(analysis.moves[0].move, analysis.win_probabilities)

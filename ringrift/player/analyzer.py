@@ -1,8 +1,9 @@
 """Rank the whole moves of a position with one network under one set of rules."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from ringrift.engine.by_address import pin
 from ringrift.engine.kernels import choose, new_scratch, next_choice_for_move
 from ringrift.engine.moves import KIND_MASK, RECOVERY_KINDS, SWAP_SIDES
 from ringrift.engine.notation import format_move
@@ -11,17 +12,10 @@ from ringrift.player.analysis import DEFAULT_SIMULATIONS, Analysis, RankedMove
 from ringrift.player.first_turn import analyze_first_turn, is_first_turn
 from ringrift.player.options import SearchOptions
 from ringrift.player.pie_rule import add_swap
-from ringrift.player.search import PositionSearch, WinEvaluator
+from ringrift.player.search import PositionSearch, RankedChoice, WinEvaluator
 from ringrift.train.data.replay import Referee
 from ringrift.train.games.openings import make_value_function
 from ringrift.train.network import Network
-
-
-@dataclass(frozen=True, slots=True)
-class _SearchedMove:
-    code: int
-    visits: int
-    wins: tuple[float, ...]
 
 
 class Analyzer:
@@ -38,7 +32,7 @@ class Analyzer:
         self._evaluate = make_value_function(tables, self._evaluator)
         self._search = PositionSearch(tables, self._evaluator, DEFAULT_SIMULATIONS)
         self._referee = Referee(tables)
-        self._scratch = new_scratch(tables)
+        self._scratch = pin(new_scratch(tables))
 
     def analyze(
         self, row: Row, options: SearchOptions, moves: Sequence[int] | None = None
@@ -90,10 +84,12 @@ class Analyzer:
 
     def _rank_moves(
         self, row: Row, options: SearchOptions, moves: Sequence[int]
-    ) -> list[_SearchedMove]:
+    ) -> list[RankedChoice]:
         """Search `moves` and return the best first. Recoveries are chosen in parts."""
         if len(moves) == 1:
             return [self._evaluate_move(row, options, moves[0])]
+        if {move & KIND_MASK for move in moves}.isdisjoint(RECOVERY_KINDS):
+            return self._search.rank(row, options, moves)
         by_choice: dict[int, list[int]] = {}
         for move in moves:
             is_recovery = move & KIND_MASK in RECOVERY_KINDS
@@ -101,7 +97,7 @@ class Analyzer:
             by_choice.setdefault(choice, []).append(move)
         if len(by_choice) == 1:
             return self._rank_moves(self._apply_part(row, *by_choice), options, moves)
-        searched: list[_SearchedMove] = []
+        searched: list[RankedChoice] = []
         for choice in self._search.rank(row, options, by_choice):
             variants = by_choice[choice.code]
             code = variants[0]
@@ -110,7 +106,7 @@ class Analyzer:
                 code = self._rank_moves(self._apply_part(row, choice.code), budget, variants)[
                     0
                 ].code
-            searched.append(_SearchedMove(code, choice.visits, choice.wins))
+            searched.append(RankedChoice(code, choice.visits, choice.wins))
         return searched
 
     def _apply_part(self, row: Row, choice: int) -> Row:
@@ -118,14 +114,14 @@ class Analyzer:
         choose(self._tables, partial, choice, self._scratch)
         return partial
 
-    def _evaluate_move(self, row: Row, options: SearchOptions, move: int) -> _SearchedMove:
+    def _evaluate_move(self, row: Row, options: SearchOptions, move: int) -> RankedChoice:
         """Evaluate the only move by searching the decision that follows it."""
         after = row.copy()
         choices, _ = self._referee.play(after, move)
         if len(choices) == 0:
-            return _SearchedMove(move, 0, self._read_result(after))
+            return RankedChoice(move, 0, self._read_result(after))
         ranked = self._search.rank(after, options, choices.tolist())
-        return _SearchedMove(move, sum(choice.visits for choice in ranked), ranked[0].wins)
+        return RankedChoice(move, sum(choice.visits for choice in ranked), ranked[0].wins)
 
     def _estimate_seat_1_wins(self, row: Row, options: SearchOptions) -> float:
         decision = row.copy()

@@ -37,6 +37,8 @@ class AnalyzerCache:
         seed: int | None,
         deadline: Deadline,
         codes: Sequence[int] | None = None,
+        *,
+        reuse_tree: bool = False,
     ) -> Analysis:
         """Like `Model.analyze`, but with move codes, and without checking the position or rules.
 
@@ -46,10 +48,14 @@ class AnalyzerCache:
             seed: Random seed, or None for no randomness.
             deadline: Ends the search early.
             codes: The engine's codes of the legal moves to choose from. The default is all.
+            reuse_tree: Add to the visits of the previous search, if it reached the position.
         """
-        t, row = game.tables, game.row
+        t = game.tables
+        row = game.row
         rng = None if seed is None else seed_rng(seed ^ int(position_hash(t, row)))
-        options = SearchOptions(strength.simulations, rng, strength.temperature, deadline)
+        options = SearchOptions(
+            strength.simulations, rng, strength.temperature, deadline, reuse_tree
+        )
         with self._lock:
             return self._get_analyzer(t).analyze(row, options, codes)
 

@@ -21,10 +21,10 @@ from ringrift.train.training.validation import load_validated_model
 
 
 class Model:
-    """A trained model that chooses moves with the same search as evaluation matches.
+    """A trained model that chooses moves with tree search.
 
-    Use `load_model` to create one. It runs on the CPU and keeps no game state, so one model can
-    play many games. Calls from several threads are safe, and run one at a time.
+    Use `load_model` to create one. It runs on the CPU, and one model can play many games.
+    Calls from several threads are safe, and run one at a time.
 
     Args:
         network: The network, which is copied but not validated.
@@ -61,6 +61,7 @@ class Model:
         level: int | None = None,
         time_limit_s: float | None = None,
         moves: Collection[str] | None = None,
+        reuse_tree: bool = False,
     ) -> str:
         """Return the best move for the seat to act. A forced move needs no search.
 
@@ -71,6 +72,7 @@ class Model:
             level: The difficulty level, as for `analyze`.
             time_limit_s: The time limit, as for `analyze`.
             moves: The moves to choose from, as for `analyze`.
+            reuse_tree: Continue the previous call's search, as for `analyze`.
 
         Returns:
             One of the moves in `game.legal()`.
@@ -80,11 +82,11 @@ class Model:
         """
         _select_level(simulations, level)
         check_position(game, self.config)
-        legal = game.legal()
-        if not legal:
+        count = game.count_legal()
+        if count == 0:
             raise EngineError("Cannot choose a move: the game is over.")
-        if len(legal) == 1 and moves is None:
-            return legal[0]
+        if count == 1 and moves is None:
+            return game.legal()[0]
         analysis = self.analyze(
             game,
             simulations=simulations,
@@ -92,6 +94,7 @@ class Model:
             level=level,
             time_limit_s=time_limit_s,
             moves=moves,
+            reuse_tree=reuse_tree,
         )
         return analysis.moves[0].move
 
@@ -104,6 +107,7 @@ class Model:
         level: int | None = None,
         time_limit_s: float | None = None,
         moves: Collection[str] | None = None,
+        reuse_tree: bool = False,
     ) -> Analysis:
         """Rank the most promising moves and estimate each seat's probability of winning.
 
@@ -118,7 +122,8 @@ class Model:
             game: The game, which is not modified. Search follows its line length and territory
                 threshold, although models are trained with the standard ones.
             simulations: The search budget, from 1 to 8192. More is stronger and slower, and 1
-                plays the policy's first choice. The default is 64.
+                plays the policy's first choice. Search stops early once the best move is clear.
+                The default is 64.
             seed: Random seed that varies the choice among similarly good moves, as in self-play.
                 The same position, budget and seed give the same result. None adds no randomness,
                 unless `level` is set.
@@ -126,6 +131,8 @@ class Model:
                 lower levels also make mistakes. Without a seed, each call draws new ones.
             time_limit_s: Seconds after which to return the best move found so far.
             moves: The legal moves to choose from. The default is all.
+            reuse_tree: Continue the previous call's search, if it reached this position. That is
+                stronger when playing one game, but the result then depends on earlier calls.
 
         Returns:
             The moves, best first, and the win probabilities.
@@ -141,7 +148,9 @@ class Model:
         if level is not None and seed is None:
             seed = secrets.randbits(63)
         codes = None if moves is None else _encode_moves(game, moves)
-        return self.analyzers.analyze(game, strength, seed, Deadline(time_limit_s), codes)
+        return self.analyzers.analyze(
+            game, strength, seed, Deadline(time_limit_s), codes, reuse_tree=reuse_tree
+        )
 
     def __repr__(self) -> str:
         return f"<Model {self.config} {self.sha256[:12]}>"

@@ -36,9 +36,11 @@ class SearchOptions:
         rng: The source of the noise that varies the choice, or None for no noise.
         temperature: The scale of that noise.
         deadline: Ends the search early. The position itself is always evaluated.
+        reuse_tree: Add to the visits of the previous search, if it reached the position.
     """
 
     simulations: int
     rng: Rng | None = None
     temperature: float = 1.0
     deadline: Deadline = field(default_factory=Deadline)
+    reuse_tree: bool = False

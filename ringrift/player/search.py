@@ -1,7 +1,7 @@
 """Search one position, and report the win probabilities of its choices.
 
 Search maximizes utility, which equals the win probability only with two players. With more, it
-includes the final rank, so the win head's outputs are averaged over the same tree separately.
+includes the final rank, so the win head's outputs are averaged over the same tree as well.
 """
 
 from collections.abc import Collection
@@ -12,8 +12,9 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 
-from ringrift.engine.state import WINNER, Row, Tables
+from ringrift.engine.state import Row, Tables
 from ringrift.player.options import SearchOptions
+from ringrift.player.tree_lookup import find_equivalent_row
 from ringrift.train.games.player import match_budget
 from ringrift.train.network import Network
 from ringrift.train.network.folding import fold_batch_norm
@@ -22,6 +23,10 @@ from ringrift.train.search.search import Budget, Decision, Search
 from ringrift.train.search.tree import WIN_SHARE
 
 Floats = NDArray[np.float32]
+
+MIN_BEST_FIRST_SIMULATIONS = 8
+"""With fewer, best-first search rarely tries a second choice, and sequential halving wins."""
+MAX_RANKED_CHOICES = 16
 
 
 class WinEvaluator:
@@ -50,15 +55,11 @@ class WinEvaluator:
     def evaluate_wanted(
         self, planes: Floats, wanted: NDArray[np.int64] | None
     ) -> tuple[Floats, Floats]:
-        if self._fused is not None and self.wins.shape[1] == 2:
-            # Utilities are then win probabilities, and this path creates no tensors.
-            logits, self.wins = self._fused.evaluate(planes, wanted, WIN_SHARE)
-            return logits, self.wins
         if self._fused is not None:
-            outputs = self._fused(torch.as_tensor(planes), wanted)
-        else:
-            with torch.inference_mode():
-                outputs = self._network(torch.as_tensor(planes))
+            logits, utilities, self.wins = self._fused.evaluate_with_wins(planes, wanted, WIN_SHARE)
+            return logits, utilities
+        with torch.inference_mode():
+            outputs = self._network(torch.as_tensor(planes))
         # This is `evaluator.utilities` in NumPy. PyTorch would start its thread pool for every
         # leaf, which is many times slower than the network itself on a busy machine.
         self.wins = _softmax(outputs.wins.numpy())
@@ -66,6 +67,22 @@ class WinEvaluator:
             return outputs.policy.numpy(), self.wins
         rank_utilities = _softmax(outputs.ranks.numpy()) @ self._rank_values
         return outputs.policy.numpy(), cast(Floats, WIN_SHARE * self.wins + rank_utilities)
+
+
+class _WinAppender:
+    """An evaluator for `Search(track_wins=True)`."""
+
+    def __init__(self, evaluator: WinEvaluator) -> None:
+        self._evaluator = evaluator
+
+    def evaluate(self, planes: Floats) -> tuple[Floats, Floats]:
+        return self.evaluate_wanted(planes, None)
+
+    def evaluate_wanted(
+        self, planes: Floats, wanted: NDArray[np.int64] | None
+    ) -> tuple[Floats, Floats]:
+        logits, utilities = self._evaluator.evaluate_wanted(planes, wanted)
+        return logits, np.concatenate([utilities, self._evaluator.wins], axis=1)
 
 
 def _softmax(logits: Floats) -> Floats:
@@ -83,22 +100,24 @@ class RankedChoice:
 
 
 def plan_budget(simulations: int) -> Budget:
-    """Return the budget of evaluation matches, or for 1 simulation only the policy's choice."""
+    """Return the strongest search for a budget, or for 1 simulation only the policy's choice."""
+    if simulations >= MIN_BEST_FIRST_SIMULATIONS:
+        return Budget(simulations, simulations, "best-first")
     return (match_budget(simulations) if simulations > 1 else None) or Budget(1, 1)
 
 
 class PositionSearch(Search):
-    """The search used in evaluation matches, for one position at a time.
+    """A search for one position at a time.
 
     Attributes:
         capacity: The largest supported number of simulations.
     """
 
     def __init__(self, tables: Tables, evaluator: WinEvaluator, capacity: int) -> None:
-        super().__init__(tables, evaluator, slots=1, simulations=capacity)
+        track_wins = tables.players > 2
+        source = _WinAppender(evaluator) if track_wins else evaluator
+        super().__init__(tables, source, slots=1, simulations=capacity, track_wins=track_wins)
         self.capacity = capacity
-        self._win_evaluator = evaluator
-        self._wins = np.zeros(self._forest.own.shape[1:])  # by node, starting with its mover
 
     def rank(
         self, row: Row, options: SearchOptions, choices: Collection[int]
@@ -108,11 +127,11 @@ class PositionSearch(Search):
         visits, winner = decision.visits, decision.winner
         others = [edge for edge in np.flatnonzero(visits).tolist() if edge != winner]
         others.sort(key=lambda edge: (-visits[edge], -decision.policy[edge]))
-        edges = [winner, *others]
+        edges = [winner, *others][:MAX_RANKED_CHOICES]
         # The winner is unvisited, and uses the root's values, if there was no time to search or
         # every searched choice is a proven loss.
-        nodes = np.maximum(self._forest.child[0, edges], 0)
-        totals = self._sum_wins()[nodes]
+        nodes = np.where(visits[edges] > 0, self._forest.child[0, edges], 0)
+        totals = self._forest.total[0, nodes, -self._tables.players :]
         wins = (totals / totals.sum(axis=1, keepdims=True)).clip(0, 1).tolist()
         return [
             RankedChoice(int(decision.moves[edge]), int(visits[edge]), tuple(each))
@@ -128,31 +147,21 @@ class PositionSearch(Search):
         return float(self._run(row, replace(options, rng=None), None).root_value[0].clip(0, 1))
 
     def _run(self, row: Row, options: SearchOptions, choices: Collection[int] | None) -> Decision:
-        self._reusable[0] = False  # Reuse would renumber the nodes of `_wins`.
         budget = plan_budget(options.simulations)
-        self.begin(0, row, budget, options.rng, temperature=options.temperature, allowed=choices)
+        if options.reuse_tree and budget.rule == "best-first":
+            f = self._forest
+            row = find_equivalent_row(self._tables, f.state[0, : f.nodes[0]], row)
+        self.begin(
+            0,
+            row,
+            budget,
+            options.rng,
+            temperature=options.temperature,
+            allowed=choices,
+            retain=options.reuse_tree,
+        )
         while not self.step():
             if options.deadline.has_passed():
                 self.cut_short(0)
                 break
         return self.result(0)
-
-    def _apply_evaluations(self, group: int, slots: NDArray[np.int64]) -> None:
-        super()._apply_evaluations(group, slots)
-        self._wins[self._forest.leaf[0]] = self._win_evaluator.wins[0]
-
-    def _sum_wins(self) -> NDArray[np.float64]:
-        """Return each node's win probabilities [nodes, players], summed over its visits."""
-        f, players = self._forest, self._tables.players
-        if players == 2:
-            return f.total[0]  # This includes proven results.
-        count = int(f.nodes[0])
-        seats = f.seat[0, :count]
-        relative = (np.arange(players) - seats[:, None]) % players
-        totals = np.take_along_axis(self._wins[:count], relative, axis=1)
-        for node in range(count - 1, 0, -1):  # A node always comes after its parent.
-            if seats[node] < 0:
-                totals[node] = 0
-                totals[node, f.state[0, node, WINNER]] = f.visits[0, node]
-            totals[f.parent[0, node]] += totals[node]
-        return totals

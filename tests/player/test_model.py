@@ -16,7 +16,8 @@ from ringrift import (
 from ringrift.engine.config import CONFIGS
 from ringrift.engine.notation import format_move
 from ringrift.player.positions import check_position
-from ringrift.train.games.player import Position, match_player
+from ringrift.player.search import plan_budget
+from ringrift.train.games.player import Position, SearchPlayer
 from tests.support.player import (
     RECOVERY,
     build_network,
@@ -49,12 +50,12 @@ def test_model_finishes_a_game(config):
 
 
 @pytest.mark.parametrize("config", ["hex8_2p", "hex8_3p"])
-def test_best_move_matches_the_evaluation_search(config):
+def test_best_move_matches_the_batched_search(config):
     network, games = build_network(config), play_randomly(config, 1)
     if network.value.ranks is not None:
         network.value.ranks.weight.data.normal_(0, 0.1, generator=torch.Generator().manual_seed(1))
     model, evaluator = Model(network, config, ""), Evaluator(network, "float32", "cpu")
-    player = match_player(games[0].tables, evaluator, 16, slots=1)
+    player = SearchPlayer(games[0].tables, evaluator, plan_budget(16), slots=1)
     # The first turn of a two-player game is chosen by comparing whole turns.
     for game in [game for game in games if len(game.legal()) > 1 and game.turn > 1][:3]:
         (code,) = player.choose([Position(game.row, None, None)])

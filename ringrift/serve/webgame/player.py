@@ -5,6 +5,7 @@ import secrets
 import time
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from ringrift.engine.config import EngineError, quote_truncated
@@ -68,9 +69,10 @@ def choose_move(
         )
     strength = get_level(request.difficulty) if len(playable) > 1 else _FORCED_STRENGTH
     seed = secrets.randbits(63) if request.seed is None else request.seed
-    analysis = model.analyzers.analyze(game, strength, seed, deadline, playable or None)
+    analyze = partial(model.analyzers.analyze, game, strength, seed, deadline, reuse_tree=True)
+    analysis = analyze(playable or None)
     if playable and game.phase == "ring_placement" and not referee.is_safe(analysis.moves[0].move):
-        analysis = model.analyzers.analyze(game, strength, seed, deadline, referee.list_playable())
+        analysis = analyze(referee.list_playable())
     # The game treats a seat that could only place several rings as unable to place.
     move = analysis.moves[0].move if playable else "no_placement_action"
     return MoveReply(

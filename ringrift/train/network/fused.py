@@ -135,6 +135,8 @@ class FusedNetwork:
             )
         self._lock = Lock()
         self._workspace = pin(_allocate_workspace(layers, self._tile, patches, folded.cells))
+        # A served move evaluates one position at a time, where allocation would be a visible cost.
+        self._single_features = self._allocate_features(1)
 
     def __call__(self, planes: Tensor, wanted: Integers | None = None) -> Outputs:
         """Run inference. The outputs match the PyTorch network up to rounding.
@@ -153,25 +155,36 @@ class FusedNetwork:
 
         With more than two players, `win_share` weights the win probability against the rank.
         """
+        return self.evaluate_with_wins(planes, wanted, win_share)[:2]
+
+    def evaluate_with_wins(
+        self, planes: Floats, wanted: Integers | None, win_share: float
+    ) -> tuple[Floats, Floats, Floats]:
+        """Like `evaluate`, but also return the win probabilities [B, players]."""
+        players = self._architecture.players
         logits, seats = self._run(planes, wanted)
-        utilities = np.empty((len(planes), self._architecture.players), np.float32)
+        utilities = np.empty((len(planes), players), np.float32)
         _write_utilities(seats, win_share, utilities)
-        return logits, utilities
+        return logits, utilities, seats[:, :players]
 
     def _run(self, planes: Floats, wanted: Integers | None) -> tuple[Floats, Floats]:
         """Return the policy logits, and the win logits followed by any rank logits."""
         a, layers, batch = self._architecture, self._layers, len(planes)
         assert planes.shape[1:] == (a.planes, a.height, a.width), planes.shape
-        x = aligned_empty(batch, len(self._grid_indices) + 1, layers.stem.bias.size)
-        x[:, -1] = 0
+        x = self._single_features if batch == 1 else self._allocate_features(batch)
         seats = np.empty((batch, len(layers.seats.bias)), np.float32)
+        logits = np.empty((batch, len(self._policy.terms)), np.float32)
+        wanted = np.arange(logits.size) if wanted is None else wanted
         with self._lock:
             self._apply_stem(np.ascontiguousarray(planes), x)
             _forward(layers, self._tile, self._workspace, x, seats)
-        logits = np.empty((batch, len(self._policy.terms)), np.float32)
-        wanted = np.arange(logits.size) if wanted is None else wanted
-        _compute_logits(self._policy, self._tile, x, wanted, logits)
+            _compute_logits(self._policy, self._tile, x, wanted, logits)
         return logits, seats
+
+    def _allocate_features(self, batch: int) -> Floats:
+        x = aligned_empty(batch, len(self._grid_indices) + 1, self._layers.stem.bias.size)
+        x[:, -1] = 0
+        return x
 
     def _apply_stem(self, planes: Floats, x: Floats) -> None:
         """Compute the input features and write the stem's activations to `x`."""
@@ -324,7 +337,7 @@ def _linear(x: Floats, weight: Floats, bias: Floats, out: Floats, floor: float) 
 
 @kernel
 def _write_utilities(seats: Floats, win_share: float, out: Floats) -> None:
-    """Convert value logits, which are overwritten, to utilities as `evaluator.utilities` does."""
+    """Replace value logits with probabilities, and write utilities like `evaluator.utilities`."""
     n = out.shape[1]
     for position in range(len(out)):
         row = seats[position]

@@ -316,7 +316,7 @@ def apply_evaluations(
         g = slots[r]
         node = int64(f.leaf[g])
         read_logits(f, t, m, w, g, logits[r])
-        _write_priors(f, w, g, node, f.is_best_first[g])
+        _write_priors(f, w, g, node, bool(f.is_best_first[g]))
         seat = int64(f.seat[g, node])
         for start in range(0, f.own.shape[2], t.players):
             end = start + t.players
@@ -351,7 +351,7 @@ def read_root(
     """
     if f.is_best_first[g]:
         winner = best_first.choose_root_edge(f, g)
-        _write_priors(f, w, g, ROOT, np.bool_(False))  # Targets refer to the model's own prior.
+        _write_priors(f, w, g, ROOT, False)  # Targets refer to the model's own prior.
     else:
         winner = winning_root_edge(f, w, g)
     write_scores(f, g, ROOT, policy)
