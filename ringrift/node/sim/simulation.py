@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Literal
 
-from ringrift.node.raft.storage import bootstrap_empty_storage, bootstrap_storage
+from ringrift.node.raft.ready import Ready
+from ringrift.node.raft.storage import Storage, bootstrap_empty_storage, bootstrap_storage
 from ringrift.node.sim.checkers.history import CLUSTER, Violation, wrap_unexpected_error
 from ringrift.node.sim.checkers.monitor import CoverageCounts, InvariantMonitor
 from ringrift.node.sim.clients import Client, Renew
@@ -24,7 +25,14 @@ from ringrift.node.sim.machine import (
 from ringrift.node.sim.network import EventQueue, Network
 from ringrift.node.sim.pipeline_coverage import PipelineCounts
 from ringrift.node.sim.trace import Detail, Trace
-from ringrift.node.sim.workloads import MIN_VOTERS, Operator, Reader, Upgrader, Worker
+from ringrift.node.sim.workloads import (
+    MIN_VOTERS,
+    Operator,
+    Reader,
+    Upgrader,
+    Worker,
+    build_setup_entries,
+)
 from ringrift.node.state.formats import NEWEST, RELEASED
 from ringrift.wire.raft import Voters
 
@@ -98,6 +106,7 @@ class Simulation:
         new_process: ProcessFactory,
     ) -> None:
         self.seed = seed
+        self._first_format = choose_first_format(seed)
         self._rng = random.Random(f"{tier} {size} {seed}")
         nodes: Voters = tuple("abcdefg"[:size])
         # Some clusters start small, so that the remaining nodes join with empty logs.
@@ -131,7 +140,7 @@ class Simulation:
         """Bootstrap the cluster, start the clients and schedule the faults."""
         for name, machine in self.machines.items():
             if name in self._initial_voters:
-                bootstrap_storage(machine.disk, CLUSTER_ID, name, self._initial_voters)
+                self._bootstrap_voter(machine)
             else:
                 bootstrap_empty_storage(machine.disk, CLUSTER_ID, name)
             machine.start()
@@ -152,14 +161,23 @@ class Simulation:
         clients = (*(worker.name for worker in workers), *READERS, *OPERATORS)
         injector = FaultInjector(clients, self._context, self._fork_rng())
         injector.schedule(generate_fault_plan(self._fork_rng(), RUN_DURATION_S - FAULT_FREE_S))
-        self._start_upgrader()
+        if self._first_format < NEWEST:
+            self._start_upgrader()
+
+    def _bootstrap_voter(self, machine: Machine) -> None:
+        """Write a log that activates the first format, so that no fault can postpone it."""
+        bootstrap_storage(machine.disk, CLUSTER_ID, machine.name, self._initial_voters)
+        storage, recovered = Storage.recover(machine.disk, CLUSTER_ID, machine.name)
+        setup = build_setup_entries(tuple(self.machines), self._first_format, recovered.entries[-1])
+        storage.write(Ready(1, entries=setup))
+        storage.sync()
 
     def _start_upgrader(self) -> None:
         # The old format first accumulates state, and the new format still sees faults.
         upgrade_at = self._rng.uniform(0.2, 0.7) * (RUN_DURATION_S - FAULT_FREE_S)
         events = self._context.events
         upgrader = Upgrader(
-            tuple(self.machines), choose_first_format(self.seed), upgrade_at, lambda: events.now
+            tuple(self.machines), self._first_format, upgrade_at, lambda: events.now
         )
         Client(upgrader.name, self._context, self._fork_rng(), upgrader)
 

@@ -22,7 +22,7 @@ from ringrift.node.state.members import Abilities, Boot
 from ringrift.node.state.results import Claimed, Queued, SessionLost, SessionOpened
 from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Kind, SelfplayOutcome, SelfplayWork
-from ringrift.wire.raft import NO_SESSION, Voters
+from ringrift.wire.raft import NO_SESSION, Entry, Voters
 
 CONFIG = "hex8_2p"
 WORK = SelfplayWork(8, 8, 8, 16, 8, 8, 4, 0.25)
@@ -221,10 +221,9 @@ class Operator:
 
 
 class Upgrader:
-    """A workload that registers the machines as members and raises the state format.
+    """A workload that upgrades a cluster from `first_format`, beginning at `upgrade_at`.
 
-    The cluster starts in `first_format`. If that is not the newest, each machine announces a newer
-    build from `upgrade_at`, and the format then rises one step at a time, as it does in production.
+    Each machine announces a newer build, and the format then rises one step at a time.
     """
 
     name = "upgrader"
@@ -235,16 +234,10 @@ class Upgrader:
         self._now = now
         self._session: int | None = None
         self._seq = 0
-        setup: list[c.Command] = []
-        for node in nodes:
-            setup += [*_make_admission(node), _make_join(node, 1, first_format)]
-        if first_format > 1:
-            setup.append(c.RaiseFormat(format=first_format, by=self.name))
-        upgrade: list[c.Command] = []
-        if targets := range(first_format + 1, formats.NEWEST + 1):
-            upgrade += [_make_join(node, 2, formats.NEWEST) for node in nodes]
-            upgrade += [c.RaiseFormat(format=target, by=self.name) for target in targets]
-        self._schedule = [(0.0, command) for command in setup] + [
+        targets = range(first_format + 1, formats.NEWEST + 1)
+        upgrade: list[c.Command] = [_make_join(node, 2, formats.NEWEST) for node in nodes]
+        upgrade += [c.RaiseFormat(format=target, by=self.name) for target in targets]
+        self._schedule = [
             (upgrade_at + UPGRADE_DURATION_S * step / len(upgrade), command)
             for step, command in enumerate(upgrade)
         ]
@@ -267,6 +260,19 @@ class Upgrader:
                 self._session = None  # Every command is safe to repeat in the next session.
             case _:
                 del self._schedule[0]
+
+
+def build_setup_entries(nodes: Sequence[str], state_format: int, after: Entry) -> tuple[Entry, ...]:
+    """Return the entries that register the machines as members and activate a state format."""
+    commands: list[c.Command] = [c.OpenSession(owner="setup", boot=1)]
+    for node in nodes:
+        commands += [*_make_admission(node), _make_join(node, 1, state_format)]
+    commands.append(c.RaiseFormat(format=state_format, by="setup"))
+    session = after.index + 1
+    return tuple(
+        Entry(session + seq, after.term, 0, session if seq else NO_SESSION, seq, encoded)
+        for seq, encoded in enumerate(map(c.encode_command, commands))
+    )
 
 
 def _derive_secret(label: str, node: str) -> str:

@@ -78,7 +78,7 @@ def test_seeds_reach_the_newest_format_during_faults(first_format: int, monkeypa
 @pytest.mark.compatibility
 def test_run_that_stays_in_an_old_format_is_a_violation(monkeypatch) -> None:
     monkeypatch.setattr(Upgrader, "next_delay", lambda _: RUN_DURATION_S)
-    assert run_seed("core", 0, 3).violation.rule == "upgrades finish"
+    assert run_seed("core", 1, 3).violation.rule == "upgrades finish"
 
 
 def _compute_checksums(hash_seed: int) -> str:
@@ -106,7 +106,6 @@ def test_trace_level_does_not_affect_the_run(tier: Tier, bounds: ConstantPatcher
     assert (len(silent.trace) == 0) and (100 < len(plain.trace) < len(verbose.trace))
 
 
-@pytest.mark.usefixtures("newest_format")
 @pytest.mark.parametrize("tier", ["core", "driver"])
 def test_production_exception_becomes_a_violation(tier: Tier) -> None:
     receive, calls = VoterCore.receive, 0
@@ -119,7 +118,7 @@ def test_production_exception_becomes_a_violation(tier: Tier) -> None:
         receive(core, *arguments)  # type: ignore[arg-type]
 
     with mock.patch.object(VoterCore, "receive", failing_receive):
-        outcome = run_seed(tier, 1, 3, "plain")
+        outcome = run_seed(tier, 0, 3, "plain")
     violation = outcome.violation
     assert violation is not None
     assert violation.rule == "no unexpected exceptions"
