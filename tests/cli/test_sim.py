@@ -59,6 +59,7 @@ def _commit_without_quorum(leader: LeaderState, durable: int) -> int:
     return durable
 
 
+@pytest.mark.usefixtures("newest_format")
 def test_violation_includes_a_replay_command(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
