@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import structs
 
 from ringrift.base.quorum import count_quorum
-from ringrift.node.pipeline.cluster.expiry import ClaimKey, LeaseTable, TimeoutTracker
+from ringrift.node.pipeline.cluster.expiry import ClaimKey, ClaimTimers, LeaseTable, TimeoutTracker
 from ringrift.node.raft.core import ChangeRefusedError, Proposal, ProposalDroppedError, Raft
 from ringrift.node.raft.leader import LeaderState, ReadIndexQueue
 from ringrift.node.raft.log import Log
@@ -380,6 +380,9 @@ def new_leader_expires_immediately(leases: LeaseTable, term: int) -> None:
     leases._leases = _NeverRenewed()
 
 
-class _NeverRenewed(TimeoutTracker[ClaimKey]):
-    def get(self, key: ClaimKey, default: Any = None) -> Any:
-        return super().get(key, float("-inf"))
+class _NeverRenewed(ClaimTimers):
+    def scan(self, state: Any, get_timeout_s: Any, now: float) -> list[ClaimKey]:
+        for item in state.work.claimed():
+            timers = self._timers.setdefault(item.claim.node, TimeoutTracker())
+            timers.setdefault((item.id, item.claim.index), float("-inf"))
+        return super().scan(state, get_timeout_s, now)
