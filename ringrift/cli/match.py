@@ -37,7 +37,7 @@ def match(
         ModelName | None, Parameter(help="Model used to filter out unbalanced openings.")
     ] = None,
     out: Annotated[
-        Path | None, Parameter(help="Append raw results to matches.jsonl in this directory.")
+        Path | None, Parameter(help="Save raw results in matches.jsonl in this directory.")
     ] = None,
     cores: Annotated[
         int | None, Parameter(help="Number of CPU cores to use. Default: all available.")
@@ -47,7 +47,8 @@ def match(
 ) -> None:
     """Evaluate a model against baselines or other models.
 
-    Plays a fixed number of games and prints each score with a 95% confidence interval.
+    Plays a fixed number of games and prints each score with a 95% confidence interval. With
+    --out, run the same command to resume a stopped match, or raise --openings to extend it.
     """
     from ringrift.ops.match import MatchRequest, play_matches
 

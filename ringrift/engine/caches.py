@@ -10,10 +10,12 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from ringrift.base.errors import UserError
+
 CACHE_HOME_VARIABLE = "XDG_CACHE_HOME"
 
 
-class CacheError(ValueError):
+class CacheError(UserError, ValueError):
     """No usable cache directory exists. The message names the environment variable to set."""
 
 

@@ -1,8 +1,10 @@
 """Evaluate a model in fixed-length matches on this machine."""
 
+import signal
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -13,15 +15,17 @@ from ringrift.engine.config import Config, EngineError
 from ringrift.node.runtime.clock import AwakeClock, EventLoopClock
 from ringrift.node.runtime.limits import detect_usable_cores
 from ringrift.ops import Reporter
-from ringrift.ops.match_runner import MatchError, MatchPlan, MatchRunner
+from ringrift.ops.match_runner import MatchError, MatchPlan, MatchRunner, merge_results
+from ringrift.ops.match_store import load_parts, require_writable, save_result
 from ringrift.ops.models import load_model
-from ringrift.ops.results import require_writable, save_result
 from ringrift.registry import ModelRegistry, is_model_reference
 from ringrift.train.games.player import check_baseline
 from ringrift.train.stats.results import ResultsError
 from ringrift.train.stats.scores import build_histogram, confidence_interval
-from ringrift.wire.job import EvaluationDone
+from ringrift.wire.job import EvaluationDone, EvaluationJob
 
+MAX_OPENINGS = 100_000
+"""Such a match measures about ±2 Elo, and takes up to a sixth of a results file's capacity."""
 _MAX_SEED_CHARS = 64
 _GAMES_PER_REPORT = 20
 
@@ -62,37 +66,97 @@ def play_matches(
 ) -> tuple[str, list[Score]]:
     """Play the model against each opponent, and return the game configuration and the scores."""
     _validate(request)
-    names, plans = zip(*_plan_matches(request, registry, reporter), strict=True)
-    reported = [0] * len(plans)
-    scores: dict[int, Score] = {}
-
-    def on_progress(number: int, games: int) -> None:
-        if games // _GAMES_PER_REPORT > reported[number] // _GAMES_PER_REPORT:
-            reported[number] = games
-            reporter.info(f"{names[number]}: {plural(games, 'game')}")
-
-    def on_result(number: int, result: EvaluationDone) -> None:
-        scores[number] = _build_score(plans[number], result)
-        reporter.info(_format_score(scores[number], names[number]))
+    with tempfile.TemporaryDirectory() as temporary:
+        directory = Path(temporary)
+        names = {plan: name for name, plan in _plan_matches(request, registry, reporter, directory)}
+        matches = [_Match(plan, name, request.out, reporter) for plan, name in names.items()]
+        runner = MatchRunner(
+            directory,
+            request.cores or detect_usable_cores(),
+            AwakeClock(),
+            on_progress=lambda index, games: matches[index].report_progress(games),
+            on_part=lambda index, part: matches[index].add_part(part),
+        )
+        jobs = [match.resume() for match in matches]
+        trio.run(_play_until_signal, runner, jobs, clock=EventLoopClock())
+    if runner.stop_reason is not None:
+        for match in matches:
+            match.report_partial_score()
+        advice = "Use --out to make a match resumable."
         if request.out is not None:
-            try:
-                save_result(request.out, plans[number], result)
-            except (ResultsError, OSError) as error:
-                raise MatchError(f"--out: cannot save the result ({error}).") from error
+            advice = "Run the same command to resume from the saved openings."
+        raise UserError(f"{runner.stop_reason} {advice}", exit_code=1)
+    return matches[0].plan.config, [match.compute_score() for match in matches]
 
-    problem: str | None = None
-    with tempfile.TemporaryDirectory() as directory:
-        cores = request.cores or detect_usable_cores()
-        runner = MatchRunner(Path(directory), cores, AwakeClock(), on_progress, on_result)
+
+class _Match:
+    """The finished parts of one match, which it saves and reports."""
+
+    def __init__(self, plan: MatchPlan, name: str, out: Path | None, reporter: Reporter) -> None:
+        self.plan = plan
+        self._name = name
+        self._out = out
+        self._reporter = reporter
+        self._parts: list[EvaluationDone] = []
+        self._resumed_games = 0
+        self._reported_games = 0
+
+    @property
+    def _played_openings(self) -> int:
+        return sum(len(part.blocks) for part in self._parts)
+
+    def resume(self) -> list[EvaluationJob]:
+        """Load the saved parts, and return the jobs that remain."""
+        if self._out is not None:
+            with as_user_error(ResultsError, option="--out"):
+                self._parts = load_parts(self._out, self.plan)
+        if self._parts:
+            self._resumed_games = self.compute_score().games
+            self._reporter.note(f"{self._name}: found {plural(self._resumed_games, 'saved game')}.")
+            self._report_final_score()
+        return self.plan.split_into_jobs(self._parts)
+
+    def add_part(self, part: EvaluationDone) -> None:
+        self._parts.append(part)
         try:
-            trio.run(runner.play, plans, clock=EventLoopClock())
-        except* KeyboardInterrupt:
-            problem = "Interrupted; unfinished matches were discarded."
-        except* MatchError as errors:
-            problem = " ".join(str(error) for error in errors.exceptions)
-    if problem is not None:
-        raise UserError(problem, exit_code=1)
-    return plans[0].config, [scores[number] for number in sorted(scores)]
+            if self._out is not None:
+                save_result(self._out, self.plan, part)
+        except (ResultsError, OSError) as error:
+            raise MatchError(f"--out: cannot save the result ({error}).") from error
+        finally:
+            self._report_final_score()
+
+    def compute_score(self) -> Score:
+        return _build_score(self.plan, merge_results(self._parts))
+
+    def report_progress(self, games: int) -> None:
+        if games // _GAMES_PER_REPORT > self._reported_games // _GAMES_PER_REPORT:
+            self._reported_games = games
+            self._reporter.info(f"{self._name}: {plural(self._resumed_games + games, 'game')}")
+
+    def report_partial_score(self) -> None:
+        if 0 < self._played_openings < self.plan.openings:
+            self._reporter.info(f"{_format_score(self.compute_score(), self._name)} (unfinished)")
+
+    def _report_final_score(self) -> None:
+        if self._played_openings == self.plan.openings:
+            self._reporter.info(_format_score(self.compute_score(), self._name))
+
+
+async def _play_until_signal(runner: MatchRunner, jobs: Sequence[Sequence[EvaluationJob]]) -> None:
+    """Play the matches. The first signal stops the jobs gracefully, and the second kills them."""
+
+    async def watch_signals(signals: AsyncIterator[int], scope: trio.CancelScope) -> None:
+        await anext(signals)
+        runner.stop("Interrupted.")
+        await anext(signals)
+        scope.cancel()
+
+    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch_signals, signals, nursery.cancel_scope)
+            await runner.play(jobs)
+            nursery.cancel_scope.cancel()
 
 
 def _validate(request: MatchRequest) -> None:
@@ -103,6 +167,8 @@ def _validate(request: MatchRequest) -> None:
         raise UserError(
             f"--openings must be at least 20 for a meaningful result, got {request.openings}."
         )
+    if request.openings > MAX_OPENINGS:
+        raise UserError(f"--openings must be at most {MAX_OPENINGS:,}, got {request.openings:,}.")
     if request.simulations != 0 and not 2 <= request.simulations <= 4096:
         raise UserError(
             f"--simulations must be from 2 to 4096, or 0 for no search, got {request.simulations}."
@@ -120,17 +186,18 @@ def _validate(request: MatchRequest) -> None:
 
 
 def _plan_matches(
-    request: MatchRequest, registry: ModelRegistry, reporter: Reporter
+    request: MatchRequest, registry: ModelRegistry, reporter: Reporter, directory: Path
 ) -> Iterator[tuple[str, MatchPlan]]:
-    """Load the models, and yield each match with the name of its opponent."""
-    candidate, config = load_model(registry, "--model", request.model, request.config, reporter)
+    """Copy the models to `directory`, and yield each match with the name of its opponent."""
+    load = partial(load_model, registry, reporter=reporter, copy_to=directory)
+    candidate, config = load("--model", request.model, request.config)
     judge = None
     if request.judge is not None:
-        judge, _ = load_model(registry, "--judge", request.judge, config, reporter)
+        judge, _ = load("--judge", request.judge, config)
     for name in request.against:
         opponent = name
         if is_model_reference(name):
-            opponent, _ = load_model(registry, "--against", name, config, reporter)
+            opponent, _ = load("--against", name, config)
             if opponent.sha256 == candidate.sha256:
                 raise UserError("--against: a model cannot be evaluated against itself.")
         plan = MatchPlan(
@@ -159,7 +226,7 @@ def _build_score(plan: MatchPlan, result: EvaluationDone) -> Score:
     score, low, high = confidence_interval(build_histogram(result.blocks, result.rotations))
     return Score(
         model=plan.candidate.sha256,
-        opponent=plan.opponent if isinstance(plan.opponent, str) else plan.opponent.sha256,
+        opponent=plan.opponent_name,
         reverse=plan.reverse,
         score=float(score),
         low=float(low),

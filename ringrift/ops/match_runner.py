@@ -5,6 +5,7 @@ the outcome does not depend on the number of cores.
 """
 
 import itertools
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -51,10 +52,21 @@ class MatchPlan:
     judge: Weights | None = None
     reverse: bool = False
 
-    def split_into_jobs(self) -> list[EvaluationJob]:
-        """Split the match into jobs of about `_OPENINGS_PER_JOB` openings."""
-        count = max(1, self.openings // _OPENINGS_PER_JOB)
-        edges = [self.openings * i // count for i in range(count + 1)]
+    @property
+    def opponent_name(self) -> str:
+        """The opponent's hash, or its name if it is a baseline."""
+        return self.opponent if isinstance(self.opponent, str) else self.opponent.sha256
+
+    def split_into_jobs(self, played: Sequence[EvaluationDone] = ()) -> list[EvaluationJob]:
+        """Return jobs for the openings that the sorted parts in `played` do not cover."""
+        starts = [0, *(part.first_opening + len(part.blocks) for part in played)]
+        ends = [*(part.first_opening for part in played), self.openings]
+        gaps = [range(start, end) for start, end in zip(starts, ends, strict=True)]
+        return [job for gap in gaps if gap for job in self._split_range(gap)]
+
+    def _split_range(self, openings: range) -> list[EvaluationJob]:
+        count = max(1, len(openings) // _OPENINGS_PER_JOB)
+        edges = [openings.start + len(openings) * i // count for i in range(count + 1)]
         return [
             EvaluationJob(
                 config=self.config,
@@ -77,65 +89,70 @@ class MatchRunner:
     """Runner that plays matches in up to `cores` job processes.
 
     Attributes:
-        on_progress: Called with (plan index, games finished).
-        on_result: Called with (plan index, result) when a match finishes.
+        on_progress: Called with (match index, games finished in this run).
+        on_part: Called with (match index, result) for each job that finishes an opening. It may
+            raise `MatchError`.
+        stop_reason: Why the run ended early, if it did.
     """
 
     directory: Path
     cores: int
     clock: Clock
     on_progress: Callable[[int, int], object]
-    on_result: Callable[[int, EvaluationDone], object]
+    on_part: Callable[[int, EvaluationDone], object]
+    stop_reason: str | None = None
     _games: dict[tuple[int, int], int] = field(default_factory=dict[tuple[int, int], int])
+    _running: list[JobProcess] = field(default_factory=list[JobProcess])
 
-    async def play(self, plans: Sequence[MatchPlan]) -> None:
-        """Play the matches in order. Raise MatchError if a job fails."""
-        results: list[dict[int, EvaluationDone]] = [{} for _ in plans]
-        pending = [
-            (plan_index, job_index, job)
-            for plan_index, plan in enumerate(plans)
-            for job_index, job in enumerate(plan.split_into_jobs())
-        ][::-1]
+    async def play(self, matches: Sequence[Sequence[EvaluationJob]]) -> None:
+        """Run each match's jobs in order, until all finish, one fails or `stop` is called."""
+        pending = deque((index, job) for index, jobs in enumerate(matches) for job in jobs)
 
         async def work() -> None:
-            while pending:
-                plan_index, job_index, job = pending.pop()
-                parts = results[plan_index]
-                parts[job_index] = await self._run_job(plan_index, job_index, job)
-                if len(parts) == len(plans[plan_index].split_into_jobs()):
-                    self.on_result(
-                        plan_index, merge_results([parts[job_index] for job_index in sorted(parts)])
-                    )
+            while pending and self.stop_reason is None:
+                try:
+                    await self._run_job(*pending.popleft())
+                except MatchError as error:
+                    self.stop(str(error))
 
         async with trio.open_nursery() as nursery:
-            for _ in range(self.cores):
+            for _ in range(min(self.cores, len(pending))):
                 nursery.start_soon(work)
 
-    async def _run_job(self, plan_index: int, job_index: int, job: EvaluationJob) -> EvaluationDone:
-        self.directory.mkdir(parents=True, exist_ok=True)
+    def stop(self, reason: str) -> None:
+        """Start no more jobs, and stop the running ones, which report their finished openings."""
+        self.stop_reason = self.stop_reason or reason
+        for process in self._running:
+            process.stop()
+
+    async def _run_job(self, plan_index: int, job: EvaluationJob) -> None:
         process = JobProcess(COMMAND, job, self.directory, LIMITS, self.clock)
+        self._running.append(process)
         outcome = await process.run(
-            self._on_job_started, partial(self._on_job_line, plan_index, job_index)
+            self._on_job_started, partial(self._on_job_line, plan_index, job.first_opening)
         )
+        self._running.remove(process)
         if isinstance(outcome, Failed):
             raise MatchError(outcome.reason)
-        if outcome.partial or not isinstance(outcome.result, EvaluationDone):
-            raise MatchError("The match was interrupted. Run it again.")
-        return outcome.result
+        if isinstance(outcome.result, EvaluationDone):
+            self.on_part(plan_index, outcome.result)
+        if outcome.partial:
+            raise MatchError("A job was interrupted.")
 
     async def _on_job_started(self, pid: int) -> None:
         """Ignore the PID, which is not needed here."""
 
-    async def _on_job_line(self, plan_index: int, job_index: int, line: JobLine) -> None:
+    async def _on_job_line(self, plan_index: int, first_opening: int, line: JobLine) -> None:
         if isinstance(line, Progress) and line.unit == GAMES_UNIT:
-            self._games[plan_index, job_index] = line.done
+            self._games[plan_index, first_opening] = line.done
             self.on_progress(
                 plan_index, sum(n for (m, _), n in self._games.items() if m == plan_index)
             )
 
 
 def merge_results(parts: Sequence[EvaluationDone]) -> EvaluationDone:
-    """Merge consecutive parts of a match. The merged `seconds` is the sum over all parts."""
+    """Merge parts of a match in opening order. The merged `seconds` is their sum."""
+    parts = sorted(parts, key=lambda part: part.first_opening)
     openings = tuple(key for part in parts for key in part.openings)
     finals = tuple(games for part in parts for games in part.finals)
     return msgspec.structs.replace(

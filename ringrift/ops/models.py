@@ -1,6 +1,7 @@
 """Prepare the game engine and a model for an operation that plays games on this machine."""
 
 import os
+import shutil
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -23,17 +24,27 @@ def announce_compilation(reporter: Reporter) -> None:
 
 
 def load_model(
-    registry: ModelRegistry, option: str, text: str, config: str | None, reporter: Reporter
+    registry: ModelRegistry,
+    option: str,
+    text: str,
+    config: str | None,
+    reporter: Reporter,
+    copy_to: Path | None = None,
 ) -> tuple[Weights, str]:
     """Resolve an option's model, check that it runs, and return its file and configuration.
 
-    An existing file takes precedence over other meanings of `text`.
+    An existing file takes precedence over other meanings of `text`. With `copy_to`, the result is
+    a copy in that directory, which stays valid if the original is replaced.
     """
     is_file = os.access(text, os.F_OK) and Path(text).is_file()  # Tolerates invalid names.
     with as_user_error(ModelError, option=option):
         model = registry.resolve(Path(text) if is_file else text, config)
     if model.generation is not None or model.is_builtin:
         reporter.note(f"{option}: using {model.label}.")
+    path = model.path
+    if copy_to is not None:
+        with as_user_error(OSError, option=option):
+            path = shutil.copyfile(model.path, copy_to / f"{model.sha256}.safetensors")
 
     # Import PyTorch last, so that an invalid reference is rejected quickly.
     from ringrift.train.network.weights import WeightsError
@@ -42,7 +53,7 @@ def load_model(
     announce_compilation(reporter)
     with as_user_error(WeightsError, option=option):
         load_validated_model(model.path, Config.parse(model.config), model.sha256)
-    return Weights(model.sha256, str(model.path)), model.config
+    return Weights(model.sha256, str(path)), model.config
 
 
 def load_resolved_model(resolved: ResolvedModel) -> "Model":

@@ -1,57 +1,19 @@
-"""Save the results of matches, and verify the summaries that were computed from them."""
+"""Verify the summaries that were computed from the results of matches."""
 
 from pathlib import Path
 
-from ringrift.base.errors import UserError, as_user_error
-from ringrift.build import PACKAGE, source_commit
+from ringrift.base.errors import as_user_error
 from ringrift.ops import Reporter
-from ringrift.ops.match_runner import MatchPlan
-from ringrift.train.games.player import match_settings
 from ringrift.train.stats.results import (
     SUMMARY,
     MetricComparison,
-    RatedPlayer,
     ResultsError,
-    append_raw,
-    build_raw_match,
     compare,
-    prepare_for_append,
     read_folder,
     read_summary,
-    search_hash,
     summarise,
 )
-from ringrift.wire.job import EvaluationDone
 from ringrift.wire.text import printable
-
-
-def require_writable(out: Path) -> None:
-    """Raise `UserError` unless results can be saved in the directory `out`."""
-    try:
-        prepare_for_append(out / "matches.jsonl")
-    except ResultsError as error:
-        raise UserError(f"--out: {error}") from error
-    except OSError as error:
-        raise UserError(f"--out: cannot write to {out} ({error.strerror}).") from error
-
-
-def save_result(out: Path, plan: MatchPlan, result: EvaluationDone) -> None:
-    """Append the raw result to `out`/matches.jsonl; raises ResultsError or OSError."""
-    search = match_settings(plan.simulations)
-    key = search_hash(search)
-    lone = RatedPlayer(plan.config, plan.candidate.sha256, key)
-    if isinstance(plan.opponent, str):
-        others = RatedPlayer(plan.config, plan.opponent)
-    else:
-        others = RatedPlayer(plan.config, plan.opponent.sha256, key)
-    if plan.reverse:
-        lone, others = others, lone
-    judge = None if plan.judge is None else plan.judge.sha256
-    commit = source_commit(PACKAGE) or "unknown"
-    raw = build_raw_match(
-        result, lone, others, {key: search}, seed=plan.seed, judge=judge, commit=commit
-    )
-    append_raw(out / "matches.jsonl", raw)
 
 
 @as_user_error(OSError, ValueError)

@@ -1,12 +1,21 @@
 """Test match seatings and the raw results that `ringrift match` saves."""
 
+import shutil
+import signal
 from dataclasses import replace
+from itertools import permutations
 from pathlib import Path
+from unittest.mock import Mock
 
-from ringrift.ops.match import expand_seatings
+import pytest
+
+from ringrift.base.errors import UserError
+from ringrift.builtin import get_model_path
+from ringrift.ops.match import MatchRequest, expand_seatings, play_matches
 from ringrift.ops.match_runner import MatchPlan
-from ringrift.ops.results import save_result
-from ringrift.train.stats.results import read_raw
+from ringrift.ops.match_store import load_parts, save_result
+from ringrift.registry import ModelRegistry
+from ringrift.train.stats.results import ResultsError, append_raw, read_raw
 from ringrift.wire.job import EvaluationDone, Weights
 
 ONE, OTHER = Weights("1" * 64, "one"), Weights("2" * 64, "other")
@@ -16,8 +25,8 @@ def plan(config: str, opponent: Weights | str) -> MatchPlan:
     return MatchPlan(config, ONE, opponent, 20, 64, "s")
 
 
-def make_result(plan: MatchPlan, rotations: int) -> EvaluationDone:
-    names = [f"{n:016x}" for n in range(20)]
+def make_result(plan: MatchPlan, rotations: int, first: int = 0) -> EvaluationDone:
+    names = [f"{n:016x}" for n in range(first, first + 20)]
     return EvaluationDone(
         opponent=plan.opponent if isinstance(plan.opponent, str) else plan.opponent.sha256,
         blocks=(1,) * 20,
@@ -26,6 +35,7 @@ def make_result(plan: MatchPlan, rotations: int) -> EvaluationDone:
         distinct_games=20 * rotations,
         seconds=1.0,
         reverse=plan.reverse,
+        first_opening=first,
         openings=tuple(names),
         finals=tuple(tuple(f"{r:08x}{n[8:]}" for r in range(rotations)) for n in names),
     )
@@ -54,3 +64,68 @@ def test_model_without_search_is_rated_separately(tmp_path: Path) -> None:
     one, other = read_raw(tmp_path / "matches.jsonl")
     assert one.lone != other.lone
     assert list(other.searches.values()) == [{"simulations": 0, "considered": 1}]
+
+
+LONG = replace(plan("hex8_2p", OTHER), openings=60)
+
+
+def list_remaining(out, wanted):
+    jobs = wanted.split_into_jobs(load_parts(out, wanted))
+    return [job.first_opening + offset for job in jobs for offset in range(job.openings)]
+
+
+@pytest.mark.parametrize("order", list(permutations([0, 20, 40])))
+def test_parts_in_any_order_become_one_line(tmp_path, order):
+    remaining = set(range(60))
+    for first in order:
+        save_result(tmp_path, LONG, make_result(LONG, 2, first))
+        remaining -= set(range(first, first + 20))
+        assert list_remaining(tmp_path, LONG) == sorted(remaining)
+    (match,) = read_raw(tmp_path / "matches.jsonl")
+    assert [int(key, 16) for key in match.openings] == list(range(60))
+    assert list_remaining(tmp_path, replace(LONG, openings=63)) == [60, 61, 62]
+    assert [len(part.blocks) for part in load_parts(tmp_path, replace(LONG, openings=25))] == [25]
+
+
+def test_games_never_count_twice(tmp_path):
+    save_result(tmp_path, LONG, make_result(LONG, 2))
+    for other in (replace(LONG, judge=ONE), replace(LONG, candidate=OTHER, opponent=ONE)):
+        with pytest.raises(ResultsError):
+            load_parts(tmp_path, other)
+        assert load_parts(tmp_path, replace(other, seed="another")) == []
+    with pytest.raises(ResultsError):
+        save_result(tmp_path, LONG, make_result(LONG, 2, 10))
+    path = tmp_path / "matches.jsonl"
+    append_raw(path, *read_raw(path))
+    assert [len(part.blocks) for part in load_parts(tmp_path, LONG)] == [20]
+
+
+def test_too_many_openings_are_rejected():
+    request = MatchRequest("builtin", ["random-1"], None, 10**9, 0, "1", None, None, 1)
+    with pytest.raises(UserError) as raised:
+        play_matches(request, Mock(), Mock())
+    assert raised.value.exit_code == 2
+
+
+@pytest.mark.extended
+def test_terminated_match_resumes_although_its_model_file_is_replaced(tmp_path, monkeypatch):
+    model = shutil.copy(get_model_path("hex8_2p"), tmp_path)
+    request = MatchRequest(model, ["random-1"], None, 60, 0, "1", None, tmp_path / "out", 1)
+
+    def play(after_part):
+        def save(*arguments):
+            save_result(*arguments)
+            after_part()
+
+        monkeypatch.setattr("ringrift.ops.match.save_result", save)
+        with ModelRegistry.locate(tmp_path) as registry:
+            return play_matches(request, registry, Mock())
+
+    with pytest.raises(UserError) as raised:
+        play(lambda: signal.raise_signal(signal.SIGTERM))
+    assert raised.value.exit_code == 1
+    (saved,) = read_raw(request.out / "matches.jsonl")
+    _, (score,) = play(lambda: Path(model).write_text("replaced"))
+    (finished,) = read_raw(request.out / "matches.jsonl")
+    assert saved.finals == finished.finals[:20]
+    assert (score.games, score.distinct_openings) == (120, 60)

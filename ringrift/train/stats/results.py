@@ -383,15 +383,21 @@ def summarise(
     )
 
 
+def identify_games(lone: str, others: str, seed: str) -> tuple[str, str, str]:
+    """Return a key that is equal for matches that play the same games from a shared opening.
+
+    With two seats, swapping the players gives the same games. A judge only filters the openings.
+    """
+    if Config.parse(RatedPlayer.parse(lone).config).players == 2:
+        return min(lone, others), max(lone, others), seed
+    return lone, others, seed
+
+
 def _reject_duplicate_games(raw: Sequence[tuple[str, int, RawMatch]]) -> None:
     met: dict[tuple[str, str, str], list[tuple[frozenset[str], str]]] = {}
     for name, line, match in raw:
-        # With two seats, swapping the players gives the same games. The judge is not part of the
-        # key because it only filters openings.
-        two = len(match.finals[0]) == 2
-        one, other = sorted((match.lone, match.others)) if two else (match.lone, match.others)
         openings = frozenset(match.openings)
-        seen = met.setdefault((one, other, match.seed), [])
+        seen = met.setdefault(identify_games(match.lone, match.others, match.seed), [])
         for others, where in seen:
             if openings & others:
                 raise ResultsError(
