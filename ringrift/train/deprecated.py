@@ -1,11 +1,14 @@
 """Released formulas that ringrift does not use.
 
-`old_names.py` keeps them importable from `train.feedback`. No other module may import this one.
+`old_names.py` keeps them importable under their released names. No module may import this one.
 """
 
 import math
 from dataclasses import dataclass, fields
 from typing import Literal
+
+import numpy as np
+from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
 from ringrift.train.feedback import FeedbackError, clamp, require_in_range
@@ -17,6 +20,7 @@ from ringrift.train.feedback.shares import GOAL_ELO
 
 Trend = Literal["accelerating", "stable", "decelerating", "plateauing"]
 MAX_REUSE = 4.0
+HORIZON_TURNS = 2
 _PLANS: dict[Intensity, tuple[float, int, float]] = {
     "intensive": (2.0, 512, 1.1),
     "hot_path": (1.5, 1024, 1.2),
@@ -227,3 +231,18 @@ def search_budget(config: Config, games: int, elo: float | None, intensity: Inte
     if config.board in ("square19", "hexagonal"):
         wanted = min(wanted, 400 if bootstrap else 800)
     return max(1, round(wanted))
+
+
+def n_step_value_targets(
+    turns: NDArray[np.int64], chances: NDArray[np.float32], outcome: NDArray[np.float32]
+) -> NDArray[np.float32]:
+    """Return each decision's value target: the search value `HORIZON_TURNS` rounds later.
+
+    Args:
+        turns: [samples], non-decreasing turn numbers, counting all players' turns.
+        chances: [samples, players], win probabilities after search, by absolute seat.
+        outcome: [players], the target to use if the game ends within the horizon.
+    """
+    players = len(outcome)
+    at = np.searchsorted(turns, turns + HORIZON_TURNS * players)
+    return np.concatenate([chances, outcome[None]])[at]

@@ -171,7 +171,7 @@ class BatchBuilder:
 
         Args:
             rows: Sample indices.
-            root_share: Weight of the n-step search value in the value target.
+            root_share: Weight of the TD(lambda) average in the value target.
             symmetry: Symmetry for each sample, or None for the identity. Symmetries that do not
                 preserve a sample's legal choices are replaced; see `write_augmented_batch`.
         """

@@ -31,8 +31,9 @@ from ringrift.train.data.replay import Decisions, Replayer
 from ringrift.train.data.shards import GameRecord, RecordError, ShardHeader
 from ringrift.train.search.tree import WIN_SHARE
 
-# Horizon of the n-step value target, in turns per player.
-HORIZON_TURNS = 2
+# The part of a value target that comes from more than one round ahead.
+TD_LAMBDA_PER_ROUND = 0.65
+_DECISIONS_PER_TURN = 2.3
 
 # Fraction of the policy loss weight distributed in proportion to surprise, KL(policy || prior).
 SURPRISE_SHARE = 0.5
@@ -57,19 +58,25 @@ def win_probabilities(utilities: NDArray[np.float32]) -> NDArray[np.float32]:
     return (chances / chances.sum(axis=-1, keepdims=True)).astype(np.float32)
 
 
-def n_step_value_targets(
-    turns: NDArray[np.int64], chances: NDArray[np.float32], outcome: NDArray[np.float32]
+def compute_td_targets(
+    chances: NDArray[np.float32], outcome: NDArray[np.float32]
 ) -> NDArray[np.float32]:
-    """Return each decision's value target: the search value `HORIZON_TURNS` rounds later.
+    """Return each decision's TD(lambda) value target (Sutton 1988).
+
+    It averages the search values from that decision on, and then the outcome, with exponentially
+    falling weights. The outcome alone is one noisy label for all of a game's samples.
 
     Args:
-        turns: [samples], non-decreasing turn numbers, counting all players' turns.
         chances: [samples, players], win probabilities after search, by absolute seat.
-        outcome: [players], the target to use if the game ends within the horizon.
+        outcome: [players], 1 for the winner and 0 for the others.
     """
-    players = len(outcome)
-    at = np.searchsorted(turns, turns + HORIZON_TURNS * players)
-    return np.concatenate([chances, outcome[None]])[at]
+    decay = TD_LAMBDA_PER_ROUND ** (1 / (len(outcome) * _DECISIONS_PER_TURN))
+    targets = np.empty_like(chances)
+    following = outcome
+    for i in reversed(range(len(chances))):
+        targets[i] = chances[i] + decay * (following - chances[i])
+        following = targets[i]
+    return targets
 
 
 def surprise_weights(surprise: NDArray[np.float32]) -> NDArray[np.float32]:
@@ -118,7 +125,7 @@ class Dataset:
         offsets: int64[N + 1], boundaries of each sample's entries in `policy`.
         policy: float16[M], improved policies in engine order, for full-search samples only.
         full: bool[N], whether the sample comes from a full search.
-        later: float32[N, players], the result of `n_step_value_targets`.
+        later: float32[N, players], the result of `compute_td_targets`.
         surprise: float32[N], KL(policy || prior) in nats.
         simulations: int32[N], search simulations.
         starts: int64[G + 1], index of each game's first sample.
@@ -279,7 +286,7 @@ def _extract_samples(
         policy=np.concatenate([np.zeros(0, np.float16), *policies]),
         actions=np.concatenate([np.zeros(0, np.int32), *compress(decisions.actions, full)]),
         full=full,
-        later=n_step_value_targets(states[:, TURN].astype(np.int64), searched, outcome),
+        later=compute_td_targets(searched, outcome),
         surprise=np.array([row.surprise for row in game.rows], dtype=np.float32),
         simulations=np.array([row.simulations for row in game.rows], dtype=np.int32),
         starts=np.array([0, count], dtype=np.int64),

@@ -28,7 +28,7 @@ class BatchPlan:
     Attributes:
         samples: The drawn samples in training order.
         batch_size: Samples per step, across all ranks. The last step may have fewer.
-        root_share: Weight of the n-step search value in the value target.
+        root_share: Weight of the TD(lambda) average in the value target.
         seed: Random seed for the symmetries.
     """
 

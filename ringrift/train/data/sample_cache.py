@@ -41,7 +41,7 @@ from ringrift.train.data.shards import read_shard
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.job import Weights as LocalFile
 
-VERSION: Final = 5
+VERSION: Final = 6
 SUFFIX: Final = ".samples"
 _OLD_SUFFIX: Final = ".rows.npz"
 _PREFIX: Final = struct.Struct("<II")

@@ -33,9 +33,8 @@ from ringrift.train.training.flat_optimizer import FlatAdamW
 from ringrift.train.training.fused_losses import compute_fused_losses
 
 _LOSS_WEIGHTS = {
-    # The policy and value heads, which are used for play, have equal weight (Silver et al. 2018).
     "policy": 1.0,
-    "wins": 1.0,
+    "wins": 4.0,  # TD(lambda) targets are close to the predictions, so their gradients are small
     "ranks": 0.3,  # one distribution per seat; 20% of the utility with three or more players
     "owner": 0.5,  # mean over cells (KataGo uses 1.5 for a two-class mean over points)
     "eliminations": 0.5,  # Huber loss on fractions of the elimination threshold

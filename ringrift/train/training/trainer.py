@@ -56,8 +56,8 @@ from ringrift.wire.job import (
     TrainingJob,
 )
 
-# Weight of the n-step search value in the value target. The rest is the game's outcome.
-ROOT_VALUE_SHARE = 0.1
+# Weight of the TD(lambda) average in the value target. The rest is the game's outcome.
+ROOT_VALUE_SHARE = 1.0
 CHECKPOINT_INTERVAL_S = 20.0
 _MAX_VALIDATION_SAMPLES = 4096
 _REPORT_INTERVAL_S = 1.0
@@ -161,11 +161,12 @@ def compute_validation_losses(
 ) -> tuple[float | None, ...]:
     """Return the averaged model's loss per head on the samples indexed by `rows`.
 
-    The loss is None for a head that has no targets.
+    The loss is None for a head that has no targets. The value head is compared with the games'
+    outcomes, because a model can predict its own search values without predicting the winner.
     """
     total = np.zeros((2, len(TERMS)))
     for start in range(0, len(rows), batch_size):
-        part = batches.build(rows[start : start + batch_size], ROOT_VALUE_SHARE)
+        part = batches.build(rows[start : start + batch_size], root_share=0.0)
         total += learner.validate(part.to(learner.team.device))
     return tuple(losses / count if count else None for losses, count in total.T.tolist())
 

@@ -118,7 +118,7 @@ class TrainingView(View, frozen=True):
         policy_loss: The training policy loss.
         value_loss: The training value loss.
         holdout_policy_loss: The validation policy loss.
-        holdout_value_loss: The validation value loss.
+        holdout_value_loss: The validation value loss, against the games' outcomes.
         seconds: The job's duration.
         architecture: The network architecture.
     """

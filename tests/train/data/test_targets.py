@@ -6,6 +6,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ringrift.train.data.dataset import (
+    TD_LAMBDA_PER_ROUND,
+    compute_td_targets,
     n_step_value_targets,
     rank_shares,
     surprise_weights,
@@ -39,7 +41,18 @@ def test_win_probabilities_are_normalized_and_preserve_order(utilities: list[flo
     assert (np.diff(chances[order]) >= -1e-6).all()
 
 
-def test_value_target_looks_two_turns_per_player_ahead():
+@pytest.mark.parametrize("players", [2, 3, 4])
+def test_outcome_fades_from_the_value_target_at_the_same_rate_per_round(players):
+    outcome, believed = np.eye(players, dtype=np.float32)[:2]
+    ten_rounds = np.tile(believed, (23 * players, 1))
+    targets = compute_td_targets(ten_rounds, outcome)
+    np.testing.assert_allclose(targets.sum(axis=1), 1, atol=1e-5)
+    assert targets[0, 0] == pytest.approx(TD_LAMBDA_PER_ROUND**10, rel=1e-3)
+    assert targets[-1, 0] > 0.9 and (np.diff(targets[:, 0]) > 0).all()
+    assert compute_td_targets(ten_rounds[:0], outcome).shape == (0, players)
+
+
+def test_released_n_step_target_looks_two_turns_per_player_ahead():
     turns = np.array([1, 1, 2, 4, 5, 6, 8])
     chances = np.arange(14, dtype=np.float32).reshape(7, 2)
     outcome = np.array([0, 1], np.float32)

@@ -19,7 +19,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAIN_TRACK, TrainingWork
 
 MIN_GAMES: Final = 300
-"""The games that a seed's first job waits for. All samples of a game share one value target."""
+"""The games that a seed's first job waits for. All samples of a game share one outcome."""
 MAX_WAIT_FACTOR: Final = 14
 """Limit on that wait, as a multiple of the samples that trigger a first job from random weights.
 
