@@ -24,8 +24,6 @@ import psutil
 
 from ringrift.base.writing import atomic_write
 from ringrift.client import Client, ClientError, node_socket_path
-from ringrift.registry import ModelRegistry
-from ringrift.wire.job import Weights
 from ringrift.wire.views import StatusView
 
 CONFIG = "hex8_2p"
@@ -115,18 +113,20 @@ def train(options: argparse.Namespace, progress: Progress, saved: Path) -> None:
 
 
 def print_match(options: argparse.Namespace, progress: Progress) -> None:
-    # These import PyTorch, which the polling process does not need while the node trains.
-    from tools.builtin_models.evaluation import MatchSize, format_match, play_match
-    from tools.builtin_models.jobs import JobCache
-
     assert progress.model is not None
-    with ModelRegistry.locate(options.out / "data") as registry:
-        models = [registry.resolve(name) for name in (progress.model, str(options.against))]
-    model, opponent = (Weights(each.sha256, str(each.path)) for each in models)
-    size = MatchSize(options.games // 2, options.simulations)
-    seed = f"fresh-{model.sha256[:32]}"
-    match = play_match(JobCache(options.out), CONFIG, model, opponent, size, seed)
-    print(f"The self-play model {model.sha256[:12]} {format_match(match)}")
+    arguments = {
+        "--data": options.out / "data",
+        "--model": progress.model,
+        "--against": options.against,
+        "--judge": options.against,
+        "--openings": options.games // 2,
+        "--simulations": options.simulations,
+        "--seed": f"fresh-{progress.model[:32]}",
+        "--out": options.out,
+        "--cores": 1,
+    }
+    flags = (f"{name}={value}" for name, value in arguments.items())
+    subprocess.run((*RINGRIFT, "match", *flags), check=True)
 
 
 def main() -> None:

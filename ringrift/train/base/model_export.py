@@ -87,8 +87,8 @@ class TrainingStage(msgspec.Struct, frozen=True, kw_only=True):
         games: The number of self-play games.
         samples: The number of samples drawn for training.
         settings: The self-play and training settings.
-        seed: The text from which its random seeds are derived.
-        cpu_seconds: The CPU time of its jobs.
+        seed: The text from which its random seeds are derived, or empty for a node's run.
+        cpu_seconds: The CPU time of its jobs, or its estimated share of a node's run.
         version: The ringrift builds that ran them.
     """
 

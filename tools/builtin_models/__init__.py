@@ -1,1 +1,0 @@
-"""Train and evaluate the built-in models. See `python -m tools.builtin_models --help`."""
