@@ -667,6 +667,7 @@ NAMES: Final[dict[str, dict[str, str]]] = {
         "CHECKPOINT_S": "CHECKPOINT_INTERVAL_S",
         "FitError": "TrainingError",
         "Surroundings": "TrainingContext",
+        "ROOT_VALUE_SHARE": "train.training.value_targets:ROOT_VALUE_SHARE",
         "budget_of": "describe_search_budget",
         "fit": "train_model",
         "measure": "compute_validation_losses",

@@ -10,7 +10,7 @@ weights and optimizer state are saved in a separate file for the next training j
 
 import copy
 import math
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Literal, cast
@@ -33,8 +33,9 @@ from ringrift.train.training.flat_optimizer import FlatAdamW
 from ringrift.train.training.fused_losses import compute_fused_losses
 
 _LOSS_WEIGHTS = {
+    # The policy and value heads start with equal weight (Silver et al. 2018). See `value_targets`.
     "policy": 1.0,
-    "wins": 4.0,  # TD(lambda) targets are close to the predictions, so their gradients are small
+    "wins": 1.0,
     "ranks": 0.3,  # one distribution per seat; 20% of the utility with three or more players
     "owner": 0.5,  # mean over cells (KataGo uses 1.5 for a two-class mean over points)
     "eliminations": 0.5,  # Huber loss on fractions of the elimination threshold
@@ -73,10 +74,10 @@ def loss_sums(outputs: Outputs, batch: Batch, selected: bool = False) -> tuple[T
     return torch.stack(sums), upload(present, outputs.policy.device)
 
 
-def total_loss(sums: Tensor, counts: Tensor) -> Tensor:
+def total_loss(sums: Tensor, counts: Tensor, weights: Sequence[float] = WEIGHTS) -> Tensor:
     """Return the weighted loss. `counts` may cover the global batch and `sums` a micro-batch."""
-    weights = upload(torch.tensor(WEIGHTS), sums.device)
-    return (weights * sums / counts.clamp(min=1)).sum()
+    factors = upload(torch.tensor(weights), sums.device)
+    return (factors * sums / counts.clamp(min=1)).sum()
 
 
 def _policy_loss(logits: Tensor, batch: Batch) -> Tensor:
@@ -215,6 +216,7 @@ class Learner:
             )
         self._averaged_pairs = list(zip(averaged, raw, strict=True))
         self.rows = 0
+        self.loss_weights = list(WEIGHTS)  # in the order of `TERMS`
         self._precision = precision
 
     def learning_rate(self, peak: float, rows: int, batch_size: int = 0) -> float:
@@ -248,12 +250,14 @@ class Learner:
                     outputs = _predict_targets(model, batch)
                 part, present = loss_sums(outputs, batch, selected=True)
                 if learning:  # The ranks' gradients are averaged, but they need to be summed.
-                    torch.autograd.backward(total_loss(part, counts) * self.team.size)
+                    torch.autograd.backward(
+                        total_loss(part, counts, self.loss_weights) * self.team.size
+                    )
             sums += part.detach()
         self.team.all_reduce([sums])
         # Each read from a GPU waits for it, so read everything at once.
         *values, loss = _to_floats(
-            torch.cat([sums, counts * present, total_loss(sums, counts)[None]])
+            torch.cat([sums, counts * present, total_loss(sums, counts, self.loss_weights)[None]])
         )
         return StepLosses(tuple(values[: len(TERMS)]), tuple(values[len(TERMS) :]), loss)
 
@@ -265,7 +269,7 @@ class Learner:
         for batch in batches:
             counts += _count_targets(batch)
         self._all_reduce(counts)
-        factors = np.array(WEIGHTS) / np.maximum(counts, 1)
+        factors = np.array(self.loss_weights) / np.maximum(counts, 1)
         sums = np.zeros_like(counts)
         for batch in batches:
             sums += compute_fused_losses(fused, batch, factors)

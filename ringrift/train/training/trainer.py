@@ -47,6 +47,7 @@ from ringrift.train.network.weights import (
 from ringrift.train.training.distributed import ProcessGroup, single_process_group
 from ringrift.train.training.learner import TERMS, Learner, LossMonitor, StepLosses
 from ringrift.train.training.validation import ModelCheckError, check_model
+from ringrift.train.training.value_targets import choose_value_recipe
 from ringrift.wire.job import (
     EXPORT_UNIT,
     SAMPLES_UNIT,
@@ -56,8 +57,6 @@ from ringrift.wire.job import (
     TrainingJob,
 )
 
-# Weight of the TD(lambda) average in the value target. The rest is the game's outcome.
-ROOT_VALUE_SHARE = 1.0
 CHECKPOINT_INTERVAL_S = 20.0
 _MAX_VALIDATION_SAMPLES = 4096
 _REPORT_INTERVAL_S = 1.0
@@ -190,8 +189,11 @@ class _TrainingLoop:
         self.drawn = drawn[: len(drawn) - (rest if rest < group.size else 0)]
         if not (self.drawn < window.counts[SampleKind.FULL]).any():
             raise TrainingError(f"No full-search samples were drawn (new_rows is {job.new_rows}).")
+        # This precedes `_resume`, so that a resumed job uses the same recipe.
+        recipe = choose_value_recipe(learner.average)
+        learner.loss_weights[_WINS] = recipe.loss_weight
         self._plan = BatchPlan(
-            self.drawn, job.batch_size, ROOT_VALUE_SHARE, self._seed, group.rank, group.size
+            self.drawn, job.batch_size, recipe.td_share, self._seed, group.rank, group.size
         )
         self.steps = self._plan.steps
         if group.device.type == "cuda":
