@@ -140,14 +140,15 @@ def _read_memory_limit(group: Path) -> tuple[int | None, int | None]:
 
 
 def _read_page_cache_bytes(group: Path) -> int:
-    """Return the size of a cgroup's inactive page cache in bytes."""
+    """Return the size of a cgroup's page cache in bytes, without tmpfs and shared memory."""
     try:
         lines = (group / "memory.stat").read_text().splitlines()
     except OSError:
         return 0
     counts = {name: count for name, _, count in (line.partition(" ") for line in lines)}
     # In cgroup v1, only the total_ counter includes descendant cgroups.
-    return _parse_integer(counts.get("total_inactive_file") or counts.get("inactive_file")) or 0
+    lists = ("inactive_file", "active_file")
+    return sum(_parse_integer(counts.get(f"total_{it}") or counts.get(it)) or 0 for it in lists)
 
 
 def _read_slurm_memory(environment: Mapping[str, str]) -> int | None:

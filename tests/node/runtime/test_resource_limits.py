@@ -42,14 +42,14 @@ LIMITED_2 = {
     "cpu.max": "150000 100000",
     "memory.max": str(8 * GB),
     "memory.current": str(3 * GB),
-    "memory.stat": f"anon 5\ninactive_file {GB}",
+    "memory.stat": f"anon 5\ninactive_file 7\nactive_file {GB - 7}",
 }
 LIMITED_1 = {
     "cpu,cpuacct/cpu.cfs_quota_us": "150000",
     "cpu,cpuacct/cpu.cfs_period_us": "100000",
     "memory/memory.limit_in_bytes": str(8 * GB),
     "memory/memory.usage_in_bytes": str(3 * GB),
-    "memory/memory.stat": f"inactive_file 5\ntotal_inactive_file {GB}",
+    "memory/memory.stat": f"inactive_file 5\ntotal_inactive_file 7\ntotal_active_file {GB - 7}",
 }
 CONTAINER = ResourceLimits(cores=1.5, memory_bytes=8 * GB, free_bytes=6 * GB)
 
