@@ -10,13 +10,14 @@ import signal
 import sys
 from collections.abc import Callable, MutableSequence, Sequence
 from contextlib import suppress
+from functools import partial
 from multiprocessing.connection import wait
 from multiprocessing.process import BaseProcess
 from multiprocessing.sharedctypes import RawArray
 from pathlib import Path
 
 from ringrift.engine.config import Config
-from ringrift.train.data.sample_cache import has_export, open_export
+from ringrift.train.data.sample_cache import export_path, has_export, open_export
 from ringrift.wire.job import Weights as LocalFile
 
 _POLL_INTERVAL_S = 0.5
@@ -29,24 +30,34 @@ def export_missing(
     processes: int,
     progress: Callable[[int, int], None],
     stop: Callable[[], bool],
+    max_bytes: int = sys.maxsize,
 ) -> None:
     """Build the missing cache files in `directory` with up to `processes` processes.
 
     This is only an optimization, and does nothing with fewer than two processes or missing files.
     `sample_cache.open_export` later handles any skipped shards and reports damaged ones.
     `progress(done, missing)` is called at least twice per second.
+
+    The newest shards come first. A shard is skipped if the newer ones already fill `max_bytes`.
     """
     if processes < 2:
         return
-    missing = [shard for shard in shards if not has_export(directory, config, shard)]
+    # Each missing shard, and the bytes that the newer, cached shards leave for new files.
+    missing: list[tuple[LocalFile, int]] = []
+    for shard in reversed(shards):
+        if has_export(directory, config, shard):
+            max_bytes -= export_path(directory, shard).stat().st_size
+        elif max_bytes > 0:
+            missing.append((shard, max_bytes))
     processes = min(processes, len(missing))
     if processes < 2:
         return
     done = RawArray("q", processes)
+    written = RawArray("q", processes)
     workers = [
         multiprocessing.Process(
             target=_export_shards,
-            args=(directory, config, missing[index::processes], done, index),
+            args=(directory, config, missing[index::processes], done, written, index),
             daemon=True,
         )
         for index in range(processes)
@@ -66,21 +77,23 @@ def export_missing(
 def _export_shards(
     directory: Path,
     config: Config,
-    shards: Sequence[LocalFile],
+    shards: Sequence[tuple[LocalFile, int]],
     done: MutableSequence[int],
+    written: MutableSequence[int],
     index: int,
 ) -> None:
-    """Build the cache file for each shard, incrementing `done[index]` after each shard.
+    """Build the cache file for each shard, and count it in `done[index]` and `written[index]`.
 
     On SIGTERM or parent exit, finish the current shard first to avoid leaving a partial file.
     """
     signals: list[int] = []
     signal.signal(signal.SIGTERM, lambda number, _frame: signals.append(number))
     parent = multiprocessing.parent_process()
-    for shard in shards:
-        if signals or parent is None or not parent.is_alive():
+    for shard, max_bytes in shards:
+        if sum(written) >= max_bytes or signals or parent is None or not parent.is_alive():
             return
         # The error is raised again when the training window is loaded.
         with suppress(ValueError, OSError):
-            open_export(directory, config, shard, lambda message: print(message, file=sys.stderr))
+            export = open_export(directory, config, shard, partial(print, file=sys.stderr))
+            written[index] += export.size
         done[index] += 1

@@ -9,6 +9,7 @@ in order of play. The header and each record have their own checksum. Stale or d
 logged and rebuilt.
 """
 
+import re
 import struct
 import zlib
 from collections.abc import Callable, Sequence
@@ -43,7 +44,7 @@ from ringrift.wire.job import Weights as LocalFile
 
 VERSION: Final = 6
 SUFFIX: Final = ".samples"
-_OLD_SUFFIX: Final = ".rows.npz"
+_EXPORT_NAME: Final = re.compile(r"[0-9a-f]{64}\.(samples|rows\.npz)")
 _PREFIX: Final = struct.Struct("<II")
 _ALIGNMENT: Final = 8
 _SAMPLE_FIELDS: Final = ("states", "full", "later", "surprise", "simulations")
@@ -320,7 +321,7 @@ def prune_exports(directory: Path, shards: Sequence[LocalFile]) -> None:
     """Delete the exports in `directory` that do not belong to `shards`."""
     kept = {_format_export_name(shard) for shard in shards}
     for path in directory.iterdir() if directory.is_dir() else ():
-        if path.name not in kept and path.name.endswith((SUFFIX, _OLD_SUFFIX)):
+        if path.name not in kept and _EXPORT_NAME.fullmatch(path.name):
             path.unlink(missing_ok=True)
 
 

@@ -80,6 +80,11 @@ class MappedWindow:
         self._max_choices = max(part.export.header.max_choices for part in parts)
 
     @property
+    def shards(self) -> list[LocalFile]:
+        """The shards that have games in the window, oldest first."""
+        return [part.shard for part in self._parts]
+
+    @property
     def validation_samples(self) -> range:
         return range(self.rows - self.counts[SampleKind.VALIDATION], self.rows)
 

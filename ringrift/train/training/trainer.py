@@ -58,6 +58,7 @@ from ringrift.wire.job import (
 )
 
 CHECKPOINT_INTERVAL_S = 20.0
+_CHECKPOINT_PATTERN = f"{'[0-9a-f]' * 32}-*.checkpoint"
 _MAX_VALIDATION_SAMPLES = 4096
 _REPORT_INTERVAL_S = 1.0
 # Reported training losses are averaged over this final fraction of the steps.
@@ -320,7 +321,7 @@ class _TrainingLoop:
         """Load this job's own checkpoint, or else a usable one from another node."""
         if self._checkpoint is None:
             return None
-        for other in self._checkpoint.parent.glob("*.checkpoint"):
+        for other in self._checkpoint.parent.glob(_CHECKPOINT_PATTERN):
             if other != self._checkpoint:
                 other.unlink()  # left by an earlier job
         if not self._checkpoint.exists():
@@ -406,10 +407,14 @@ def _load_window(job: TrainingJob, config: Config, context: TrainingContext) -> 
     builds, window = group.is_main or group.folder is None, None
     if builds:
         on_export = partial(report, SHARDS_UNIT)
-        export_missing(directory, config, job.shards, job.threads, on_export, context.stop)
+        export_missing(
+            directory, config, job.shards, job.threads, on_export, context.stop, job.dataset_bytes
+        )
         window = open_local()
         if window is not None:
-            prune_exports(directory, job.shards)
+            # The next older export shows the other ranks where a truncated window ends.
+            oldest = job.shards.index(window.shards[0])
+            prune_exports(directory, job.shards[max(0, oldest - 1) :])
     if group.any(builds and window is None):
         return None
     window = window or open_local()

@@ -75,3 +75,12 @@ def test_stop_leaves_no_partial_files(shards: list[Weights], tmp_path: Path):
     run_export(tmp_path, shards, stop=True)
     whole = {export_path(tmp_path, shard) for shard in shards}
     assert set(tmp_path.iterdir()) <= whole
+
+
+@pytest.mark.parametrize("cached", [0, 1])
+def test_size_limit_stops_the_export_after_the_newest_shards(shards, tmp_path, cached):
+    for shard in shards[len(shards) - cached :]:
+        load_or_export(tmp_path, HEX8, shard, pytest.fail)
+    export_missing(tmp_path, HEX8, shards, 2, lambda *_: None, lambda: False, max_bytes=1)
+    built = {index for index, shard in enumerate(shards) if has_export(tmp_path, HEX8, shard)}
+    assert built and built <= ({4} if cached else {3, 4})
