@@ -102,9 +102,14 @@ class NodeContext(Bootstrap):
         peers = {node: record.state for node, record in self.gossip.soft_states().items()}
         return {**peers, self.me: self.build_soft_state()}
 
+    @property
+    def reserved_disk_bytes(self) -> int:
+        """The free disk space that replicas and caches leave for new work."""
+        return 2 * self.settings.node.disk_floor_bytes
+
     def find_full_disks(self) -> set[str]:
         """Return the nodes whose remaining disk space is reserved for new work."""
-        min_free_bytes = 2 * self.settings.node.disk_floor_bytes
+        min_free_bytes = self.reserved_disk_bytes
         free = {node: it.state.disk_free_bytes for node, it in self.gossip.soft_states().items()}
         free[self.me] = self.host.host.disk_free_bytes
         return {node for node, size in free.items() if size is not None and size < min_free_bytes}

@@ -280,11 +280,15 @@ class Retention:
     interval_s: float
     clock: Clock
     blocking: BlockingRunner
+    evict_caches: Callable[[], Awaitable[int]] | None = None
+    """Frees a short disk, even during a pause, and returns the number of deleted files."""
 
     async def run(self, reporter: LoopReporter) -> None:
         """Apply the retention policy periodically until cancelled."""
         removed = 0
         while True:
+            if self.evict_caches is not None:
+                removed += await self.evict_caches()
             policy = self.policy()
             if policy is None:
                 reporter.report(reason="paused until the needed files are known")

@@ -13,7 +13,9 @@ from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.backups import Backups
 from ringrift.node.services.transfers import Transfers
+from ringrift.node.worker.cache_eviction import evict_samples
 from ringrift.node.worker.kinds import list_input_files
+from ringrift.node.worker.workspace import CACHE_DIRECTORY
 
 
 class ReplicationService(Service):
@@ -44,6 +46,7 @@ class ReplicationService(Service):
             interval_s=interval_s,
             clock=node.clock,
             blocking=node.bulk,
+            evict_caches=self._evict_samples,
         )
         super().__init__(
             [
@@ -69,6 +72,16 @@ class ReplicationService(Service):
         except BlobError:
             return None
         return await node.blocking(partial(node.blobs.size, sha256))
+
+    async def _evict_samples(self) -> int:
+        node = self._node
+        claimed = node.state().work.claimed_by(node.me)
+        training = {item.config for item in claimed if item.kind == "training"}
+        root = node.paths.work / CACHE_DIRECTORY
+        now_s = node.clock.wall_ms() / 1000
+        return await node.bulk(
+            partial(evict_samples, root, node.reserved_disk_bytes, training, now_s)
+        )
 
     def _select_retained_files(self) -> RetentionPolicy | None:
         """Return the files to keep, or None while the state is incomplete or has diverged."""

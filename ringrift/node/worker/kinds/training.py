@@ -2,7 +2,6 @@
 
 import hashlib
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
@@ -12,6 +11,7 @@ from msgspec.structs import replace
 from ringrift.engine.config import Config
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.state.work import TrainingOutcome, TrainingWork
+from ringrift.node.worker.cache_eviction import scan_sample_cache
 from ringrift.node.worker.kinds.base import (
     BuildContext,
     JobError,
@@ -127,9 +127,6 @@ def _choose_window_bytes(context: BuildContext) -> int:
     """Limit the window to half of the free memory and half of the disk space available to it."""
     limit = context.memory_bytes // 2
     if context.disk_bytes is not None:
-        cached = 0
-        for path in context.cache_dir.glob("*.samples"):
-            with suppress(FileNotFoundError):
-                cached += path.stat().st_size
+        cached = sum(file.size for file in scan_sample_cache(context.cache_root, context.config))
         limit = min(limit, (cached + context.disk_bytes) // 2)
     return max(1, limit)
