@@ -57,6 +57,7 @@ class Arena:
     """The rules and the built-in model of one game configuration."""
 
     def __init__(self, config: Config, *, web_rules: bool) -> None:
+        self._config = config
         self._tables = create_web_tables(config) if web_rules else tables_for(config)
         _, network = load_weights(builtin.get_model_path(config.name), config)
         self._evaluator = WinEvaluator(network, self._tables)
@@ -83,7 +84,8 @@ class Arena:
     def _create_player(self, player: Level | str) -> Player:
         if isinstance(player, str):
             return baseline(player, self._tables)
-        return LevelPlayer(self._tables, self._evaluator, player, self._slots)
+        level = Level(player.get_simulations(self._config.name), player.temperature)
+        return LevelPlayer(self._tables, self._evaluator, level, self._slots)
 
 
 def create_web_tables(config: Config) -> Tables:

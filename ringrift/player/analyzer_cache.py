@@ -53,9 +53,8 @@ class AnalyzerCache:
         t = game.tables
         row = game.row
         rng = None if seed is None else seed_rng(seed ^ int(position_hash(t, row)))
-        options = SearchOptions(
-            strength.simulations, rng, strength.temperature, deadline, reuse_tree
-        )
+        simulations = strength.get_simulations(game.config)
+        options = SearchOptions(simulations, rng, strength.temperature, deadline, reuse_tree)
         with self._lock:
             return self._get_analyzer(t).analyze(row, options, codes)
 

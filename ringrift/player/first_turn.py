@@ -11,7 +11,7 @@ opponent takes the better seat, so the first player wins with probability min(v,
 import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 
 from ringrift.engine.config import Config
@@ -32,6 +32,8 @@ TURNS_PER_SIMULATION = 16
 """The default budget of 64 simulations reaches `MAX_TURNS`."""
 SEARCHED_TURNS = 4
 """Few, because each turn gets the whole budget, as in seat 2's decision whether to swap."""
+MAX_SIMULATIONS_PER_TURN = 512
+"""With more, the first turn of level 10 would take several times as long as any other move."""
 _NOISE_SCALE = 1 / C_VISIT  # the weight that search gives to noise, relative to values
 _BATCH_SIZE = 32  # limits the memory of the input planes and logits on the large boards
 
@@ -74,6 +76,7 @@ def analyze_first_turn(
         evaluate: Selects the best turns without search.
         search: Returns seat 1's win probability after a selected turn.
     """
+    options = replace(options, simulations=min(options.simulations, MAX_SIMULATIONS_PER_TURN))
     can_swap = bool(row[SWAP])
     generated = _generate_turns(
         referee, row, moves, seed_rng(0) if options.rng is None else options.rng

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ringrift.engine.config import EngineError
+from ringrift.train.base.boards import is_large_board
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,13 +19,22 @@ class Level:
         temperature: How far the choice may stray from the best move. A move is played in proportion
             to its probability raised to the power of 1 / `temperature`, so mistakes are moves that
             the model considers second best, and rarely moves that it rules out.
+        large_board_simulations: The budget on the large boards, if it is lower. A simulation takes
+            about five times as long there.
     """
 
     simulations: int
     temperature: float
+    large_board_simulations: int | None = None
+
+    def get_simulations(self, config: str) -> int:
+        """Return the search budget for a game configuration."""
+        if self.large_board_simulations is not None and is_large_board(config):
+            return self.large_board_simulations
+        return self.simulations
 
 
-# Each level is about 125 Elo above the previous one on square8_2p, where the range is narrowest.
+# The steps are about even in Elo. Level 10 takes up to about a second on one core.
 LEVELS: Final = {
     1: Level(1, 5.0),
     2: Level(1, 2.7),
@@ -32,10 +42,10 @@ LEVELS: Final = {
     4: Level(1, 1.15),
     5: Level(1, 0.25),
     6: Level(4, 0.5),
-    7: Level(16, 0.5),
-    8: Level(48, 0.5),
-    9: Level(160, 0.5),
-    10: Level(512, 0.5),
+    7: Level(28, 0.5),
+    8: Level(128, 0.5, large_board_simulations=96),
+    9: Level(640, 0.5, large_board_simulations=384),
+    10: Level(6144, 0.5, large_board_simulations=1536),
 }
 MIN_LEVEL: Final = min(LEVELS)
 MAX_LEVEL: Final = max(LEVELS)

@@ -115,8 +115,9 @@ class Model:
         which can take several times the budget; each slide is listed with its best options.
 
         For the first turn of a two-player game, it evaluates up to 16 whole turns per simulation
-        (1,024 at most) and searches the best four with the whole budget each. Under the pie rule,
-        the best first turn is the most even one, and seat 2 swaps if seat 1 is more likely to win.
+        (1,024 at most) and searches the best four with the whole budget each, up to 512. Under the
+        pie rule, the best first turn is the most even one, and seat 2 swaps if seat 1 is more
+        likely to win.
 
         Args:
             game: The game, which is not modified. Search follows its line length and territory

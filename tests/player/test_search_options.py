@@ -114,3 +114,9 @@ def test_search_sees_a_win_only_under_the_games_territory_threshold():
         game = Game.from_text(THREE_MARKERS, territory_threshold=threshold)
         wins[threshold] = get_model("hex8_3p").analyze(game, simulations=8).win_probabilities[0]
     assert wins[31] < 0.9 < wins[3]
+
+
+def test_large_boards_have_lower_budgets_in_the_same_order():
+    budgets = [LEVELS[number].get_simulations("hexagonal_3p") for number in range(5, 11)]
+    assert budgets == sorted(set(budgets))
+    assert budgets[-1] < LEVELS[10].get_simulations("hex8_3p") == LEVELS[10].simulations
