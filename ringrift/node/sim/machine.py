@@ -11,6 +11,7 @@ from ringrift.node.raft.ready import DiskTask, Envelope, Ready, StoreChunk, Writ
 from ringrift.node.raft.storage import RecoveredState, Storage
 from ringrift.node.raft.timing import TIMINGS
 from ringrift.node.raft.voter_core import SnapshotPolicy, Step, VoterCore
+from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.monitor import InvariantMonitor
 from ringrift.node.sim.checkers.raft import CommitAdvance
 from ringrift.node.sim.disk import DiskHandle, MemoryDisk
@@ -324,6 +325,10 @@ class Process(ABC):
 
     def _report_state(self, step: Step) -> None:
         monitor, trace, core = self.context.monitor, self.context.trace, self.core
+        if core.snapshot_error is not None:
+            # The node survives this by keeping its log, so no other rule would notice.
+            rule = "snapshots match the committed log"
+            raise Violation(rule, self.name, self.context.events.now, core.snapshot_error)
         if step.restored:
             trace.add_event(self.name, f"installs a snapshot up to {core.raft.log.origin.index}")
             monitor.on_snapshot_install(self.name, core.raft.log.origin)
