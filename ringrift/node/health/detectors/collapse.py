@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from ringrift.node.health.detectors.learning import raise_factor
 from ringrift.node.health.scan import Scan
+from ringrift.node.pipeline.selfplay.game_stats import get_usual_share
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
@@ -18,7 +19,7 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
             continue
         yield kinds.SELFPLAY_COLLAPSED.build(
             f"seat {seat + 1} won {shares[seat]:.0%} of the last {sum(stats.seat_wins):,} "
-            f"games from the standard start; an even share is {1 / len(shares):.0%}",
+            f"games from the standard start; about {get_usual_share(config, seat):.0%} is usual",
             config,
             fix=(
                 FixStep(

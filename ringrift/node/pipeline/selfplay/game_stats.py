@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
+from ringrift.base.config_names import count_players
 from ringrift.node.state.shards import Totals
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.job import VICTORY_TYPES, GameStats
@@ -24,10 +25,12 @@ MAX_UPDATES = 3
 one call. Both are limited to avoid blocking the event loop."""
 COLLAPSE_ODDS = 9.0
 RECOVERY_ODDS = 4.5
-"""A seat's odds of winning, relative to even odds, at which a collapse begins and ends.
+"""A seat's odds of winning, relative to its usual odds, at which a collapse begins and ends.
 
-A collapse begins at 90%, 82% or 75% with 2, 3 or 4 players, and ends below 82%, 69% or 60%.
+With even seats, a collapse begins at 90%, 82% or 75% with 2, 3 or 4 players.
 """
+_UNEVEN_SHARES = {("hex8_2p", 1): 0.87, ("square8_2p", 1): 0.82}
+"""The win rates of seats that the game itself favors, in the play of the built-in models."""
 
 
 class _ShardStats(NamedTuple):
@@ -71,7 +74,7 @@ def summarize_recent_games(state: ClusterState, config: str) -> GameStatsView | 
         seat_wins=_sum_columns(shard.stats.seat_wins for shard in window),
         mean_moves=moves / sum(shard.games for shard in measured) if measured else None,
         victories=dict(zip(VICTORY_TYPES, victories, strict=False)),
-        dominant_seat=_find_dominant_seat(_read_shards(state, config)),
+        dominant_seat=_find_dominant_seat(config, _read_shards(state, config)),
     )
 
 
@@ -105,7 +108,7 @@ def _slide_window(seat_wins: Iterable[Sequence[int]]) -> Iterator[tuple[int, ...
             total = _sum_columns([total, [-count for count in window.popleft()]])
 
 
-def _find_dominant_seat(shards: Iterable[_ShardStats]) -> int | None:
+def _find_dominant_seat(config: str, shards: Iterable[_ShardStats]) -> int | None:
     """Return the seat whose odds reached `COLLAPSE_ODDS` and have not recovered since.
 
     Games without a trained model are ignored, because a baseline may always play the same game.
@@ -113,15 +116,21 @@ def _find_dominant_seat(shards: Iterable[_ShardStats]) -> int | None:
     seat = None
     for wins in _slide_window(shard.stats.seat_wins for shard in shards if shard.is_trained):
         seat = wins.index(max(wins)) if seat is None else seat
-        if _has_odds(wins, seat, COLLAPSE_ODDS):
+        if _has_odds(config, wins, seat, COLLAPSE_ODDS):
             return seat
-        if not _has_odds(wins, seat, RECOVERY_ODDS):
+        if not _has_odds(config, wins, seat, RECOVERY_ODDS):
             break
     return None
 
 
-def _has_odds(wins: Sequence[int], seat: int, odds: float) -> bool:
-    return wins[seat] * (len(wins) - 1) >= odds * (sum(wins) - wins[seat])
+def get_usual_share(config: str, seat: int) -> float:
+    """Return the share of games from the standard start that a seat wins in healthy self-play."""
+    return _UNEVEN_SHARES.get((config, seat), 1 / count_players(config))
+
+
+def _has_odds(config: str, wins: Sequence[int], seat: int, odds: float) -> bool:
+    usual = get_usual_share(config, seat)
+    return wins[seat] * (1 - usual) >= odds * usual * (sum(wins) - wins[seat])
 
 
 def _sum_columns(rows: Iterable[Sequence[int]]) -> tuple[int, ...]:

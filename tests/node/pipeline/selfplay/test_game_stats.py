@@ -58,17 +58,17 @@ def test_summary_covers_the_latest_window_of_shards_with_statistics(ledger: Ledg
 
 
 def test_collapse_has_hysteresis(ledger: Ledger) -> None:
-    # Seat 2's share in consecutive windows of a real run.
     percents = (44, 67, 79, 97, 96, 93, 89, 89, 87, 84, 81, 75, 87)
-    found = [play(ledger, 200 - 2 * percent, 2 * percent) for percent in percents]
-    assert found == [None] * 3 + [1] * 7 + [None] * 3
+    found = [play(ledger, 2 * percent, 200 - 2 * percent) for percent in percents]
+    assert found == [None] * 3 + [0] * 7 + [None] * 3
 
 
 @pytest.mark.parametrize(
     ("wins", "seat"),
     [
         ((0, 199), None),
-        ((52, 148), None),
+        ((12, 188), None),  # within the noise of seat 2's usual advantage
+        ((2, 198), 1),
         ((180, 20), 0),
         ((30, 30, 140), None),
         ((18, 18, 164), 2),
@@ -89,13 +89,13 @@ def test_noise_neither_triggers_nor_ends_a_collapse(ledger: Ledger, share, max_c
     rng, changes, previous = random.Random(1), 0, None
     for _ in range(300):
         wins = sum(rng.random() < share for _ in range(16))
-        current = play(ledger, 16 - wins, wins)
+        current = play(ledger, wins, 16 - wins)
         changes, previous = changes + (current != previous), current
     assert changes == max_changes
 
 
 def test_collapse_is_reported_with_a_fix_until_the_configuration_is_paused(ledger: Ledger) -> None:
-    play(ledger, 6, 194)
+    play(ledger, 2, 198)
     settings = PipelineSettings(searches=("square8_2p=3", f"{CONFIG}=1.5"))
     observed = dataclasses.replace(
         make_observation(),
@@ -104,9 +104,9 @@ def test_collapse_is_reported_with_a_fix_until_the_configuration_is_paused(ledge
     )
     (problem,) = find_problems(Scan(ledger.state, observed))
     assert (problem.kind, problem.severity) == ("selfplay_collapsed", "warning")
-    assert "seat 2 won 97%" in problem.because
+    assert "seat 2 won 99%" in problem.because
     assert problem.fix[-1].command[-1] == f"pipeline.simulation_factors=square8_2p=3,{CONFIG}=3"
-    assert "3% 97% (200)" in format_game_stats(make_status(ledger, observed).configs)[1]
+    assert "1% 99% (200)" in format_game_stats(make_status(ledger, observed).configs)[1]
     ledger.do(c.SetConfigMode(config=CONFIG, mode="paused", by="n"))
     assert not list(find_problems(Scan(ledger.state, observed)))
 
