@@ -23,7 +23,11 @@ from ringrift.wire.work_kinds import WORK_KINDS
 DEADLINE_FRACTION = 0.5
 """Fraction of the evaluation deadline after which a match starts regardless of the budget."""
 FIRST_CHAMPION_FACTOR = 4
-"""Multiple of the share that applies until the first promotion, which users are waiting for."""
+"""Multiple of the share that applies until the first promotion, which users are waiting for.
+
+It also applies while an imported champion generates the games, because only a match lets its
+successors take over.
+"""
 CLEAR_LEAD = 1.15
 """Multiple of an even score that counts as a clear lead: about 50 Elo with two players."""
 RATING_FRACTION = 0.25
@@ -42,7 +46,8 @@ def may_start_match(state: ClusterState, model: Model, settings: PipelineSetting
         is_seed = model.imported is not UNSET and not has_champion
         if is_seed or HEURISTIC in model.matches:
             return True
-    share = settings.evaluation_share * (1 if has_champion else FIRST_CHAMPION_FACTOR)
+    is_urgent = not has_champion or _is_seed_playing(state, model.config)
+    share = settings.evaluation_share * (FIRST_CHAMPION_FACTOR if is_urgent else 1)
     affordable = _is_within_budget(state, model, share) and not _is_rating(state, model.config)
     return affordable or _is_near_deadline(state, model.config) or _is_overdue_winner(state, model)
 
@@ -53,6 +58,13 @@ def can_afford_rating_match(
     """Return whether a rating match of `cost_s` core-seconds fits into the ratings' budget."""
     spent = measure_core_time(state, config)
     return spent.rating_s + cost_s <= RATING_FRACTION * settings.evaluation_share * spent.total_s
+
+
+def _is_seed_playing(state: ClusterState, config: str) -> bool:
+    """Return whether the self-play model is an imported or transferred champion."""
+    row = state.configs.rows[config]
+    champion = state.models.rows.get(row.champion or "")
+    return champion is not None and champion.imported is not UNSET and row.generator == row.champion
 
 
 def _is_rating(state: ClusterState, config: str) -> bool:

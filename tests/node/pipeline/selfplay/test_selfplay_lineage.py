@@ -2,6 +2,8 @@
 
 import pytest
 
+from ringrift.node.pipeline.evaluation import budget
+from ringrift.node.runtime.settings import PipelineSettings
 from tests.support.node.pipeline.seeding import SeedLedger
 
 WORSE, UNCLEAR = (12, 6, 2), (6, 10, 4)
@@ -68,3 +70,16 @@ def test_promoted_successor_restores_the_regular_rule():
     successor = ledger.promote(train(ledger, ledger.promote(ledger.import_model())))
     newest = train(ledger, successor)
     assert ledger.choose_player() == newest
+
+
+def test_matches_get_a_larger_share_until_a_successor_plays(monkeypatch):
+    monkeypatch.setattr(budget, "measure_core_time", lambda *_: budget.CoreTime(0, 15, 100))
+    ledger = SeedLedger()
+    champion = ledger.promote(ledger.import_model())
+    first = train(ledger, champion)
+    assert ledger.choose_player() == champion
+    assert budget.may_start_match(ledger.state, ledger.state.models.rows[first], PipelineSettings())
+    ledger.record(first, champion, *LONG_EVEN)
+    assert ledger.choose_player() == first
+    model = ledger.state.models.rows[first]
+    assert not budget.may_start_match(ledger.state, model, PipelineSettings())
