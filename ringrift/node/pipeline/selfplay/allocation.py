@@ -368,6 +368,14 @@ TARGET_ITEM_S = 600.0
 Without it, a configuration with one-minute games would hold slots for hours regardless of its
 share.
 """
+ROTATION_S = 900.0
+"""An item takes at most its configuration's share of this much time on all slots.
+
+Usage is remembered for an hour. On a few slots, a longer item could outweigh all the usage of the
+other configurations, and would then never get a turn.
+"""
+MIN_ITEM_S = 65.0
+"""Lower bound on that limit, which keeps the startup overhead small."""
 MAX_ITEM_SHRINK = 16
 """Largest factor by which an item's game count is reduced.
 
@@ -385,9 +393,10 @@ class FairShareScheduler:
     configuration cannot take every turn. Unmeasured game times are estimated from board size.
     """
 
-    def __init__(self, state: ClusterState, shares: Shares, max_games: int) -> None:
+    def __init__(self, state: ClusterState, shares: Shares, max_games: int, slots: int) -> None:
         """Initialize the scheduler from current usage, with at most `max_games` games per item."""
         self._max_games = max_games
+        self._slots = slots
         # A board with twice the cells has about twice the moves, and each takes twice as long.
         cells = {config: Config.parse(config).board_spec.cells for config in shares.views}
         normalized = [
@@ -422,13 +431,17 @@ class FairShareScheduler:
     def _choose_item_size(self, config: str) -> int:
         if len(self._targets) == 1:
             return self._max_games
+        share_s = ROTATION_S * self._slots * self._targets[config]
+        item_s = min(TARGET_ITEM_S, max(MIN_ITEM_S, share_s))
         return max(
             1,
             self._max_games // MAX_ITEM_SHRINK,
-            min(self._max_games, int(TARGET_ITEM_S / self._seconds[config])),
+            min(self._max_games, int(item_s / self._seconds[config])),
         )
 
     def _compute_relative_usage(self, config: str) -> float:
+        if self._usage[config] == 0:
+            return 0.0  # Even a tiny share gets one item per hour.
         # Include half of the next item, or configurations with long items exceed their share.
         usage = self._usage[config] + self._choose_item_size(config) / 2
         return usage * self._seconds[config] / self._targets[config]

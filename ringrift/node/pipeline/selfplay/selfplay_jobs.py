@@ -87,7 +87,7 @@ class SelfplayScheduler:
             return commands
         scaled = {config: scale_settings(state, config, settings) for config in shares.views}
         max_games = max(each.selfplay_games_per_item for each in scaled.values())
-        turns = FairShareScheduler(state, shares, max_games)
+        turns = FairShareScheduler(state, shares, max_games, slots)
         allowances = compute_queue_allowances(state, shares.views, slots, blocked_slots)
         for config in shares.views.keys() & list_configs_awaiting_builtin(state, settings):
             allowances[config] = 0  # Its games would be played with random weights.

@@ -33,7 +33,7 @@ def shares(wanted: float, seconds: dict[str, float]) -> tuple[ClusterState, Shar
 @pytest.mark.parametrize("wanted", [0.1, 0.5, 0.8])
 def test_time_shares_are_independent_of_game_duration(wanted: float) -> None:
     seconds = {"hex8_2p": 0.7, "hexagonal_4p": 60.0}
-    scheduler, spent = FairShareScheduler(*shares(wanted, seconds), 128), Counter[str]()
+    scheduler, spent = FairShareScheduler(*shares(wanted, seconds), 128, slots=64), Counter[str]()
     for _ in range(2_000):
         config, games = scheduler.next()
         assert games * seconds[config] <= TARGET_ITEM_S
@@ -42,14 +42,16 @@ def test_time_shares_are_independent_of_game_duration(wanted: float) -> None:
 
 
 def test_unmeasured_large_board_starts_with_small_items() -> None:
-    scheduler = FairShareScheduler(*shares(0.5, {}), 128)
+    scheduler = FairShareScheduler(*shares(0.5, {}), 128, slots=64)
     games = dict(scheduler.next() for _ in range(200))
     assert games["hex8_2p"] == 128
     assert 1 <= games["hexagonal_4p"] <= 20
 
 
 def test_item_size_has_a_lower_bound() -> None:
-    scheduler = FairShareScheduler(*shares(0.5, {"hex8_2p": 1_200.0, "hexagonal_4p": 1_200.0}), 128)
+    scheduler = FairShareScheduler(
+        *shares(0.5, {"hex8_2p": 1_200.0, "hexagonal_4p": 1_200.0}), 128, slots=64
+    )
     assert scheduler.next()[1] == 8
 
 
@@ -57,4 +59,12 @@ def test_single_configuration_gets_full_size_items() -> None:
     ledger = Ledger.bootstrap()
     alone = ShareAllocator().compute(ledger.state, PipelineSettings(), None, 1_000)
     slow = Shares(alone.views, {}, {"hex8_2p": 100.0})
-    assert FairShareScheduler(ledger.state, slow, 128).next() == ("hex8_2p", 128)
+    assert FairShareScheduler(ledger.state, slow, 128, slots=64).next() == ("hex8_2p", 128)
+
+
+def test_large_board_gets_short_turns_on_a_single_slot() -> None:
+    state, known = shares(0.02, {"hex8_2p": 0.1, "hexagonal_4p": 4.0})
+    # The small board has had all the self-play time of the last hour.
+    busy = Shares(known.views, {"hex8_2p": 12_000}, known.seconds_per_game)
+    scheduler = FairShareScheduler(state, busy, 128, slots=1)
+    assert [scheduler.next(), scheduler.next()] == [("hexagonal_4p", 16), ("hex8_2p", 128)]
