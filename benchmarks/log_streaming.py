@@ -23,7 +23,6 @@ from pathlib import Path
 
 import trio
 
-from ringrift.node.net import certificates
 from ringrift.node.net.link import Link, LinkError, encode_frame
 from ringrift.node.net.log_stream import LogStream, LogSubscription
 from ringrift.node.raft.observer import Observer
@@ -35,6 +34,7 @@ from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
 from ringrift.node.state.members import Abilities, Boot
+from ringrift.wire import certificates
 from ringrift.wire import peer as p
 
 CLUSTER_ID = "ab" * 16

@@ -31,7 +31,7 @@ import structlog
 import trio
 from starlette.applications import Starlette
 
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.mesh import ConnectionPolicy
 from ringrift.node.net.peers import PeerRouter
@@ -45,6 +45,7 @@ from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
+from ringrift.wire import certificates
 from ringrift.wire import peer as p
 
 CLUSTER_ID = "7" * 32

@@ -7,7 +7,7 @@ from ringrift.base.format import plural
 from ringrift.base.writing import PRIVATE, write_private_file
 from ringrift.client import ClientError, CredentialsError, Remote, request_renewal
 from ringrift.connection import Warn
-from ringrift.node.net import certificates
+from ringrift.wire import certificates
 
 EXPIRY_WARNING_DAYS: Final = 5
 MAX_RENEWAL_ADDRESSES: Final = 8

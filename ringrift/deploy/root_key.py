@@ -8,7 +8,7 @@ from typing import Final
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.subprocesses import RunError, run_command
 from ringrift.base.writing import append_lines
-from ringrift.node.net import certificates
+from ringrift.wire import certificates
 
 GIT_TIMEOUT_S: Final = 30.0
 _NOT_IGNORED: Final = 1

@@ -17,7 +17,7 @@ from ringrift.connection import Warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.create import build_join_request, complete_join, prepare_to_join
 from ringrift.node.lifecycle.known_nodes import save_join_urls
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
@@ -29,6 +29,7 @@ from ringrift.node.runtime.profile import load_settings, sanitize_name
 from ringrift.ops import Reporter
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.startup import explain_setup_errors
+from ringrift.wire import certificates
 from ringrift.wire.join import JoinReply, Token, TokenFormatError
 from ringrift.wire.proxy import parse_proxy
 

@@ -83,7 +83,7 @@ def _read_token_file(name: str) -> Token:
 
 
 def _parse_token(text: str, source: str) -> Token:
-    from ringrift.node.net.certificates import CertificateError, read_certificates
+    from ringrift.wire.certificates import CertificateError, read_certificates
 
     # Ignore comment lines, which may contain an old token.
     text = "\n".join(line for line in text.splitlines() if not line.lstrip().startswith("#"))

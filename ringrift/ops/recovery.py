@@ -18,11 +18,11 @@ from ringrift.node.lifecycle import recovery
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.root_key import authorize_signer, read_root, renew_expired_certificate
 from ringrift.node.net import credentials
-from ringrift.node.net.certificates import Authority, CertificateError
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.runtime.directory import NodePaths, lock_data_directory
 from ringrift.node.state.formats import FormatError
 from ringrift.ops import Reporter
+from ringrift.wire.certificates import Authority, CertificateError
 from ringrift.wire.decoding import convert
 from ringrift.wire.join import Place, read_rejoin, write_rejoin
 

@@ -5,11 +5,11 @@ from pathlib import Path
 
 from ringrift.base.errors import UserError
 from ringrift.base.text import read_text
-from ringrift.node.net import certificates
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.registry.verification import Verification, verify_promotion
 from ringrift.train.base.header import HeaderError
 from ringrift.train.base.model_export import inspect_model_file
+from ringrift.wire import certificates
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.join import PREFIX, read_token

@@ -19,10 +19,11 @@ from ringrift.cli.shared.target import Target
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle import intent
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.ops import enrollment
 from ringrift.ops.join_token import TokenSource
+from ringrift.wire import certificates
 from ringrift.wire.join import TOKEN_VARIABLE, JoinReply, Place, Token, write_token
 from tests.support.cli import ringrift
 

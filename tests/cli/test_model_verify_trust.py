@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from ringrift import consensus
 from ringrift.consensus import Certificate, CertificateError, Evidence, verify_promotion
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.node.net.endorsements import sign_endorsement
+from ringrift.wire import certificates
 from ringrift.wire.join import Place, Token, write_token
 from ringrift.wire.panels import MatchTotals
 from ringrift.wire.votes import sign_vote

@@ -14,8 +14,9 @@ from ringrift.client import Client, NotRunningError, OutcomeUnknownError, Refuse
 from ringrift.connection import failover
 from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.lifecycle import known_nodes
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.ops import enrollment
+from ringrift.wire import certificates
 from ringrift.wire.actions import ActionReply
 from ringrift.wire.join import JoinReply, Place, Token, write_token
 from tests.support import dashboard

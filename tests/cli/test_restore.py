@@ -18,10 +18,10 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.recovery import inspect_log
-from ringrift.node.net import certificates
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
+from ringrift.wire import certificates
 from tests.support.cli import ringrift
 from tests.support.node.data.backup_site import Site, cli, damage
 from tests.support.node.state.cluster import CONFIG, Ledger, make_boot, sha

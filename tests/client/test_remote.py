@@ -19,10 +19,10 @@ from ringrift.client import (
     Remote,
 )
 from ringrift.connection.renewal import ATTEMPT_FILE, renew_if_due
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state import commands as c
+from ringrift.wire import certificates
 from ringrift.wire.actions import SetConfigMode
 from tests.support.node.net.authority import NOW, Certificates
 from tests.support.node.net.peer_server import (

@@ -7,7 +7,8 @@ import pytest
 from ringrift.base.errors import UserError
 from ringrift.deploy.fleet import FleetError
 from ringrift.deploy.teardown import TeardownOptions, destroy_cluster, remove_host, stop_hosts
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
+from ringrift.wire import certificates
 from tests.support.deploy.fake_fleet import World
 from tests.support.node.net.authority import NOW
 

@@ -4,7 +4,7 @@ import json
 import re
 
 from ringrift.node.api.metric_catalog import METRICS, exported_name
-from ringrift.node.net.certificates import SERVER_NAME
+from ringrift.wire.certificates import SERVER_NAME
 from tests.support.deploy.monitoring import DASHBOARD, PROMETHEUS, list_panel_queries
 
 RULES = (PROMETHEUS / "alerts.yml").read_text()

@@ -16,10 +16,9 @@ from msgspec.structs import replace
 from ringrift.client import transport
 from ringrift.doctor import context, discovery, engine, gpu, machine, network
 from ringrift.doctor.catalog import CHECKS
-from ringrift.node.net import certificates
 from ringrift.node.runtime import gpu_check, hardware
 from ringrift.node.runtime.gpu_features import GpuCheckReport
-from ringrift.wire import views
+from ringrift.wire import certificates, views
 from ringrift.wire.problems.kinds import KINDS
 from tests.support.doctor_site import (
     DAY_S,

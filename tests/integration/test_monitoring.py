@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from ringrift.node.health.alerts.notifier import BATCH_WAIT_S, TAKEOVER_S
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
+from ringrift.wire import certificates
 from tests.support.deploy.monitoring import PROMETHEUS, list_panel_queries
 from tests.support.integration.cluster import Cluster, data_directory, use_fake_jobs
 from tests.support.integration.hosts import RINGRIFT, Host, Network, wait_for

@@ -6,10 +6,10 @@ import pytest
 import trio
 
 from ringrift.node.health.clocks import ClockSkew
-from ringrift.node.net import certificates
 from ringrift.node.net.access import RequestError
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.link import FrameReader, encode_frame
+from ringrift.wire import certificates
 from ringrift.wire import peer as p
 from tests.support.node.net.peer_server import run_peer_server
 

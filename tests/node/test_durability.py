@@ -8,9 +8,10 @@ import pytest
 from cryptography import x509
 
 from ringrift.node.data.blobs import BlobStore
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.train.base import artifacts
 from ringrift.train.games import batch
+from ringrift.wire import certificates
 from tests.support.power_loss import PowerLoss
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)

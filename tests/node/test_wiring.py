@@ -22,7 +22,6 @@ from ringrift.node.lifecycle.bootstrap import bootstrap, random_hex
 from ringrift.node.lifecycle.create import create_cluster
 from ringrift.node.lifecycle.options import Options
 from ringrift.node.net.access import Access, ApiRoute
-from ringrift.node.net.certificates import Subject
 from ringrift.node.node import Node
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import NodePaths, write_identity
@@ -31,6 +30,7 @@ from ringrift.node.service import Service
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.certificates import Subject
 from tests.support.node.state.cluster import Ledger, join_command
 
 KINDS = ("standalone", "voter", "non-voter", "embedded")

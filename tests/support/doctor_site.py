@@ -35,10 +35,10 @@ from ringrift.deploy.service_spec import Scope, ServiceSpec, get_own_account
 from ringrift.doctor import check, context, engine, machine, ports
 from ringrift.doctor.runner import CheckResult, build_checks, resolve_installation, run_checks
 from ringrift.node.membership import tailscale
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state.formats import NEWEST
-from ringrift.wire import views
+from ringrift.wire import certificates, views
 from tests.support.node.process import free_offset
 from tests.support.systemd import FakeSystemd
 

@@ -23,10 +23,10 @@ from ringrift.node.net.access import (
     parse_int_parameter,
     parse_unsigned,
 )
-from ringrift.node.net.certificates import Subject
 from ringrift.node.net.queries import NodeQueries
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import WORK_STATES, WorkState
+from ringrift.wire.certificates import Subject
 from ringrift.wire.details import AttemptView, NodeDetailView
 from ringrift.wire.reports import DETAILS_TOPIC, NodeDetails, ReportError, decode_report
 from ringrift.wire.views import StatusView

@@ -33,11 +33,11 @@ from ringrift.node.net.access import (
     json_response,
     parse_int_parameter,
 )
-from ringrift.node.net.certificates import Subject
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.state.audit import MAX_TEXT
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest
+from ringrift.wire.certificates import Subject
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.files import WRONG_LISTENER
 from ringrift.wire.views import (

@@ -25,10 +25,10 @@ from ringrift.node.data.transfer import (
     SourceSelector,
     locate_blob,
 )
-from ringrift.node.net.certificates import Subject
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.certificates import Subject
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import AsyncTransport
 from ringrift.wire.views import MetricValue

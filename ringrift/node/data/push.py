@@ -18,12 +18,12 @@ from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.placement import is_ephemeral
 from ringrift.node.health.codes import upload_circuit_name
 from ringrift.node.membership.addresses import Address
-from ringrift.node.net.certificates import read_server_subject
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.certificates import read_server_subject
 from ringrift.wire.join import Place
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import AsyncTransport

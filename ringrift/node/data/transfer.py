@@ -13,11 +13,11 @@ import trio
 from ringrift.node.data.blobs import BlobWriter, ContentMismatchError
 from ringrift.node.health.codes import fetch_circuit_name, link_circuit_name
 from ringrift.node.membership.addresses import Address
-from ringrift.node.net.certificates import Subject, read_server_subject
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import BlockingRunner
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.certificates import Subject, read_server_subject
 from ringrift.wire.join import Place
 
 FETCH_BACKOFF = BackoffPolicy(first_s=60.0, max_delays_s=(60.0, 300.0), idle_expiry_s=60.0)

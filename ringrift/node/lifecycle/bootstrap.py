@@ -26,7 +26,6 @@ from ringrift.node.lifecycle.options import Options
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.membership.addresses import InvalidSeedError
 from ringrift.node.net import credentials as own
-from ringrift.node.net.certificates import CertificateError, is_node_certificate
 from ringrift.node.net.peers import NodeAddress, Peers
 from ringrift.node.net.server import BindError, bind
 from ringrift.node.raft.log import LogCorruptError
@@ -53,6 +52,7 @@ from ringrift.node.runtime.settings import Settings, SettingsError
 from ringrift.node.state.formats import FormatError
 from ringrift.node.state.members import Boot, Reach
 from ringrift.node.state.snapshot import SnapshotError
+from ringrift.wire.certificates import CertificateError, is_node_certificate
 from ringrift.wire.join import TOKEN_VARIABLE
 from ringrift.wire.redaction import REDACTOR
 

@@ -21,13 +21,14 @@ from ringrift.base.writing import fsync_path
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.creation_guard import build_missing_credentials_error, check_standalone
 from ringrift.node.lifecycle.recovery import RecoveryError, inspect_log, require_identity
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.node.raft import storage
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands
 from ringrift.node.state.results import Refused, SessionLost
+from ringrift.wire import certificates
 from ringrift.wire.join import Timing
 from ringrift.wire.raft import NO_SESSION, Entry
 

@@ -12,12 +12,12 @@ import msgspec
 
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.lifecycle.role_change import prepare_next_boot
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft import storage
 from ringrift.node.raft.storage import read_vote
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError, write_identity
 from ringrift.node.runtime.disk import RealDisk, write_atomically
+from ringrift.wire import certificates
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import JoinReply, JoinRequest, Place, Timing, Token
 

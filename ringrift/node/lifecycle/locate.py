@@ -66,7 +66,7 @@ def holds_user_credentials(paths: NodePaths) -> bool:
     """Return whether the directory belongs to an operator or viewer instead of a node."""
     if _any_exists(paths.history) or not _any_exists(paths.tls / "node.pem"):
         return False
-    from ringrift.node.net import certificates  # slow to import, and most commands do not need it
+    from ringrift.wire import certificates  # slow to import, and most commands do not need it
 
     try:
         chain = certificates.read_certificates((paths.tls / "node.pem").read_bytes())

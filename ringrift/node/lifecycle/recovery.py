@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from ringrift.base.errors import UserError
 from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
 from ringrift.node.lifecycle.create import load_seeds
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.storage import (
     Storage,
@@ -32,6 +31,7 @@ from ringrift.node.state.repair import repair_state
 from ringrift.node.state.results import Refused, format_result_message
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.tables import LogPosition, Tables
+from ringrift.wire import certificates
 from ringrift.wire.join import Place, RejoinToken
 from ringrift.wire.raft import NO_SESSION, Entry
 

@@ -35,11 +35,11 @@ from ringrift.node.lifecycle.restore_target import (
     read_journal,
     write_journal,
 )
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
 from ringrift.node.state.state import ClusterState
+from ringrift.wire import certificates
 from ringrift.wire.join import Place, write_rejoin
 
 

@@ -7,9 +7,9 @@ from ringrift.node.lifecycle.recovery import (
     RecoveryError,
     require_identity,
 )
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.wire import certificates
 
 
 def read_root(pem: bytes) -> certificates.Authority:

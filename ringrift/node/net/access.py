@@ -31,12 +31,12 @@ from starlette.responses import Response
 from starlette.routing import Match, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from ringrift.node.net.certificates import Subject
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import NODE_ROLES
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
+from ringrift.wire.certificates import Subject
 from ringrift.wire.details import AccessView
 from ringrift.wire.views import ErrorView
 

@@ -23,15 +23,15 @@ from cryptography.exceptions import InvalidSignature
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.health.clocks import ClockSkew
-from ringrift.node.net import certificates
 from ringrift.node.net.access import RENEW_PATH, RequestError, check_membership
-from ringrift.node.net.certificates import Subject, read_server_subject
 from ringrift.node.net.mesh import Address
 from ringrift.node.net.tls import TlsContexts
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.state.members import NODE_ROLES, Role
 from ringrift.node.state.state import ClusterState
+from ringrift.wire import certificates
+from ringrift.wire.certificates import Subject, read_server_subject
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import Place, RenewReply, RenewRequest
 from ringrift.wire.problems import kinds

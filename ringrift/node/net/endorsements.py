@@ -9,7 +9,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from ringrift.node.net import certificates
+from ringrift.wire import certificates
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.panels import Evidence
 from ringrift.wire.votes import CertificateError

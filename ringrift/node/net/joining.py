@@ -15,7 +15,6 @@ from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import Response
 
-from ringrift.node.net import certificates
 from ringrift.node.net.access import (
     JOIN_PATH,
     RENEW_PATH,
@@ -32,6 +31,7 @@ from ringrift.node.raft.replica import CommitResult, ReplicaError
 from ringrift.node.state.commands import AdmitMember, Command
 from ringrift.node.state.results import Refused
 from ringrift.node.state.state import ClusterState
+from ringrift.wire import certificates
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.join import (
     MAX_JOIN_BYTES,

@@ -22,7 +22,6 @@ from ringrift.node.lifecycle.recovery import (
     recover_cluster,
     rejoin_cluster,
 )
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.log import LogCorruptError
 from ringrift.node.raft.ready import HardState
@@ -30,6 +29,7 @@ from ringrift.node.raft.storage import Storage
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity, write_identity
 from ringrift.node.runtime.disk import Disk, DiskFullError, RealDisk
 from ringrift.node.runtime.overlay_disk import OverlayDisk
+from ringrift.wire import certificates
 from ringrift.wire.join import Place, RejoinToken
 from tests.support.node.lifecycle.recovery_site import (
     LATER,

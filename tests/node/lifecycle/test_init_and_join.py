@@ -23,7 +23,6 @@ from ringrift.node.lifecycle.create import (
     load_seeds,
     require_unused,
 )
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.joining import JoinHandler, build_join_route
@@ -33,6 +32,7 @@ from ringrift.node.runtime.directory import Identity, NodePaths, PathError
 from ringrift.node.runtime.disk import RealDisk
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Done
+from ringrift.wire import certificates
 from ringrift.wire.join import JoinReply, Place, Token
 from tests.support.blocking import run_inline
 from tests.support.node.raft.single_voter import open_single_voter

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.node.lifecycle.environment.storage import StorageMonitor
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import (
     NodePaths,
     PathError,
@@ -23,6 +23,7 @@ from ringrift.node.runtime.directory import (
 from ringrift.node.runtime.disk import write_atomically
 from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
 from ringrift.node.runtime.preflight import find_unusable, require_usable
+from ringrift.wire import certificates
 from tests.support.node.virtual_clock import VirtualClock
 
 

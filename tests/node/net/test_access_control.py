@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.node.net.access import authorize_request
-from ringrift.node.net.certificates import Subject
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.state import ClusterState
+from ringrift.wire.certificates import Subject
 from tests.support.node.state.cluster import Ledger, join_command
 
 

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringrift.node.data.server import parse_range_start
-from ringrift.node.net.certificates import encode_certificates
+from ringrift.wire.certificates import encode_certificates
 from tests.support.node.data.blob_cluster import BlobCluster, BlobNode, put_blob, random_content
 from tests.support.node.net.authority import Certificates
 from tests.support.replacing import ConstantPatcher

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringrift.base.writing import write_private_file
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
+from ringrift.wire import certificates
 from ringrift.wire.join import Place, Token, TokenFormatError, read_token, write_token
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)

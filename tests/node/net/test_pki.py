@@ -6,7 +6,7 @@ import ssl
 
 import pytest
 
-from ringrift.node.net import certificates
+from ringrift.wire import certificates
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 

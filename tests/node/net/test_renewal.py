@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from ringrift.node.health.clocks import ClockSkew
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.net.credentials import CertificateRenewer, RenewalError, send_peer_request
 from ringrift.node.net.mesh import Address
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
+from ringrift.wire import certificates
 from ringrift.wire.join import RenewReply, RenewRequest
 from tests.support.blocking import run_inline
 from tests.support.node.net.authority import NOW

@@ -11,8 +11,8 @@ import trio
 from trio.testing import MockClock
 
 from ringrift.node.lifecycle.root_key import renew_expired_certificate
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
+from ringrift.wire import certificates
 from tests.node.net.test_renewal import RenewalHarness
 from tests.support.node.lifecycle.recovery_site import StoppedCluster
 from tests.support.node.net.authority import NOW, remove_server_name

@@ -14,12 +14,12 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
-from ringrift.node.net.certificates import Subject, encode_certificates
 from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.mesh import ConnectionPolicy, Mesh
 from ringrift.node.net.tls import PeerPort, TlsDialer
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.wire import peer as p
+from ringrift.wire.certificates import Subject, encode_certificates
 from ringrift.wire.raft import TimeoutNow
 from tests.support.node.net.authority import NOW, Certificates
 

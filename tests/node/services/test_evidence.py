@@ -15,7 +15,7 @@ from ringrift.node.api.model_listing import select_models
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.placement import ReplicaPlacement
 from ringrift.node.data.transfer import locate_blob
-from ringrift.node.net import certificates, credentials
+from ringrift.node.net import credentials
 from ringrift.node.net.access import RequestError, authorize_proposal
 from ringrift.node.pipeline.evaluation import evidence
 from ringrift.node.pipeline.evaluation.matches import build_champion_test
@@ -30,6 +30,7 @@ from ringrift.present.certification import describe_basis
 from ringrift.registry import ModelUnavailableError
 from ringrift.registry.evidence import load_archived_details, obtain_certificate
 from ringrift.registry.lineage import build_export_metadata
+from ringrift.wire import certificates
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelQuery
 from tests.support.node.context import fake_context

@@ -10,9 +10,9 @@ from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.net import credentials
-from ringrift.node.net.certificates import CertificateError
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.node.runtime.faults import EnvironmentFault
+from ringrift.wire.certificates import CertificateError
 from ringrift.wire.problems import kinds
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("environment")

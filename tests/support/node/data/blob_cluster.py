@@ -17,13 +17,13 @@ from ringrift.node.data.fetch import Fetcher
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.data.transfer import SourceSelector
 from ringrift.node.net.access import error_response
-from ringrift.node.net.certificates import Subject
 from ringrift.node.net.tls import PeerPort, TlsContexts
 from ringrift.node.runtime.circuits import CircuitBreakers
 from ringrift.node.runtime.clock import SystemClock, ThreadRunner
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach
 from ringrift.node.state.work import Kind
+from ringrift.wire.certificates import Subject
 from ringrift.wire.join import Place
 from tests.support.node.net.authority import Certificates
 from tests.support.node.state.cluster import Ledger, make_abilities, make_boot

@@ -4,7 +4,6 @@ import datetime as dt
 from pathlib import Path
 
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
@@ -15,6 +14,7 @@ from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.members import Reach, Role
 from ringrift.node.state.results import Done, Result
 from ringrift.node.state.state import ClusterState
+from ringrift.wire import certificates
 from ringrift.wire.join import Place
 from ringrift.wire.raft import Entry
 from tests.support.node.state.cluster import Ledger, make_boot, sha

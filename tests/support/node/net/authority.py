@@ -5,9 +5,9 @@ import datetime as dt
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 
-from ringrift.node.net import certificates
 from ringrift.node.net.credentials import Credentials
 from ringrift.node.net.tls import TlsContexts
+from ringrift.wire import certificates
 
 NOW = dt.datetime.now(dt.UTC).replace(microsecond=0)
 

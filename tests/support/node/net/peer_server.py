@@ -21,7 +21,6 @@ from ringrift.node.api.routes import build_actions_route, build_app, build_monit
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.lifecycle.create import create_cluster
-from ringrift.node.net import certificates
 from ringrift.node.net import credentials as own
 from ringrift.node.net.access import AccessControl
 from ringrift.node.net.credentials import CertificateIssuer
@@ -39,6 +38,7 @@ from ringrift.node.runtime.reporting import EventBus
 from ringrift.node.runtime.settings import Settings
 from ringrift.node.state import commands as c
 from ringrift.node.state.members import Reach, Role
+from ringrift.wire import certificates
 from ringrift.wire.views import EventView, MetricValue
 from tests.support.node.api.views import FakeViewCache
 from tests.support.node.net.authority import NOW
