@@ -26,6 +26,7 @@ REPLACEMENTS: Final = {
     r"\bAsync(Client|Generator|Iterator)\b": r"\1",
     r"\basynccontextmanager\b": "contextmanager",
     r"\bcreate_async_transport\b": "create_transport",
+    r"\brun_in_thread\b": "run_inline",
     r"\b(_*)a(close|enter|exit|iter_raw)(_*)\b": r"\1\2\3",
 }
 SIMPLIFICATIONS: Final = "I,SIM117,UP028"

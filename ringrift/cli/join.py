@@ -72,7 +72,8 @@ def join(
     """Join a cluster as a node, operator or viewer.
 
     Reads the token from an argument, a file, standard input or RINGRIFT_JOIN_TOKEN. Exits 0 if
-    already a member of that cluster. To start a node afterwards, run `ringrift node`.
+    already a member of that cluster, after renewing its certificate if that has expired. To start
+    a node afterwards, run `ringrift node`.
     """
     from ringrift.ops import cluster_setup
 

@@ -43,7 +43,7 @@ def set_address(
     as_json: AsJson = False,
 ) -> None:
     """Check that a node responds at this address, then use it by default."""
-    from ringrift.node.lifecycle.known_nodes import save_urls
+    from ringrift.client.known_nodes import save_urls
 
     if not url.startswith("https://"):
         raise UserError(f"Invalid address {url!r}: expected https://HOST:8775")

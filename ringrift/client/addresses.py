@@ -94,7 +94,7 @@ class Remote:
         """Return the error message for a connection that the node closed during the handshake."""
         return (
             f"The node at {self} closed the connection. The certificate in {self.tls} may have "
-            f"expired or belong to another cluster; if so, {_JOIN_AGAIN}."
+            f"expired; if so, renew it with `ringrift join TOKEN --data {self.data}`."
         )
 
     def check_certificate(self, tls: Any) -> None:

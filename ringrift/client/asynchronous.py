@@ -2,13 +2,14 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote
 
 import httpx
 import msgspec
 
-from ringrift.client.addresses import Address, validate_address
+from ringrift.client.addresses import Address, Remote, validate_address
 from ringrift.client.responses import (
     NOT_MODIFIED,
     DownloadVerifier,
@@ -18,6 +19,7 @@ from ringrift.client.responses import (
     parse_error_response,
     resolve_remote_fixes,
 )
+from ringrift.client.session import RemoteSession
 from ringrift.client.transport import (
     DOWNLOAD_TIMEOUT,
     STREAM_ENDS,
@@ -25,8 +27,10 @@ from ringrift.client.transport import (
     build_client_options,
     check_peer,
     create_async_transport,
+    is_repeatable,
     map_transport_error,
     omit_none,
+    run_in_thread,
 )
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.backup import BackupRequest, BackupView
@@ -64,18 +68,23 @@ class AsyncClient:
     these and TLS failures.
 
     Args:
-        address: The `Path` of a Unix socket, a loopback URL or a `Remote`.
+        address: The `Path` of a Unix socket, a loopback URL or a `Remote`. A `Remote`'s
+            certificate is renewed daily while the client is in use.
+        failover: Move to another node of the cluster if a `Remote` stops responding. An action is
+            never sent twice.
 
     Raises:
         AddressError: The URL is invalid or the socket path is too long.
         CredentialsError: The credentials of a `Remote` are missing or unreadable.
     """
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, *, failover: bool = False) -> None:
         self.address = validate_address(address)
         self._models: dict[ModelQuery, tuple[str, ModelsView]] = {}
         transport = create_async_transport(address)
         self._http = httpx.AsyncClient(transport=transport, **build_client_options(address))
+        self._session = RemoteSession(address, transport) if isinstance(address, Remote) else None
+        self._failover = failover
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -99,6 +108,8 @@ class AsyncClient:
         """
         query = {"watch": 1} if watch else {}
         status = await self._call("GET", "/status", StatusView, params=query)
+        if self._session is not None and self._session.is_outdated_by(status):
+            await run_in_thread(partial(self._session.remember, status))
         return resolve_remote_fixes(status, self.address)
 
     async def models(self, query: ModelQuery | None = None) -> ModelsView:
@@ -348,6 +359,7 @@ class AsyncClient:
         async with self._request("GET", "/events", timeout=STREAM_TIMEOUT) as response:
             try:
                 async for chunk in response.aiter_raw():
+                    await self._check_credentials()
                     for event in parser.feed(chunk):
                         yield event
             except STREAM_ENDS:
@@ -362,16 +374,37 @@ class AsyncClient:
         self, method: str, path: str, **options: Any
     ) -> AsyncGenerator[httpx.Response]:
         """Send a request, verify the server and status code, and yield the response."""
+        await self._check_credentials()
         try:
-            async with self._http.stream(method, path, **options) as response:
+            response = await self._send(method, path, options)
+            try:
                 check_peer(response, self.address)
                 if response.status_code >= 400:
                     raise parse_error_response(
                         response.status_code, await self._read_body(response)
                     )
                 yield response
+            finally:
+                await response.aclose()
         except httpx.TransportError as error:
             raise map_transport_error(error, self.address, path) from error
+
+    async def _send(self, method: str, path: str, options: dict[str, Any]) -> httpx.Response:
+        build_request = partial(self._http.build_request, method, path, **options)
+        try:
+            return await self._http.send(build_request(), stream=True)
+        except httpx.TransportError as error:
+            session = self._session if self._failover and is_repeatable(error, method) else None
+            if session is None or not await run_in_thread(session.fail_over):
+                raise
+        self.address = session.remote
+        self._http.base_url = session.remote.url
+        self._models.clear()
+        return await self._http.send(build_request(), stream=True)
+
+    async def _check_credentials(self) -> None:
+        if self._session is not None and self._session.is_check_due():
+            await run_in_thread(self._session.check)
 
     async def _read_body(self, response: httpx.Response) -> bytearray:
         body = bytearray()

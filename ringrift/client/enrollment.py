@@ -1,4 +1,4 @@
-"""Join a cluster and renew a certificate, trying several nodes in turn."""
+"""Join a cluster and renew a certificate, at the first node that can."""
 
 import ssl
 from collections.abc import Sequence
@@ -9,13 +9,14 @@ import msgspec
 
 from ringrift.client.addresses import Remote, peer_url, tls_context
 from ringrift.client.errors import CredentialsError, NotRunningError
+from ringrift.client.racing import find_reachable
 from ringrift.client.responses import decode_response, parse_error_response
 from ringrift.client.transport import HEADERS
 from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewRequest, Token
 from ringrift.wire.proxy import Proxy
 
 _JOIN_TIMEOUT = httpx.Timeout(15.0, connect=3.0)
-_RETRYABLE = (408, 429)
+_RETRYABLE = (401, 408, 429)  # An earlier release responds to `/reissue` with 401.
 _CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
 
 T = TypeVar("T")
@@ -40,7 +41,7 @@ def request_join(token: Token, wish: JoinRequest, proxy: Proxy | None = None) ->
     context = tls_context()
     context.load_verify_locations(cadata=token.root)
     urls = [peer_url(place) for place in token.places]
-    return _post_with_failover(context, urls, "/join", msgspec.json.encode(wish), JoinReply, proxy)
+    return post_with_failover(context, urls, "/join", msgspec.json.encode(wish), JoinReply, proxy)
 
 
 def request_renewal(remote: Remote, places: Sequence[Place], wish: RenewRequest) -> RenewReply:
@@ -58,12 +59,12 @@ def request_renewal(remote: Remote, places: Sequence[Place], wish: RenewRequest)
         ClientError: No node renewed the certificate.
     """
     urls = [remote.url, *map(peer_url, places)]
-    return _post_with_failover(
+    return post_with_failover(
         remote.context(), urls, "/renew", msgspec.json.encode(wish), RenewReply, remote.proxy
     )
 
 
-def _post_with_failover(
+def post_with_failover(
     context: ssl.SSLContext,
     urls: Sequence[str],
     path: str,
@@ -71,36 +72,38 @@ def _post_with_failover(
     kind: type[T],
     proxy: Proxy | None,
 ) -> T:
+    """Post to one reachable node at a time, because a request may use up a token."""
     from ringrift.wire.tunnel import Transport
 
-    problems: list[str] = []
-    foreign_servers = 0
+    urls = list(dict.fromkeys(urls))
+    errors: dict[str, Exception] = {}
     with httpx.Client(
         transport=Transport(context, proxy),
         timeout=_JOIN_TIMEOUT,
         headers=HEADERS,
         trust_env=False,
     ) as http:
-        for url in urls:
+        while left := [url for url in urls if url not in errors]:
+            url = left[0] if len(left) == 1 else find_reachable(left, context, proxy, errors)
+            if url is None:
+                break
             try:
                 response = http.post(f"{url}{path}", content=body)
             except httpx.TransportError as error:
-                problems.append(f"{url} ({error})")
-                foreign_servers += _is_foreign_certificate(error)
+                errors[url] = error
                 continue
             if response.status_code in _RETRYABLE or response.is_server_error:
-                problems.append(
-                    f"{url} ({parse_error_response(response.status_code, response.content)})"
-                )
+                errors[url] = parse_error_response(response.status_code, response.content)
                 continue
             if response.status_code >= 400:
                 raise parse_error_response(response.status_code, response.content)
             return decode_response(response.content, kind)
-    if urls and foreign_servers == len(urls):
+    if urls and all(_is_foreign_certificate(errors[url]) for url in urls):
         raise CredentialsError(
             f"No server at {', '.join(urls)} has a certificate from this cluster. "
             "If the cluster was replaced or moved, join with a new token."
         )
+    problems = [f"{url} ({errors[url]})" for url in urls]
     raise NotRunningError(f"No voter could handle the request. Tried {'; '.join(problems)}.")
 
 

@@ -3,13 +3,14 @@
 
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote
 
 import httpx
 import msgspec
 
-from ringrift.client.addresses import Address, validate_address
+from ringrift.client.addresses import Address, Remote, validate_address
 from ringrift.client.responses import (
     NOT_MODIFIED,
     DownloadVerifier,
@@ -19,6 +20,7 @@ from ringrift.client.responses import (
     parse_error_response,
     resolve_remote_fixes,
 )
+from ringrift.client.session import RemoteSession
 from ringrift.client.transport import (
     DOWNLOAD_TIMEOUT,
     STREAM_ENDS,
@@ -26,8 +28,10 @@ from ringrift.client.transport import (
     build_client_options,
     check_peer,
     create_transport,
+    is_repeatable,
     map_transport_error,
     omit_none,
+    run_inline,
 )
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.backup import BackupRequest, BackupView
@@ -65,18 +69,23 @@ class Client:
     these and TLS failures.
 
     Args:
-        address: The `Path` of a Unix socket, a loopback URL or a `Remote`.
+        address: The `Path` of a Unix socket, a loopback URL or a `Remote`. A `Remote`'s
+            certificate is renewed daily while the client is in use.
+        failover: Move to another node of the cluster if a `Remote` stops responding. An action is
+            never sent twice.
 
     Raises:
         AddressError: The URL is invalid or the socket path is too long.
         CredentialsError: The credentials of a `Remote` are missing or unreadable.
     """
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, *, failover: bool = False) -> None:
         self.address = validate_address(address)
         self._models: dict[ModelQuery, tuple[str, ModelsView]] = {}
         transport = create_transport(address)
         self._http = httpx.Client(transport=transport, **build_client_options(address))
+        self._session = RemoteSession(address, transport) if isinstance(address, Remote) else None
+        self._failover = failover
 
     def __enter__(self) -> "Client":
         return self
@@ -100,6 +109,8 @@ class Client:
         """
         query = {"watch": 1} if watch else {}
         status = self._call("GET", "/status", StatusView, params=query)
+        if self._session is not None and self._session.is_outdated_by(status):
+            run_inline(partial(self._session.remember, status))
         return resolve_remote_fixes(status, self.address)
 
     def models(self, query: ModelQuery | None = None) -> ModelsView:
@@ -347,6 +358,7 @@ class Client:
         with self._request("GET", "/events", timeout=STREAM_TIMEOUT) as response:
             try:
                 for chunk in response.iter_raw():
+                    self._check_credentials()
                     yield from parser.feed(chunk)
             except STREAM_ENDS:
                 return
@@ -358,14 +370,35 @@ class Client:
     @contextmanager
     def _request(self, method: str, path: str, **options: Any) -> Generator[httpx.Response]:
         """Send a request, verify the server and status code, and yield the response."""
+        self._check_credentials()
         try:
-            with self._http.stream(method, path, **options) as response:
+            response = self._send(method, path, options)
+            try:
                 check_peer(response, self.address)
                 if response.status_code >= 400:
                     raise parse_error_response(response.status_code, self._read_body(response))
                 yield response
+            finally:
+                response.close()
         except httpx.TransportError as error:
             raise map_transport_error(error, self.address, path) from error
+
+    def _send(self, method: str, path: str, options: dict[str, Any]) -> httpx.Response:
+        build_request = partial(self._http.build_request, method, path, **options)
+        try:
+            return self._http.send(build_request(), stream=True)
+        except httpx.TransportError as error:
+            session = self._session if self._failover and is_repeatable(error, method) else None
+            if session is None or not run_inline(session.fail_over):
+                raise
+        self.address = session.remote
+        self._http.base_url = session.remote.url
+        self._models.clear()
+        return self._http.send(build_request(), stream=True)
+
+    def _check_credentials(self) -> None:
+        if self._session is not None and self._session.is_check_due():
+            run_inline(self._session.check)
 
     def _read_body(self, response: httpx.Response) -> bytearray:
         body = bytearray()

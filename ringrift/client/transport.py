@@ -1,7 +1,8 @@
 """Connection setup and transport errors, shared by `Client` and `AsyncClient`."""
 
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import httpx
 
@@ -16,6 +17,8 @@ DOWNLOAD_TIMEOUT = httpx.Timeout(5.0, connect=2.0, read=300.0)  # The node may h
 HEADERS = {"accept-encoding": "identity"}  # Compression would defeat the size limit.
 STREAM_ENDS = (httpx.ReadTimeout, httpx.RemoteProtocolError, httpx.ReadError)
 _NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
+
+T = TypeVar("T")
 
 
 def build_client_options(address: Address) -> dict[str, Any]:
@@ -43,6 +46,27 @@ def _build_transport_options(address: Address) -> dict[str, Any]:
     uds = str(address) if isinstance(address, Path) else None
     # Ignore the environment, so that a stale SSL_CERT_FILE cannot break local connections.
     return {"uds": uds, "trust_env": False}
+
+
+async def run_in_thread(function: Callable[[], T]) -> T:
+    """Run a blocking function under trio or asyncio."""
+    import asyncio
+
+    import trio
+
+    if trio.lowlevel.in_trio_task():
+        return await trio.to_thread.run_sync(function, abandon_on_cancel=True)
+    return await asyncio.to_thread(function)
+
+
+def run_inline(function: Callable[[], T]) -> T:
+    """Run a blocking function. This replaces `run_in_thread` in the synchronous client."""
+    return function()
+
+
+def is_repeatable(error: httpx.TransportError, method: str) -> bool:
+    """Return whether a failed request cannot have changed anything."""
+    return method == "GET" or isinstance(error, _NOT_SENT)
 
 
 def omit_none(**params: int | str | None) -> dict[str, int | str]:

@@ -19,4 +19,4 @@ def format_target_options(profile: str, data: Path | None) -> str:
 
 
 MAX_CONNECTION_AGE_S: Final = 6 * 3_600.0
-"""Reconnecting renews the certificate, which a program that runs for weeks would outlive."""
+"""Reconnecting updates the known addresses, and reports a failing renewal to the user."""

@@ -77,7 +77,7 @@ def is_user_directory(directory: Path) -> bool:
 
 def load_known_urls(directory: Path) -> list[str]:
     """Return an operator's or viewer's node URLs, preferred first."""
-    from ringrift.node.lifecycle.known_nodes import load_urls
+    from ringrift.client.known_nodes import load_urls
 
     urls = load_urls(directory)
     if not urls:
@@ -98,7 +98,7 @@ def remember_address(address: "Address", status: "StatusView | None" = None) -> 
     from ringrift.client import Remote
 
     if isinstance(address, Remote) and is_user_directory(address.data):
-        from ringrift.node.lifecycle.known_nodes import save_urls
+        from ringrift.client.known_nodes import save_urls
 
         # Credentials may be mounted read-only. The next command then repeats the failover.
         with suppress(OSError):

@@ -2,11 +2,14 @@
 
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, closing
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
 from ringrift.client import Address, Client, ClientError, NotRunningError, RefusedError, Remote
+from ringrift.client.known_nodes import list_candidate_urls, list_fallback_urls
+from ringrift.client.racing import race
 from ringrift.connection import MAX_CONNECTION_AGE_S, Warn
 from ringrift.connection.addresses import remember_address
 from ringrift.node.runtime.directory import NodePaths
@@ -58,10 +61,11 @@ class NodeConnection:
         self.close()
         preferred = self.addresses[0]
         if isinstance(preferred, Remote):
-            from ringrift.connection.renewal import renew_if_due  # Local commands need no X.509.
+            from ringrift.client.renewal import renew_if_due  # Local commands need no X.509.
 
             renew_if_due(preferred, self._warn)
         if self._probe:
+            self._add_known_addresses()
             client, status = connect_to_any(self.addresses, self._warn, self._failed)
             self._failed = None
             self.addresses.sort(key=lambda address: address != client.address)
@@ -89,11 +93,20 @@ class NodeConnection:
     def disconnect_after(self, error: ClientError) -> bool:
         """Drop the client if `error` shows that its node failed and another address is known."""
         has_failed = not isinstance(error, RefusedError) or error.status == 503
+        if has_failed and self._probe:
+            self._add_known_addresses()
         if has_failed and len(self.addresses) > 1:
             self._failed = self.addresses[0]
             self.close()
             return True
         return False
+
+    def _add_known_addresses(self) -> None:
+        """Add the addresses that have been saved since the connection was created."""
+        first = self.addresses[0]
+        if isinstance(first, Remote):
+            saved = (replace(first, url=url) for url in list_fallback_urls(first.data))
+            self.addresses = list(dict.fromkeys([first, *saved, *self.addresses]))
 
     def close(self) -> None:
         """Close the client. A later request opens a new one."""
@@ -119,8 +132,6 @@ def find_node(
     if isinstance(first, Path) and NodePaths(first.parent).tls.is_dir():
         data = first.parent
     if status is not None and data is not None:
-        from ringrift.node.lifecycle.known_nodes import list_candidate_urls
-
         peers = (Remote(url, data, proxy) for url in list_candidate_urls(status))
         addresses = list(dict.fromkeys([*addresses, *peers]))
     with closing(NodeConnection(addresses, warn, failed=failed)) as connection:
@@ -132,26 +143,28 @@ def connect_to_any(
 ) -> tuple[Client, StatusView]:
     """Return a client for the first node that reports its status, which the caller must close.
 
-    `failed` is tried last, because a frozen node would cost a second timeout.
+    `failed` is tried last, because a frozen node would delay the others.
 
     Raises:
         ClientError: The credentials are unusable or rejected, or no node is available.
     """
     errors: list[ClientError] = []
-    for address in sorted(addresses, key=lambda address: address == failed):
-        with ExitStack() as on_failure:
-            client = on_failure.enter_context(Client(address))
+
+    def probe(address: Address) -> tuple[Address, StatusView] | None:
+        with Client(address) as client:
             try:
-                status = client.status()
+                return address, client.status()
             except ClientError as error:
                 if isinstance(error, RefusedError) and error.status in (401, 403):
                     raise  # Every node would reject these credentials.
                 errors.append(error)
-                continue
-            if address != addresses[0]:
-                warn(f"{addresses[0]} is unavailable; using {status.name} at {address}.")
-            on_failure.pop_all()
-            return client, status
+                return None
+
+    if found := race(sorted(addresses, key=lambda address: address == failed), probe):
+        address, status = found
+        if address != addresses[0]:
+            warn(f"{addresses[0]} is unavailable; using {status.name} at {address}.")
+        return Client(address), status
     # A certificate error says more than a refused connection.
     reasons = [f" {error}" for error in errors if not isinstance(error, NotRunningError)]
     raise NotRunningError(

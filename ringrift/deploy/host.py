@@ -5,6 +5,7 @@ from typing import Any, Literal, Protocol
 
 import msgspec
 
+from ringrift.wire.certificates import CertificateError, read_certificates
 from ringrift.wire.views import StatusView
 
 
@@ -52,6 +53,8 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
         votes: Whether the member starts as a voter.
         signs: Whether it has a signing certificate.
         root_certificate: The root certificate of the member's cluster, as PEM.
+        certificate: The member's certificate chain, as PEM.
+        time: The host's Unix time.
         has_root_key: Whether the root key of a new cluster is still on the host.
         configured: Whether the service matches the inventory.
         differences: The fields and variables that differ from the inventory, without values.
@@ -78,6 +81,8 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     votes: bool = False
     signs: bool = False
     root_certificate: str | None = None
+    certificate: str | None = None
+    time: float = 0.0
     has_root_key: bool = False
     configured: bool = False
     differences: tuple[str, ...] = ()
@@ -91,6 +96,17 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     def has_process(self) -> bool:
         """Whether a node is running, even if it does not respond."""
         return self.service in ("running", "manual") or self.status is not None
+
+    @property
+    def needs_token(self) -> bool:
+        """Whether it is a non-voter whose certificate has expired. Voters renew automatically."""
+        if self.certificate is None or self.votes:
+            return False
+        try:
+            certificate = read_certificates(self.certificate.encode())[0]
+        except CertificateError:
+            return False  # The node reports damaged credentials when it starts.
+        return self.time >= certificate.not_valid_after_utc.timestamp()
 
     @property
     def kinds(self) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ from ringrift.base.bounded import MIB
 from ringrift.base.text import read_text
 from ringrift.base.writing import write_private_file
 from ringrift.deploy.change import RECONFIGURE
+from ringrift.deploy.enrollment import create_tokens, join_host, renew_hosts
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
 from ringrift.deploy.host_rollout import HostRollout, RolloutOptions, resume_interrupted
@@ -25,11 +26,7 @@ from ringrift.deploy.release import Release
 from ringrift.deploy.root_key import exclude_from_git
 from ringrift.deploy.staging import fetch_release, install_release, repair_releases
 from ringrift.deploy.startup import await_ready
-from ringrift.wire.actions import CreateToken
 
-TOKEN_LIFETIME_S: Final = 900
-JOIN_RETRY_S: Final = 3.0
-RETRYABLE_EXIT_CODE: Final = 1
 MIN_UPTIME_S: Final = 5.0
 """A node that exits soon after it becomes ready must not pass with its new configuration."""
 
@@ -88,6 +85,7 @@ class Deployment:
         plan = self._plan(fleet.observe())
         self._apply(plan, [host for host in plan.steps if host not in _select(plan, Step.JOIN)])
         self._reconfigure(only_stopped=True)  # The next phases need a leader.
+        renew_hosts(fleet, _select(plan, Step.RENEW), self._timeout_s)
         self._retire_replaced()
         for role in ("voter", "node"):  # A token holds only the addresses of the current voters.
             plan = self._plan(fleet.observe())
@@ -106,7 +104,9 @@ class Deployment:
         states = self._fleet.observe()
         hosts = _select(self._plan(states), Step.RESTART)
         if only_stopped:
-            hosts = [host for host in hosts if not states[host].has_process]
+            hosts = [
+                host for host in hosts if not (states[host].has_process or states[host].needs_token)
+            ]
         for host in hosts:
             if differences := states[host].differences:
                 self._fleet.runtime.log(f"{host}: to do: {', '.join(differences)}")
@@ -185,12 +185,15 @@ class Deployment:
         fleet.run_on(_select(plan, Step.CREATE, hosts), self._create_cluster)
         fleet.run_on(_select(plan, Step.SAVE_ROOT_KEY, hosts), self._save_root_key)
         joining = _select(plan, Step.JOIN, hosts)
-        tokens = self._create_tokens(joining)
+        tokens = create_tokens(
+            fleet, {host: self._specs[host].role for host in joining}, self._timeout_s
+        )
 
         def apply(host: str) -> None:
             steps = plan.steps[host]
             if Step.JOIN in steps:
-                self._join(host, tokens[host])
+                join_host(fleet, host, tokens[host], self._timeout_s)
+                fleet.record(host, f"joined as a {self._specs[host].role}")
             if Step.CONFIGURE in steps:
                 fleet.call(host, "configure")
                 self._report_service(host)
@@ -246,43 +249,6 @@ class Deployment:
     def _authorize(self, host: str) -> None:
         self._fleet.call(host, "authorize_signer", root_key=self._read_root_key())
         self._fleet.record(host, "authorized as a signer")
-
-    def _create_tokens(self, hosts: list[str]) -> dict[str, str]:
-        """Return a single-use token for each host, waiting for a leader. Other hosts fail."""
-        fleet, tokens = self._fleet, dict[str, str]()
-        deadline = fleet.runtime.now() + self._timeout_s
-        while missing := [host for host in fleet.usable(hosts) if host not in tokens]:
-            states = fleet.observe()
-            try:
-                if (view := find_cluster_status(states)) is None:
-                    raise HostError("the cluster has no leader")
-                for host in missing:
-                    request = CreateToken(role=self._specs[host].role, lifetime_s=TOKEN_LIFETIME_S)
-                    tokens[host] = fleet.act(view[0], request).token or ""
-            except HostError as error:
-                is_running = any(state.has_process for state in states.values())
-                if not is_running or fleet.runtime.now() >= deadline:
-                    for host in (host for host in missing if host not in tokens):
-                        fleet.fail(host, HostError(f"cannot create a join token: {error}"))
-                else:
-                    fleet.runtime.sleep(POLL_INTERVAL_S)
-        return tokens
-
-    def _join(self, host: str, token: str) -> None:
-        runtime = self._fleet.runtime
-        deadline, reported = runtime.now() + self._timeout_s, False
-        while True:
-            try:
-                self._fleet.call(host, "join_cluster", token=token)
-                break
-            except HostError as error:
-                if error.exit_code != RETRYABLE_EXIT_CODE or runtime.now() >= deadline:
-                    raise
-                if not reported:
-                    runtime.log(f"{host}: retrying. {error}")
-                reported = True
-            runtime.sleep(JOIN_RETRY_S)
-        self._fleet.record(host, f"joined as a {self._specs[host].role}")
 
     def _await_member(self, host: str) -> None:
         """Wait until a node is ready and, if it is meant to vote, is one of the Raft voters."""

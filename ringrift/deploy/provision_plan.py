@@ -27,6 +27,7 @@ class Step(StrEnum):
     AUTHORIZE = "authorize as a signer"
     CONFIGURE = "configure the service"
     START = "start"
+    RENEW = "renew the expired certificate"
     RESTART = "restart"
     """Goes through the rollout, which also applies the configuration of an existing service."""
 
@@ -120,6 +121,7 @@ def _plan_host(state: HostState, *, creates: bool, authorizes: bool) -> list[Ste
         Step.AUTHORIZE: authorizes,
         Step.CONFIGURE: not state.configured and not is_deployed,
         Step.START: not state.has_process and not is_outdated,
+        Step.RENEW: state.needs_token,
         Step.RESTART: is_outdated or (state.has_process and (state.stale or authorizes)),
     }
     return [step for step in Step if needed[step]]

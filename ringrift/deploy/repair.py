@@ -1,10 +1,11 @@
-"""Restart hung and dead hosts through the rollout, and describe the hosts that need attention."""
+"""Restart hung and dead hosts, renew expired ones, and describe the hosts that need attention."""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from ringrift.base.format import plural
 from ringrift.deploy.change import RESTART
+from ringrift.deploy.enrollment import renew_hosts
 from ringrift.deploy.fleet import Fleet, FleetError
 from ringrift.deploy.host import HostState
 from ringrift.deploy.host_observation import build_observation
@@ -16,6 +17,8 @@ from ringrift.wire.fleet import WatchProblem
 from ringrift.wire.problems import kinds
 
 READY_TIMEOUT_S: Final = 180.0
+RENEWAL_RETRY_S: Final = 300.0
+"""Each attempt creates a token, which adds a line to the audit log."""
 CAUSES: Final[dict[Fault, str]] = {
     "dead": "its node was not running",
     "hung": "its node did not respond",
@@ -29,15 +32,37 @@ class HostRepairer:
     def __init__(self, record: Callable[[str], None]) -> None:
         self._record = record
         self._planner = RepairPlanner()
+        self._renew_at: dict[str, float] = {}
 
     def run_round(self, fleet: Fleet) -> list[WatchProblem]:
         """Restart the hosts that are due, and return the problems that health should show."""
         states = fleet.observe()
+        self._renew_expired(fleet, states)
         blocked = dict[str, str]()
         if self._plan(fleet, states, blocked) and fleet.try_lock(states):
             states = fleet.observe()  # Another command may have ended just before the lock.
             self._repair(fleet, states, self._plan(fleet, states, blocked))
         return list(self._list_problems(fleet, states, blocked))
+
+    def _renew_expired(self, fleet: Fleet, states: Mapping[str, HostState]) -> None:
+        membership = compare_members(fleet.reports, states)
+        if membership is None:  # A token needs a leader.
+            return
+        now = fleet.runtime.now()
+        expired = [
+            host
+            for host, state in states.items()
+            if state.needs_token
+            and state.service in ("running", "failed")
+            and not state.obstacle
+            and host not in membership.revoked_hosts
+            and now >= self._renew_at.get(host, now)
+        ]
+        if expired and fleet.try_lock(expired):
+            self._renew_at |= dict.fromkeys(expired, now + RENEWAL_RETRY_S)
+            renew_hosts(fleet, expired, timeout_s=0)
+            for host in fleet.usable(expired):
+                self._record(f"{host}: renewed its expired certificate")
 
     def _plan(
         self, fleet: Fleet, states: Mapping[str, HostState], blocked: dict[str, str]

@@ -71,13 +71,15 @@ def _check_validity(
         )
     is_user = context.holds_user_credentials
     if now >= end:
+        data = shlex.quote(str(context.data))
+        rejoin = f"renew it with a new token: ringrift join TOKEN --data {data}"
         authority = shlex.join(["ringrift", *AUTHORITY_COMMAND, "--data", str(context.data)])
         return failed(
             f"the certificate of {member} expired on {end:%Y-%m-%d}",
             cause=f"nodes reject it; this machine's clock reads {now:%Y-%m-%d}",
-            fix="join again with a new token: ringrift join TOKEN --data NEW_DIR"
+            fix=rejoin
             if is_user
-            else f"renew it with the cluster's root key, then restart the node: {authority}",
+            else f"{rejoin}. A running voter needs no token; if no signer is left, run {authority}",
         )
     left_s = (end - now).total_seconds()
     value = f"the certificate of {member} is valid for {format_duration(left_s)}"

@@ -28,6 +28,7 @@ from ringrift.ops.enrollment import (
     enroll,
     find_existing_member,
     has_joined,
+    renew_with_token,
     resolve_node_name,
 )
 from ringrift.ops.join_token import TokenSource
@@ -72,6 +73,8 @@ def join(
     for candidate in [paths, *(each for each in siblings if has_joined_with_token(each, token))]:
         if member := find_existing_member(candidate, token, reporter):
             intent.clear(paths)
+            if renew_with_token(candidate, token, profile, reporter, retry=False):
+                return _describe_member(member, candidate) | {"role": None, "changed": True}
             reporter.info(
                 f"{member.node_id} in {candidate.data} is already a member of this cluster; "
                 "nothing changed. To add another member, choose another directory with --data."

@@ -9,14 +9,16 @@ from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
+from typing import TypeVar
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.errors import UserError
 from ringrift.client import ClientError, NotRunningError, RefusedError, request_join
+from ringrift.client.known_nodes import save_join_urls
+from ringrift.client.renewal import replace_if_expired
 from ringrift.connection import Warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.create import build_join_request, complete_join, prepare_to_join
-from ringrift.node.lifecycle.known_nodes import save_join_urls
 from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import (
     Identity,
@@ -35,6 +37,8 @@ from ringrift.wire.proxy import parse_proxy
 
 MIN_BACKOFF_S = 2.0
 MAX_BACKOFF_S = 30.0
+
+T = TypeVar("T")
 
 
 def has_joined(paths: NodePaths) -> bool:
@@ -102,23 +106,41 @@ def enroll(
     with lock_data_directory(paths):
         prepare_to_join(paths)
         request = partial(request_join, token, build_join_request(paths, token, name), proxy)
-        try:
-            reply = (
-                with_backoff(request, time.sleep, random.Random(), reporter.note)
-                if retry
-                else request()
-            )
-        except ClientError as error:
-            if is_transient(error):
-                raise UserError(f"Could not join: {error}", exit_code=1) from error
-            raise UserError(
-                f"Could not join: {error} Get a new token from `ringrift token create`"
-            ) from error
+        reply = _send(request, "join", reporter, retry=retry)
         complete_join(paths, token, reply)
         if reply.role in ("operator", "viewer"):
             save_join_urls(paths.data, token, reply)
         intent.complete(paths)
     return reply
+
+
+def renew_with_token(
+    paths: NodePaths, token: Token, profile: str, reporter: Reporter, *, retry: bool
+) -> bool:
+    """Replace a member's certificate if it has expired, and return whether it had.
+
+    This takes no lock, because a running node loads the result. Failures are as for `enroll`.
+    """
+    proxy = parse_proxy(load_settings(profile, os.environ).peers.proxy)
+    request = partial(replace_if_expired, paths.data, token, proxy)
+    is_renewed = _send(request, "renew the expired certificate", reporter, retry=retry)
+    if is_renewed:
+        reporter.info(f"Renewed the expired certificate in {paths.data}. The ID and data are kept.")
+    return is_renewed
+
+
+def _send(request: Callable[[], T], purpose: str, reporter: Reporter, *, retry: bool) -> T:
+    try:
+        if retry:
+            return with_backoff(request, time.sleep, random.Random(), reporter.note)
+        return request()
+    except ClientError as error:
+        if is_transient(error):
+            raise UserError(f"Could not {purpose}: {error}", exit_code=1) from error
+        raise UserError(
+            f"Could not {purpose}: {str(error).rstrip('.')}. Get a new token from "
+            "`ringrift token create`"
+        ) from error
 
 
 def is_transient(error: ClientError) -> bool:
@@ -130,8 +152,8 @@ def is_transient(error: ClientError) -> bool:
 
 
 def with_backoff(
-    request: Callable[[], JoinReply], sleep: Callable[[float], None], rng: random.Random, note: Warn
-) -> JoinReply:
+    request: Callable[[], T], sleep: Callable[[float], None], rng: random.Random, note: Warn
+) -> T:
     """Repeat a request until it succeeds or fails permanently, with jittered backoff."""
     failures = 0
     while True:
@@ -163,7 +185,7 @@ def resolve_node_name(profile: str, name: str | None) -> str:
 
 @explain_setup_errors()
 def join_if_needed(directory: Path, source: TokenSource, profile: str, reporter: Reporter) -> None:
-    """Join the token's cluster unless already a member, and retry while it is unreachable."""
+    """Join a cluster or renew an expired certificate, retrying while it is unreachable."""
     paths = NodePaths(directory)
     try:
         token = begin_join(paths, source)
@@ -172,6 +194,13 @@ def join_if_needed(directory: Path, source: TokenSource, profile: str, reporter:
             raise
         reporter.warn(f"ignoring the token because this node has already joined a cluster. {error}")
         return
-    if find_existing_member(paths, token, reporter) is None:
+    member = find_existing_member(paths, token, reporter)
+    if member is None:
         reply = enroll(paths, token, profile, None, reporter, retry=True)
         reporter.info(f"Joined cluster {reply.incarnation[:8]} as {reply.node} ({reply.role}).")
+    elif not member.votes:  # A voter needs no token, and the quorum may be waiting for it.
+        try:
+            renew_with_token(paths, token, profile, reporter, retry=True)
+        except UserError as error:
+            # A service keeps its old token. The running node reports the expiry and awaits the fix.
+            reporter.warn(str(error))

@@ -11,13 +11,13 @@ import datetime as dt
 import hashlib
 import ssl
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -35,7 +35,7 @@ ROOT_DAYS = 3650
 INTERMEDIATE_DAYS = 730
 NODE_DAYS = 30
 RENEWAL_AGE = dt.timedelta(days=1)
-"""Renewal needs a valid certificate, so the rest of `NODE_DAYS` is how long a member can be off."""
+"""The rest of `NODE_DAYS` is how long any member can be off without needing a join token."""
 EARLIEST_VALID_TIME = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 """A time before the first release. An earlier clock reading means that the clock is not set."""
 CLOCK_SKEW_ALLOWANCE = dt.timedelta(hours=24)
@@ -146,6 +146,31 @@ def read_subject(certificate: x509.Certificate) -> Subject:
     return Subject(uris[0].removeprefix(SCHEME), fingerprint(key))
 
 
+def verify_chain(chain: Sequence[x509.Certificate], root: x509.Certificate) -> Subject:
+    """Return the subject of a member's certificate and its intermediate, even if they have expired.
+
+    Raises:
+        CertificateError: The chain does not lead to `root`.
+    """
+    try:
+        certificate, signer = chain
+        certificate.verify_directly_issued_by(signer)
+        signer.verify_directly_issued_by(root)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm) as error:
+        raise CertificateError("The certificate was not issued by this cluster.") from error
+    return read_subject(certificate)
+
+
+def read_renewed_chain(
+    pem: bytes, subject: Subject, root: x509.Certificate
+) -> list[x509.Certificate]:
+    """Parse a member's new chain. Raises `CertificateError` for another subject or root."""
+    chain = read_certificates(pem)
+    if verify_chain(chain, root) != subject:
+        raise CertificateError("The new certificate has a different ID or key.")
+    return chain
+
+
 def read_signer_id(certificate: x509.Certificate) -> str:
     """Return the voter that owns an intermediate. Raises `CertificateError` for other kinds."""
     names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
@@ -202,6 +227,11 @@ def parse_peer_expiry(der: bytes | None) -> dt.datetime | None:
 def is_valid_at(certificate: x509.Certificate, now: dt.datetime) -> bool:
     """Return whether `now` is within the certificate's validity period."""
     return certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc
+
+
+def has_expired(certificate: x509.Certificate, now: dt.datetime) -> bool:
+    """Return whether a certificate has expired. A member's never outlives its intermediate."""
+    return now >= certificate.not_valid_after_utc
 
 
 def is_renewal_due(certificate: x509.Certificate, now: dt.datetime) -> bool:
@@ -312,6 +342,15 @@ def create_tls_context(
         path.touch(mode=0o600)
         path.write_bytes(chain + key)
         context.load_cert_chain(path)
+    return context
+
+
+def create_anonymous_context(root: x509.Certificate) -> ssl.SSLContext:
+    """Create a TLS 1.3 client context that verifies the server, but presents no certificate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    context.load_verify_locations(cadata=encode_certificates(root).decode())
     return context
 
 

@@ -68,6 +68,7 @@ Role = Literal["node", "voter", "operator", "viewer"]
 Timing = Literal["local", "lan", "wan"]
 Hex = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 Pem = Annotated[str, msgspec.Meta(max_length=8_192)]
+Secret = Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{2}){16,64}$")]
 Host = Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
 Port = Annotated[int, msgspec.Meta(ge=1, le=65_535)]
 
@@ -113,7 +114,7 @@ class JoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         name: The new member's name.
     """
 
-    secret: Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{2}){16,64}$")]
+    secret: Secret
     request: Pem
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=48, pattern="^[A-Za-z0-9_-]+$")]
 
@@ -148,14 +149,30 @@ class RenewRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     request: Pem
 
 
+class ReissueRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /reissue`.
+
+    Attributes:
+        chain: The member's expired certificate and its intermediate, as PEM.
+        request: A PEM certificate signing request for the same key.
+        secret: A join token's secret, in hex. Current voters need none.
+    """
+
+    chain: Pem
+    request: Pem
+    secret: Secret | None = None
+
+
 class RenewReply(msgspec.Struct, frozen=True):
-    """The response of `POST /renew`.
+    """The response of `POST /renew` and `POST /reissue`.
 
     Attributes:
         chain: The new certificate and its intermediate, as PEM.
+        voters: The voters' addresses, by node ID. Empty if the node does not know the current ones.
     """
 
     chain: str
+    voters: dict[str, tuple[Place, ...]] = {}
 
 
 def write_token(token: Token) -> str:

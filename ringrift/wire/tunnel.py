@@ -58,6 +58,13 @@ class AsyncTransport(httpx.AsyncHTTPTransport):
             )
 
 
+def replace_tls_context(
+    transport: httpx.HTTPTransport | httpx.AsyncHTTPTransport, context: ssl.SSLContext
+) -> None:
+    """Use another context for a transport's new connections, without disturbing open ones."""
+    transport._pool._ssl_context = context  # pyright: ignore[reportPrivateUsage]
+
+
 class _Backend(httpcore.SyncBackend):
     def __init__(self, proxy: Proxy) -> None:
         self._proxy = proxy

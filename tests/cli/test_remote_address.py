@@ -10,10 +10,9 @@ import pytest
 
 from ringrift import client as client_module
 from ringrift.cli.shared.target import Target
-from ringrift.client import Client, NotRunningError, OutcomeUnknownError, RefusedError
+from ringrift.client import Client, NotRunningError, OutcomeUnknownError, RefusedError, known_nodes
 from ringrift.connection import failover
 from ringrift.node.health.clocks import ClockSkew
-from ringrift.node.lifecycle import known_nodes
 from ringrift.node.net import credentials
 from ringrift.ops import enrollment
 from ringrift.wire import certificates

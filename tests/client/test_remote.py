@@ -18,7 +18,7 @@ from ringrift.client import (
     RefusedError,
     Remote,
 )
-from ringrift.connection.renewal import ATTEMPT_FILE, renew_if_due
+from ringrift.client.renewal import ATTEMPT_FILE, renew_if_due
 from ringrift.node.net import credentials as own
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.state import commands as c
@@ -110,7 +110,7 @@ async def test_connection_errors_explain_the_cause(tmp_path: Path) -> None:
         wrong = await capture_error(server, foreign.save(tmp_path / "foreign"))
         assert "Cannot verify" in str(wrong)
         old = server.issue_identity("viewer", NOW - dt.timedelta(days=40)).save(tmp_path / "old")
-        assert "closed the connection" in str(await capture_error(server, old))
+        assert f"ringrift join TOKEN --data {old}" in str(await capture_error(server, old))
         with reserve_closed_port() as port:
             gone = await capture_error(server, viewer, f"https://127.0.0.1:{port}")
         assert isinstance(gone, NotRunningError) and "ringrift members" in str(gone)
@@ -151,7 +151,7 @@ async def test_client_certificate_is_renewed_when_due(
 async def test_renewal_tries_next_voter_when_one_is_busy(tmp_path: Path, status: str) -> None:
     async def respond_busy(stream: trio.SSLStream[trio.SocketStream]) -> None:
         request = b""
-        while not request.endswith(b"}"):
+        while not (request.startswith(b"HEAD") or request.endswith(b"}")):
             request += await stream.receive_some()
         await stream.send_all(f"HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n".encode())
 

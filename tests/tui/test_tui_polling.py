@@ -10,8 +10,8 @@ from unittest.mock import AsyncMock, MagicMock
 import pytest
 from msgspec.structs import replace
 
-from ringrift.client import CredentialsError, NotRunningError, RefusedError, Remote
-from ringrift.connection import MAX_CONNECTION_AGE_S, failover, renewal
+from ringrift.client import CredentialsError, NotRunningError, RefusedError, Remote, renewal
+from ringrift.connection import MAX_CONNECTION_AGE_S, failover
 from ringrift.tui import queries
 from ringrift.tui.changes import describe_changes
 from ringrift.tui.connection import RETURN_INTERVAL_S, Connection

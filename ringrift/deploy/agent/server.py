@@ -9,6 +9,7 @@ import fcntl
 import json
 import os
 import sys
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -44,6 +45,8 @@ def inspect(layout: Layout) -> dict[str, Any]:
         "votes": bool(identity) and identity.get("votes", True),
         "signs": (layout.data / "tls" / "signer.pem").exists(),
         "root_certificate": read_text(layout.data / "tls" / "root.pem") if identity else None,
+        "certificate": read_text(layout.data / "tls" / "node.pem") if identity else None,
+        "time": time.time(),
         "has_root_key": layout.root_key.exists(),
         "configured": service.is_configured,
         "differences": service.list_differences(),

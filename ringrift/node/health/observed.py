@@ -50,6 +50,7 @@ class Observation:
         replicas: The replica counts of required files, or None if unknown.
         linked: The connected peers.
         stopped: The peers that announced their shutdown and have not reconnected since.
+        expired: The peers that cannot connect because their certificate has expired.
         standings: Each peer's liveness according to gossip.
         soft: The latest soft state received from each peer.
         sole_replicas: For each node, the number of needed files that only it holds.
@@ -84,6 +85,7 @@ class Observation:
     replicas: ReplicasView | None = None
     linked: frozenset[str] = frozenset()
     stopped: frozenset[str] = frozenset()
+    expired: frozenset[str] = frozenset()
     standings: Mapping[str, MemberStatus] = field(default_factory=dict[str, MemberStatus])
     soft: Mapping[str, SoftStateRecord] = field(default_factory=dict[str, SoftStateRecord])
     sole_replicas: Mapping[str, int] = field(default_factory=dict[str, int])

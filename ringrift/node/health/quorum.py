@@ -78,9 +78,11 @@ def _explain_quorum_loss(
     ]
     failed = [voter for voter in down if voter not in observed.restarting]
     fix = [suggest_recovery(observed, voter, names[voter]) for voter in failed]
-    if not observed.linked.issuperset(failed):
+    if not (observed.linked | observed.expired).issuperset(failed):
         fix.append(SET_SEEDS)
-    if survivors := [voter for voter in voters if voter not in down]:
+    survivors = [voter for voter in voters if voter not in down]
+    # A recovery can lose data, and a voter whose certificate has expired is still running.
+    if survivors and len(set(voters) - (set(down) - observed.expired)) < count_quorum(len(voters)):
         survivor = observed.me if observed.me in survivors else survivors[0]
         text = f"Only if the majority is permanently lost, stop {names[survivor]} and recover"
         fix.append(FixStep(text=text, command=("operator", "recover"), node=survivor))
@@ -91,11 +93,19 @@ def _explain_quorum_loss(
 def _describe_symptom(observed: Observation, node: str) -> str:
     if node in observed.restarting:
         return "restarting"
+    if node in observed.expired:
+        return "locked out by an expired certificate"
     return "not responding" if node in observed.linked else "unreachable"
 
 
 def suggest_recovery(observed: Observation, node: str, name: str) -> FixStep:
     """Suggest how to bring back a node that is down."""
+    if node in observed.expired and node in observed.voters:
+        text = f"Start a voter that can sign certificates, or renew {name} with the root key"
+        return FixStep(text, ("operator", "authority", "--root", "ringrift-root.pem"), node)
+    if node in observed.expired:
+        text = "Run `ringrift fleet deploy`, or use a new token from `ringrift token create`"
+        return FixStep(text, ("join", "TOKEN"), node)
     if node in observed.linked:
         text = f"Check whether {name} is suspended, overloaded or disconnected"
         return FixStep(text=text, command=("doctor",), node=node)

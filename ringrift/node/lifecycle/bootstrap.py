@@ -20,10 +20,10 @@ from ringrift.node.data.history import History, open_history
 from ringrift.node.lifecycle import creation_guard
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.convert import finish_conversion
-from ringrift.node.lifecycle.create import load_seeds
 from ringrift.node.lifecycle.member import build_boot, node_name
 from ringrift.node.lifecycle.options import Options
 from ringrift.node.lifecycle.recovery import RecoveryError
+from ringrift.node.lifecycle.seeds import load_seeds
 from ringrift.node.membership.addresses import InvalidSeedError
 from ringrift.node.net import credentials as own
 from ringrift.node.net.peers import NodeAddress, Peers

@@ -8,18 +8,16 @@ import hashlib
 from collections.abc import Callable
 from contextlib import closing
 
-import msgspec
-
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.lifecycle.role_change import prepare_next_boot
+from ringrift.node.lifecycle.seeds import save_seeds
 from ringrift.node.net import credentials as own
 from ringrift.node.raft import storage
 from ringrift.node.raft.storage import read_vote
 from ringrift.node.runtime.directory import Identity, NodePaths, PathError, write_identity
-from ringrift.node.runtime.disk import RealDisk, write_atomically
+from ringrift.node.runtime.disk import RealDisk
 from ringrift.wire import certificates
-from ringrift.wire.decoding import json_decoder
-from ringrift.wire.join import JoinReply, JoinRequest, Place, Timing, Token
+from ringrift.wire.join import JoinReply, JoinRequest, Timing, Token
 
 
 def require_unused(paths: NodePaths) -> None:
@@ -134,20 +132,7 @@ def complete_join(paths: NodePaths, token: Token, reply: JoinReply) -> Identity:
         )
     identity = Identity(reply.node, reply.incarnation, 0, reply.role == "voter", reply.timing)
     own.write(paths.tls, own.Credentials(root, key, chain))
-    write_atomically(RealDisk(paths.data), paths.seeds.name, [msgspec.json.encode(reply.voters)])
+    save_seeds(paths, reply.voters)
     write_private_file(paths.token_hash, _hash_token(token))
     prepare_next_boot(paths, identity)
     return identity
-
-
-def load_seeds(paths: NodePaths) -> dict[str, tuple[Place, ...]]:
-    """Return the voter addresses saved when the node joined, if any. Raises `PathError`."""
-    try:
-        return json_decoder(dict[str, tuple[Place, ...]]).decode(paths.seeds.read_bytes())
-    except FileNotFoundError:
-        return {}
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise PathError(
-            f"{paths.seeds} is damaged ({error}); restore it from a backup, or write "
-            '{"VOTER": [["HOST", PORT]]} into it'
-        ) from error

@@ -10,18 +10,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
-import msgspec
 from msgspec.structs import replace
 
 from ringrift.base.errors import UserError
 from ringrift.node.lifecycle.cluster_switch import stage_log, switch_cluster
-from ringrift.node.lifecycle.create import load_seeds
+from ringrift.node.lifecycle.seeds import load_seeds, save_seeds
 from ringrift.node.net import credentials as own
 from ringrift.node.raft.storage import (
     Storage,
 )
 from ringrift.node.runtime.directory import Identity, NodePaths, read_identity
-from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.overlay_disk import OverlayDisk
 from ringrift.node.state.apply_members import revoke_member
 from ringrift.node.state.audit import AuditLine
@@ -350,5 +348,5 @@ def rejoin_cluster(paths: NodePaths, identity: Identity, rejoin: RejoinToken) ->
     """Atomically switch to the recovered cluster. The caller must hold the directory lock."""
     # Keep the old addresses, so that the old cluster is still reachable after a crash here.
     seeds = {**load_seeds(paths), **rejoin.voters}
-    write_atomically(RealDisk(paths.data), paths.seeds.name, [msgspec.json.encode(seeds)])
+    save_seeds(paths, seeds)
     switch_cluster(paths, replace(identity, incarnation=rejoin.new, votes=False))

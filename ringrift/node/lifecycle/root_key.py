@@ -29,7 +29,7 @@ def renew_expired_certificate(
 ) -> bool:
     """Reissue an expired certificate with the root key, and return whether that was necessary.
 
-    A node with an expired certificate cannot connect to a peer to renew it. Raises `PathError`,
+    This is the last resort when no voter has a valid signing certificate. Raises `PathError`,
     `CertificateError` or `RecoveryError`.
     """
     identity = require_identity(paths)

@@ -1,10 +1,10 @@
 """Authorize HTTP requests and Raft proposals, and enforce request limits.
 
 `RequestGuard` wraps every route. On the peer port, `AccessControl` also checks the caller's role:
-clients without a certificate may only join, members may read and renew their certificates, nodes
-may transfer blobs, and operators may submit actions, read logs and export files. Membership is
-checked before each request and every second while it runs, so revocation also ends event streams
-and downloads.
+clients without a certificate may only request one, members may read and renew their certificates,
+nodes may transfer blobs, and operators may submit actions, read logs and export files. Membership
+and expiry are checked before each request and every second while it runs, so they also end event
+streams and downloads.
 
 The leader calls `authorize_proposal` for every command from a peer. A node may only modify its own
 sessions, boots and claims. It forwards actions from its Unix socket under its own ID, and actions
@@ -17,6 +17,7 @@ from a remote operator under that operator's ID. A compromised node could forge 
   It may not act on behalf of another node, a viewer or a revoked member.
 """
 
+import datetime as dt
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum, auto
@@ -43,6 +44,7 @@ from ringrift.wire.views import ErrorView
 T = TypeVar("T")
 LOCAL_HOSTS = frozenset({"127.0.0.1", "localhost"})
 JOIN_PATH, RENEW_PATH, BLOBS_PREFIX = "/join", "/renew", "/blobs/"
+REISSUE_PATH = "/reissue"
 LOGS_PATH, FILES_PREFIX = "/logs", "/files/"
 READ_METHODS = ("GET", "HEAD")
 MAX_REQUESTS_PER_MEMBER = 32
@@ -249,7 +251,7 @@ def authorize_request(
     """
     if (invalid := find_path_error(path)) is not None:
         return invalid  # Blob uploads do not pass through `RequestGuard`.
-    if path == JOIN_PATH:
+    if path in (JOIN_PATH, REISSUE_PATH):
         return None
     if subject is None:
         return RequestError(
@@ -332,7 +334,10 @@ class AccessControl:
                 429, f"{member} already has {MAX_REQUESTS_PER_MEMBER} requests in progress"
             )
         if refused is not None:
-            await error_response(refused.status, str(refused))(scope, receive, send)
+            response = error_response(refused.status, str(refused))
+            if self._has_expired(scope):  # The client's next connection may have a new certificate.
+                response.headers["connection"] = "close"
+            await response(scope, receive, send)
             return
         self.active_requests[member] += 1
         try:
@@ -344,7 +349,14 @@ class AccessControl:
             self.active_requests[member] -= 1
             self.active_requests += Counter()  # Removes zero counts.
 
+    def _has_expired(self, scope: Scope) -> bool:
+        """Return whether the connection has outlived the certificate of its TLS handshake."""
+        expiry: dt.datetime | None = scope["state"].get("certificate_expiry")
+        return expiry is not None and self._clock.wall_ms() >= 1000 * expiry.timestamp()
+
     def _authorize(self, scope: Scope) -> RequestError | None:
+        if self._has_expired(scope):
+            return RequestError(401, "The certificate of this connection has expired; reconnect")
         subject: Subject | None = scope["state"]["subject"]
         needs_operator = any(it.matches(scope)[0] is Match.FULL for it in self._operator_routes)
         return authorize_request(

@@ -9,8 +9,10 @@ tls/signer.*      a voter's intermediate key and certificate, used to sign membe
 import datetime as dt
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Protocol
 
@@ -18,13 +20,13 @@ import httpx
 import msgspec
 import structlog
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.health.clocks import ClockSkew
-from ringrift.node.net.access import RENEW_PATH, RequestError, check_membership
+from ringrift.node.net.access import REISSUE_PATH, RENEW_PATH, RequestError, check_membership
 from ringrift.node.net.mesh import Address
+from ringrift.node.net.racing import race_addresses
 from ringrift.node.net.tls import TlsContexts
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter
@@ -33,12 +35,12 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire import certificates
 from ringrift.wire.certificates import Subject, read_server_subject
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.join import Place, RenewReply, RenewRequest
+from ringrift.wire.join import Place, ReissueRequest, RenewReply, RenewRequest
 from ringrift.wire.problems import kinds
 from ringrift.wire.proxy import Proxy
 from ringrift.wire.signing import SigningKey
 from ringrift.wire.tunnel import AsyncTransport
-from ringrift.wire.views import ErrorView, FixStep
+from ringrift.wire.views import ErrorView, FixStep, ProblemView
 
 ROOT, KEY, CHAIN = "root.pem", "node.key", "node.pem"
 SIGNER_KEY, SIGNER = "signer.key", "signer.pem"
@@ -46,12 +48,16 @@ CHECK_INTERVAL_S = 30.0
 MIN_BACKOFF_S = 2.0
 MAX_BACKOFF_S = 300.0
 """Bounds of the exponential backoff after a failed check."""
+MAX_EXPIRED_BACKOFF_S = 10.0
+"""The bound while the certificate has expired, because the quorum may be waiting for this node."""
 REISSUE_INTERVAL_S = 600.0
 """The time between requests for a server name while the signer runs an earlier release."""
+TOKEN_REQUIRED = 428
+"""The status for a non-voter without a token. Releases without `/reissue` respond with 401."""
 UNHEALTHY_DAYS = 5.0
 SIGNER_WARNING_DAYS = 60.0
 """Warn when a voter's signing certificate expires within this many days."""
-MAX_ADDRESSES_TRIED = 8
+MAX_PEERS_TRIED = 8
 RESPONSE_TIMEOUT_S = 5.0
 MAX_RESPONSE_BYTES = 64 * 1024
 
@@ -98,17 +104,7 @@ class Credentials:
         Raises:
             CertificateError: The chain has a different subject or root.
         """
-        new = certificates.read_certificates(chain)
-        if certificates.read_subject(new[0]) != self.subject:
-            raise certificates.CertificateError("The new certificate has a different ID or key.")
-        try:
-            for certificate, issuer in zip(new, [*new[1:], self.root], strict=True):
-                certificate.verify_directly_issued_by(issuer)
-        except (ValueError, TypeError, InvalidSignature) as error:
-            raise certificates.CertificateError(
-                "The new certificate was not issued by this cluster."
-            ) from error
-        return replace(self, chain=new)
+        return replace(self, chain=certificates.read_renewed_chain(chain, self.subject, self.root))
 
     def create_tls_contexts(self) -> TlsContexts:
         """Create the TLS contexts. This does blocking file I/O."""
@@ -258,6 +254,16 @@ RENEW_SIGNER = (
 )
 
 
+REPLACE_VOTER_CERTIFICATE = (
+    FixStep("Start a voter that can sign certificates; this voter then renews automatically"),
+    FixStep(
+        "If no signer is left, copy the cluster's root key here as ringrift-root.pem and run",
+        RENEW_SIGNER[0].command,
+    ),
+    RENEW_SIGNER[1],
+)
+
+
 class CredentialHolder(Protocol):
     """The part of `Peers` that certificate renewal uses."""
 
@@ -268,7 +274,7 @@ class CredentialHolder(Protocol):
     def clocks(self) -> ClockSkew: ...
     def is_trusted(self, subject: Subject, /) -> bool: ...
     def connected_peers(self) -> frozenset[str]: ...
-    def dial_targets(self) -> Mapping[str, Sequence[Address]]: ...
+    def list_contacts(self) -> Mapping[str, Sequence[Address]]: ...
 
 
 @dataclass(slots=True)
@@ -285,7 +291,9 @@ class CertificateRenewer:
     now: Callable[[], dt.datetime]
     clock: Clock
     blocking: BlockingRunner
+    votes: bool = False
     renewed: int = 0
+    _refusal: RenewalError | None = None
     _reissue_at: float = -math.inf
 
     async def run(self, reporter: LoopReporter) -> None:
@@ -300,10 +308,32 @@ class CertificateRenewer:
             rejection = await self._check_rejection()
             if failure or rejection:
                 failures += 1
-                delay_s = compute_backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S)
+                is_waiting = self._has_expired() and not rejection
+                max_s = MAX_EXPIRED_BACKOFF_S if is_waiting else MAX_BACKOFF_S
+                delay_s = compute_backoff_s(failures, MIN_BACKOFF_S, max_s)
             else:
                 failures = 0
                 delay_s = CHECK_INTERVAL_S
+
+    def _get_cluster_time(self) -> dt.datetime:
+        """Return the local time or, if the local clock is wrong, the majority's time."""
+        clocks = self.holder.clocks
+        return self.now() - dt.timedelta(seconds=0 if clocks.may_sign() else clocks.offset_s())
+
+    def _has_expired(self) -> bool:
+        return certificates.has_expired(self.holder.credentials.chain[0], self._get_cluster_time())
+
+    def _describe_expiry(self, failure: str) -> ProblemView:
+        end = self.holder.credentials.chain[0].not_valid_after_utc
+        because = f"it expired on {end:%Y-%m-%d}, and this machine's date is {self.now():%Y-%m-%d}"
+        # A voter may have been demoted while it was off.
+        needs_token = not self.votes or (
+            self._refusal is not None and self._refusal.status == TOKEN_REQUIRED
+        )
+        return kinds.CERTIFICATE_EXPIRED.build(
+            f"{because}; {failure}" if failure else because,
+            fix=() if needs_token else REPLACE_VOTER_CERTIFICATE,
+        )
 
     def _report(self, reporter: LoopReporter, failure: str, rejection: str) -> None:
         current, now = self.holder.credentials, self.now()
@@ -332,6 +362,9 @@ class CertificateRenewer:
             problem = kinds.NODE_REJECTED.build(rejection)
         elif clock:  # A wrong clock also makes the remaining lifetimes wrong.
             problem = kinds.CLOCK_SKEW.build(clock, name="this node")
+        elif self._has_expired():
+            problem = self._describe_expiry(failure)
+            reason = f"the certificate is invalid: {problem.because}"
         elif signer_expiring or days < UNHEALTHY_DAYS:
             fix = RENEW_SIGNER if signer_expiring else ()
             problem = kinds.CERTIFICATE_EXPIRING.build(reason, fix=fix)
@@ -343,10 +376,12 @@ class CertificateRenewer:
 
     async def _renew(self) -> str:
         """Renew the certificate if it is due. Return an error message, or an empty string."""
-        current, now, clocks = self.holder.credentials, self.now(), self.holder.clocks
-        may_sign = clocks.may_sign()
-        if not may_sign:  # The local clock is wrong, so use the majority's time.
-            now -= dt.timedelta(seconds=clocks.offset_s())
+        self._refusal = None
+        if self._has_expired():
+            await self._load_replacement()
+        current = self.holder.credentials
+        now = self._get_cluster_time()
+        may_sign = self.holder.clocks.may_sign()
         is_due = current.is_renewal_due(now)
         needs_name = certificates.lacks_server_name(current.chain[0])
         if not is_due and not (needs_name and self.clock.now() >= self._reissue_at):
@@ -362,7 +397,8 @@ class CertificateRenewer:
                     if use_own_signer
                     else await self._request_chain(current)
                 )
-            except RenewalError:
+            except RenewalError as error:
+                self._refusal = error
                 if current.signer is None or not may_sign:
                     raise
                 chain = _renew_locally(current, now)
@@ -376,18 +412,33 @@ class CertificateRenewer:
             return f"cannot save the new certificate: {error.strerror}"
         return ""
 
+    async def _load_replacement(self) -> None:
+        """Use a certificate that `ringrift join` or `operator authority` has saved meanwhile."""
+        # The environment monitor reports a file that is unreadable or invalid.
+        with suppress(OSError, certificates.CertificateError):
+            chain = await self.blocking(partial(_read_bytes, self.directory / CHAIN))
+            saved = self.holder.credentials.with_chain(chain)
+            if not certificates.has_expired(saved.chain[0], self.now()):
+                await self._install(saved)
+
     async def _request_chain(self, current: Credentials) -> bytes:
         request = certificates.create_csr(current.key, current.subject.node).decode()
-        body = msgspec.json.encode(RenewRequest(request))
-        voters = self.state().voters
-        response = await self._try_peers("POST", RENEW_PATH, body, lambda node: node in voters)
+        if self._has_expired():
+            path = REISSUE_PATH
+            body = ReissueRequest(
+                certificates.encode_certificates(*current.chain).decode(), request
+            )
+        else:
+            path = RENEW_PATH
+            body = RenewRequest(request)
+        response = await self._try_peers("POST", path, msgspec.json.encode(body))
         return json_decoder(RenewReply).decode(response).chain.encode()
 
     async def _install(self, new: Credentials) -> None:
         contexts = await self.blocking(new.create_tls_contexts)
         chain = certificates.encode_certificates(*new.chain)
         await self.blocking(lambda: write_private_file(self.directory / CHAIN, chain))
-        # Open connections keep using the old certificate, which has not expired yet.
+        # Open connections keep using the old certificate.
         self.holder.credentials, self.holder.contexts = new, contexts
         self.renewed += 1
         log.info("certificate renewed", until=str(new.chain[0].not_valid_after_utc))
@@ -400,34 +451,34 @@ class CertificateRenewer:
         )
         if rejection is not None:
             return rejection
-        if self.holder.connected_peers() or not self.holder.dial_targets():
+        if self._has_expired():  # No other route responds to this node.
+            refusal = self._refusal
+            return str(refusal) if refusal is not None and refusal.status == 403 else ""
+        if self.holder.connected_peers() or not self.holder.list_contacts():
             return ""
         try:
-            await self._try_peers("GET", "/health", b"", lambda node: True)
+            await self._try_peers("GET", "/health", b"")
         except RenewalError as error:
             return str(error) if error.status == 403 else ""
         return ""
 
-    async def _try_peers(
-        self, method: str, path: str, body: bytes, is_preferred: Callable[[str], bool]
-    ) -> bytes:
-        """Try each peer in turn, preferred peers first. Raises `RenewalError` if all fail."""
-        me = self.holder.credentials.subject.node
-        known = [
-            (n, at) for n, places in self.holder.dial_targets().items() for at in places if n != me
-        ]
-        last_error = RenewalError("no peer addresses are known")
-        for node, at in sorted(known, key=lambda target: not is_preferred(target[0]))[
-            :MAX_ADDRESSES_TRIED
-        ]:
+    async def _try_peers(self, method: str, path: str, body: bytes) -> bytes:
+        """Try each peer in turn, voters first. Raises `RenewalError` if all fail."""
+        errors = [RenewalError("no peer addresses are known")]
+
+        async def send(node: str, address: Address) -> bytes | RenewalError | None:
             try:
-                return await self.send_request(node, at, method, path, body)
+                return await self.send_request(node, address, method, path, body)
             except RenewalError as error:
-                # An error response is more informative than a connection failure.
-                last_error = (
-                    error if error.status is not None or last_error.status is None else last_error
-                )
-        raise last_error
+                errors.append(error)
+                return None if error.status is None else error
+
+        for node, addresses in islice(self.holder.list_contacts().items(), MAX_PEERS_TRIED):
+            response = await race_addresses(addresses, partial(send, node), self.clock)
+            if isinstance(response, bytes):
+                return response
+        # A rejection is more informative than another response, and that than a failed connection.
+        raise max(reversed(errors), key=lambda it: (it.status == 403, it.status is not None))
 
 
 def _renew_locally(current: Credentials, now: dt.datetime) -> bytes:
@@ -451,7 +502,10 @@ async def send_peer_request(
     """Send an HTTPS request to a peer and return the response body. Raises `RenewalError`."""
     place, headers = Place(*address), {"accept-encoding": "identity"}
     url = httpx.URL(scheme="https", host=place.host, port=place.port, path=path)
-    transport = AsyncTransport(holder.contexts.https, proxy)
+    context = holder.contexts.https
+    if path == REISSUE_PATH:  # The expired certificate would fail the handshake.
+        context = certificates.create_anonymous_context(holder.credentials.root)
+    transport = AsyncTransport(context, proxy)
     try:
         async with (
             httpx.AsyncClient(

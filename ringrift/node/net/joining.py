@@ -1,7 +1,7 @@
 """Admit new members and renew certificates on the peer port.
 
-`POST /join` is the only route that needs no client certificate. One Raft command consumes the token
-and admits the key. A retry with the same key receives another certificate.
+`POST /join` needs no client certificate. One Raft command consumes the token and admits the key. A
+retry with the same key receives another certificate.
 
 `POST /renew` identifies the member by its client certificate and signs only that member's key.
 """
@@ -70,13 +70,13 @@ class JoinHandler:
         key = read_csr_key(request.request)
         fingerprint = certificates.fingerprint(key)
         member = f"{request.name}-{fingerprint[:6]}"
-        token_hash = _hash_token(request)
+        token_hash = hash_secret(request.secret)
         me = self.issuer.node
         command = AdmitMember(
             by=me, token=token_hash, member=member, name=request.name, key=fingerprint
         )
         try:
-            result = await self._check_token(command) or (await self.propose(command)).result
+            result = await self.check_token(command) or (await self.propose(command)).result
         except ReplicaError as error:
             raise RequestError(503, f"the cluster cannot commit the admission: {error}") from error
         if isinstance(result, Refused):
@@ -90,10 +90,10 @@ class JoinHandler:
 
     def has_usable_token(self, request: JoinRequest) -> bool:
         """Return whether the local state has the request's token, and it is not used up."""
-        token = self.state().tokens.rows.get(_hash_token(request))
+        token = self.state().tokens.rows.get(hash_secret(request.secret))
         return token is not None and token.used is None
 
-    async def _check_token(self, command: AdmitMember) -> Refused | None:
+    async def check_token(self, command: AdmitMember) -> Refused | None:
         """Reject a bad token without writing a log entry. Raises `ReplicaError`."""
         # The token may be in an entry that is not applied yet. If so, defer to the state machine.
         if command.token not in self.state().tokens.rows and (
@@ -123,8 +123,9 @@ class JoinHandler:
             ) from error
 
 
-def _hash_token(request: JoinRequest) -> str:
-    return hashlib.sha256(bytes.fromhex(request.secret)).hexdigest()
+def hash_secret(secret: str) -> str:
+    """Return the hash under which the state stores a token with this hex secret."""
+    return hashlib.sha256(bytes.fromhex(secret)).hexdigest()
 
 
 def voter_addresses(state: ClusterState) -> dict[str, tuple[Place, ...]]:
@@ -204,6 +205,6 @@ def build_renew_route(signing: CertificateIssuer, state: Callable[[], ClusterSta
             raise RequestError(403, f"the request is not signed with the key of {subject.node}")
         chain = signing.issue_chain(subject.node, key, state().members.rows[subject.node].role)
         credentials_log.info("member certificate renewed", member=subject.node)
-        return json_response(RenewReply(chain))
+        return json_response(RenewReply(chain, voter_addresses(state())))
 
     return ApiRoute("POST", RENEW_PATH, renew, Access.PEER)

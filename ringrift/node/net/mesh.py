@@ -22,6 +22,7 @@ import trio
 from ringrift.node.health.codes import link_circuit_name
 from ringrift.node.membership.addresses import Address
 from ringrift.node.net.link import Link, LinkClosedError, LinkError
+from ringrift.node.net.racing import race_addresses
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.error_groups import unwrap_errors
@@ -40,6 +41,7 @@ DIAL_BACKOFF = BackoffPolicy(first_s=2 * REDIAL_DELAY_S, max_delays_s=(10.0,))
 MIN_STABLE_LINK_S = 1.0
 """A link that closes sooner than this counts as a failed dial."""
 DIAL_TIMEOUT_S = 10.0
+PREFERRED_RETRY_S = 1.0
 REFRESH_INTERVAL_S = 5.0
 
 
@@ -147,8 +149,8 @@ class Mesh:
         await self._serve_link(Link(stream, self._cluster_id, peer, self._clock, dialled=False))
 
     async def _maintain_link(self, peer: str) -> None:
-        """Keep a peer connected while it is a dial target, rotating through its addresses."""
-        failed_dials, circuit = 0, link_circuit_name(peer)
+        """Keep a peer connected while it is a dial target."""
+        circuit = link_circuit_name(peer)
         try:
             while addresses := self._policy.dial_targets().get(peer):
                 if peer in self.links or self._policy.check_peer(peer) is not None:
@@ -158,12 +160,9 @@ class Mesh:
                             await self.links[peer].closed.wait()
                     await self._clock.sleep(REDIAL_DELAY_S)
                     continue
-                address = addresses[failed_dials % len(addresses)]
-                stream, reason = await self._try_dial(peer, address)
+                stream, reason = await self._try_dial(peer, addresses)
                 # Exclude dial time, so that a slow dial followed by rejection still backs off.
                 connected_at = self._clock.now()
-                self._policy.on_dial(peer, address, stream is not None)
-                failed_dials += stream is None
                 if stream is not None:
                     link = Link(stream, self._cluster_id, peer, self._clock, dialled=True)
                     await self._serve_link(link)
@@ -179,20 +178,42 @@ class Mesh:
             self._dialling.discard(peer)
             self._policy.circuits.forget(circuit)
 
-    async def _try_dial(self, peer: str, address: Address) -> tuple[trio.abc.Stream | None, str]:
-        """Dial a peer.
+    async def _try_dial(
+        self, peer: str, addresses: Sequence[Address]
+    ) -> tuple[trio.abc.Stream | None, str]:
+        """Dial a peer at all of its addresses, giving the earlier ones a head start.
 
         Returns:
             The stream, or None on failure, and the error to report if no stable link results.
         """
-        reason = f"connection to {Place(*address)} timed out after {DIAL_TIMEOUT_S:g} s"
-        try:
-            with self._clock.move_on_after(DIAL_TIMEOUT_S):
-                return await self._policy.dial(peer, address), "the peer closed the connection"
-        except LinkError as error:
-            reason = str(error)
-        log.debug("peer unreachable", peer=peer, reason=reason)
-        return None, reason
+        errors: dict[Address, str] = {}
+
+        async def dial(address: Address) -> trio.abc.Stream | None:
+            reason = f"connection to {Place(*address)} timed out after {DIAL_TIMEOUT_S:g} s"
+            try:
+                with self._clock.move_on_after(DIAL_TIMEOUT_S):
+                    stream = await self._policy.dial(peer, address)
+                    self._policy.on_dial(peer, address, True)
+                    return stream
+            except LinkError as error:
+                reason = str(error)
+            log.debug("peer unreachable", peer=peer, reason=reason)
+            errors[address] = reason
+            self._policy.on_dial(peer, address, False)
+            return None
+
+        async def dial_preferred_again(address: Address) -> trio.abc.Stream | None:
+            # A restarting peer refuses connections briefly, while its other addresses stay silent.
+            while (stream := await dial(address)) is None and address == addresses[0]:
+                if len(errors) < len(addresses):
+                    await self._clock.sleep(PREFERRED_RETRY_S)
+                if len(errors) == len(addresses):
+                    break
+            return stream
+
+        addresses = tuple(dict.fromkeys(addresses))
+        stream = await race_addresses(addresses, dial_preferred_again, self._clock)
+        return stream, errors[addresses[0]] if stream is None else "the peer closed the connection"
 
     async def _serve_link(self, link: Link) -> None:
         """Authorize a link, perform the handshake, run the link and close it."""

@@ -58,6 +58,8 @@ FLUSH_S = 0.05
 POLL_INTERVAL_S = 1.0
 UNREACHABLE_AFTER_S = 30.0
 """A peer counts as unreachable after dials have failed for this long."""
+EXPIRED_TTL_S = 90.0
+"""How long a peer counts as expired. A running peer presents its certificate more often."""
 MAX_PROBES_PER_POLL = 8
 
 Reachability = Literal["unknown", "reachable", "unreachable"]
@@ -311,11 +313,12 @@ class Peers:
         self._dial_targets: dict[str, Sequence[Address]] = {}
         self._cluster_id = identity.incarnation
         self.contexts, self._clock = contexts, clock
-        known = [
-            Hint(at.host, at.port, node, "seeds") for node, places in seeds.items() for at in places
-        ]
-        self.book.replace("seeds", known, clock.now())
-        self._dial = TlsDialer(lambda: self.contexts, self.is_trusted, address.proxy)
+        self._expired_at: dict[str, float] = {}
+        self._seeds = frozenset[str]()
+        self.set_seeds(seeds)
+        self._dial = TlsDialer(
+            lambda: self.contexts, self.is_trusted, address.proxy, self.record_expired
+        )
         self._votes = identity.votes
         self._replica: Voter | Observer | None = None
         self.router = PeerRouter(
@@ -336,8 +339,10 @@ class Peers:
     def _state(self) -> ClusterState:
         return ClusterState() if self._replica is None else self._replica.state
 
-    def _is_leaderless_voter(self) -> bool:
-        return self._votes and self._replica is not None and self._replica.leader_id is None
+    def _may_be_newer_member(self, node: str) -> bool:
+        """Return whether a node may be missing from the state only because the state is old."""
+        is_leaderless = self._replica is not None and self._replica.leader_id is None
+        return node in self._seeds or (self._votes and is_leaderless)
 
     @property
     def clocks(self) -> ClockSkew:
@@ -373,11 +378,12 @@ class Peers:
         """Return whether a certificate matches a current member and its registered key.
 
         An unknown member is trusted on its certificate alone if this node has no state yet, or is a
-        voter without a leader: the current leader may have joined while it was offline.
+        voter without a leader: the current leader may have joined while it was offline. So is a
+        saved voter, whose admission this node may not have replayed yet.
         """
         state = self._state()
         if subject.node not in state.members.rows:
-            return state.index == 0 or self._is_leaderless_voter()
+            return state.index == 0 or self._may_be_newer_member(subject.node)
         return check_membership(state, subject) is None
 
     def check_peer(self, peer: str) -> str | None:
@@ -386,10 +392,34 @@ class Peers:
         if state.index == 0:
             return None
         row = state.members.rows.get(peer)
-        known = self._is_leaderless_voter() if row is None else row.may_connect
+        known = self._may_be_newer_member(peer) if row is None else row.may_connect
         return None if known else f"{peer} is not a node of this cluster."
 
+    def record_expired(self, member: str) -> None:
+        """Record that a member has presented an expired certificate."""
+        self._expired_at[member] = self._clock.now()
+
+    def find_expired_peers(self) -> frozenset[str]:
+        """Return the members that have recently failed to connect because of their certificate."""
+        since = self._clock.now() - EXPIRED_TTL_S
+        return frozenset(node for node, at in self._expired_at.items() if at > since)
+
     # Peer addresses. These are only hints until the TLS handshake verifies the peer.
+
+    def set_seeds(self, seeds: Mapping[str, Sequence[Place]]) -> None:
+        """Replace the saved voters, which are dialed until the state lists them."""
+        self._seeds = frozenset(seeds)
+        known = [
+            Hint(at.host, at.port, node, "seeds") for node, places in seeds.items() for at in places
+        ]
+        self.book.replace("seeds", known, self._clock.now())
+
+    def list_contacts(self) -> Mapping[str, Sequence[Address]]:
+        """Return the voters, which may not all be this node's relays, then the dial targets."""
+        nodes = dict.fromkeys([*sorted(self._seeds), *self._state().voters, *self._dial_targets])
+        return {
+            node: found for node in nodes if node != self.me and (found := self.addresses(node))
+        }
 
     def dial_targets(self) -> Mapping[str, Sequence[Address]]:
         """Return the peers to dial and their addresses, cached because every link polls them."""
@@ -408,6 +438,7 @@ class Peers:
             }
         else:
             targets = set(reach.anchors)
+        targets |= {node for node in self._seeds if node not in state.members.rows}
         found = {node: self.addresses(node) for node in targets - {self.me}}
         return {node: addresses for node, addresses in found.items() if addresses}
 
@@ -461,6 +492,7 @@ class Peers:
         self.book.replace("members", known, self._clock.now())
         for peer in self.connected_peers():
             self._failing_since.pop(peer, None)
+            self._expired_at.pop(peer, None)
 
     async def _identify_address(self, address: Address) -> None:
         """Identify the node at a discovered address."""

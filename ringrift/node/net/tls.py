@@ -28,6 +28,7 @@ from ringrift.wire.proxy import Proxy
 from ringrift.wire.tunnel import open_stream
 
 HANDSHAKE_TIMEOUT_S = 10.0
+X509_CERTIFICATE_EXPIRED = 10
 MAX_CONNECTIONS = 512
 """The limit on open connections, including those still in the TLS handshake."""
 
@@ -55,7 +56,9 @@ class TlsDialer:
         contexts: Callable[[], TlsContexts],
         is_trusted: Callable[[Subject], bool],
         proxy: Proxy | None = None,
+        on_expired: Callable[[str], None] = lambda peer: None,
     ) -> None:
+        self._on_expired = on_expired
         self._contexts, self._is_trusted, self._proxy = contexts, is_trusted, proxy
 
     async def __call__(self, peer: str, address: Address, /) -> trio.abc.Stream:
@@ -84,6 +87,8 @@ class TlsDialer:
             return stream, self._verify_peer(stream, str(endpoint))
         except trio.BrokenResourceError as error:
             await trio.aclose_forcefully(tcp)
+            if getattr(error.__cause__, "verify_code", None) == X509_CERTIFICATE_EXPIRED:
+                self._on_expired(peer)
             raise LinkError(
                 f"TLS handshake with {peer} at {endpoint} failed: {error.__cause__ or error}"
             ) from error

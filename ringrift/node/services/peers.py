@@ -13,6 +13,7 @@ from ringrift.node.data.receipts import UploadReceipts
 from ringrift.node.data.server import BlobServer, UploadHandler, build_blob_route, with_uploads
 from ringrift.node.health.observed import Observation
 from ringrift.node.lifecycle.role_change import COMPARE_INTERVAL_S
+from ringrift.node.lifecycle.seeds import SeedKeeper
 from ringrift.node.membership.discovery import Discovery
 from ringrift.node.membership.mdns import Announcement
 from ringrift.node.net.access import Access, AccessControl
@@ -25,6 +26,7 @@ from ringrift.node.net.credentials import (
 from ringrift.node.net.joining import JoinHandler, build_join_route, build_renew_route
 from ringrift.node.net.peers import Peers
 from ringrift.node.net.reachability import ReachabilityMonitor
+from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
@@ -68,6 +70,16 @@ class PeerService(Service):
             now=node.utc_now,
             clock=node.clock,
             blocking=node.blocking,
+            votes=node.identity.votes,
+        )
+        seeds = SeedKeeper(
+            paths=node.paths,
+            identity=node.identity,
+            state=node.state,
+            has_leader=lambda: node.replica.leader_id is not None,
+            on_change=peers.set_seeds,
+            clock=node.clock,
+            blocking=node.blocking,
         )
         compare_states = partial(node.divergence.run, restart=environment.request_restart)
         loops = [
@@ -77,6 +89,7 @@ class PeerService(Service):
             Loop("agreement", "state comparison", compare_states, COMPARE_INTERVAL_S),
             Loop("fetch", "file downloads", self.transfers.fetcher.run, fetch.REPORT_INTERVAL_S),
             Loop("credentials", "certificate renewal", renewal.run, MAX_BACKOFF_S),
+            Loop("seeds", "saved voter addresses", seeds.run),
             *self._discovery.loops(),
             Loop("reachability", "reachability check", reachability.run),
             Loop("push", "file uploads", self.transfers.pusher.run, 1.0),
@@ -92,8 +105,10 @@ class PeerService(Service):
             propose=node.propose,
             barrier=node.leader.barrier,
         )
+        reissue = ReissueHandler(joining, lambda: node.replica.voters, peers.record_expired)
         routes = [
             build_join_route(joining, node.clock.now),
+            build_reissue_route(reissue),
             build_renew_route(issuer, node.state),
             build_blob_route(BlobServer(node.blobs, node.bulk, node.clock)),
         ]
@@ -101,7 +116,12 @@ class PeerService(Service):
 
     def add_to_status(self, observed: Observation) -> Observation:
         stopped = frozenset(self._peers.router.stopped_peers)
-        return dataclasses.replace(observed, tailnet=self._discovery.tailnet, stopped=stopped)
+        return dataclasses.replace(
+            observed,
+            tailnet=self._discovery.tailnet,
+            stopped=stopped,
+            expired=self._peers.find_expired_peers(),
+        )
 
     def add_to_report(self, report: NodeReport) -> NodeReport:
         days_left = self._peers.credentials.days_left(self._node.utc_now())

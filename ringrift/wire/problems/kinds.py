@@ -55,6 +55,20 @@ NODE_REJECTED = _local(
     fix=(FixStep("Stop it, then join from an empty data directory with a new token"),),
     hides_others=True,
 )
+CERTIFICATE_EXPIRED = _local(
+    "certificate_expired",
+    "problem",
+    "its certificate has expired",
+    "The node's certificate has expired, as after 30 days offline.",
+    effect="it cannot connect to its peers, but keeps its identity and data",
+    fix=(
+        FixStep("Run `ringrift fleet deploy`, or get a new token from `ringrift token create`"),
+        FixStep("Use that token, without stopping the node", ("join", "TOKEN")),
+    ),
+    report_after_s=5.0,
+    hides_others=True,
+    check="credentials",
+)
 DUPLICATE_NODE = _local(
     "duplicate_node",
     "problem",

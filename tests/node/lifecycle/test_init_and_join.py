@@ -20,9 +20,9 @@ from ringrift.node.lifecycle.create import (
     build_join_request,
     complete_join,
     create_cluster,
-    load_seeds,
     require_unused,
 )
+from ringrift.node.lifecycle.seeds import load_seeds
 from ringrift.node.net import credentials as own
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.joining import JoinHandler, build_join_route

@@ -47,7 +47,7 @@ class FakeHolder:
     def connected_peers(self) -> frozenset[str]:
         return self.peers
 
-    def dial_targets(self) -> Mapping[str, Sequence[Address]]:
+    def list_contacts(self) -> Mapping[str, Sequence[Address]]:
         return self.targets
 
 
@@ -181,7 +181,7 @@ async def test_expiring_signer_warns_and_tries_peers(
     harness.respond = refuse
     nursery.start_soon(harness.renewal.run, harness.reporter)
     await trio.sleep(60)
-    assert {path for _, _, path in harness.requests} == {"/renew"}
+    assert {path for _, _, path in harness.requests} == {"/reissue", "/renew"}
     # No peer can sign, so the voter renews locally until its own signer expires.
     assert 9.9 < harness.reporter.metrics["days_left"] < 10.1  # type: ignore[operator]
     assert "ringrift operator authority --root FILE" in harness.reporter.reason

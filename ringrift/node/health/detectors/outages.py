@@ -51,6 +51,9 @@ def _describe_outage(scan: Scan, row: Member) -> ProblemView:
         ]
     standing = observed.standings.get(row.id)
     outage = explain_outage(observed, row, name) or Outage("it does not respond")
+    if row.id in observed.expired:
+        outage = Outage("its certificate has expired")
+        removal = []
     return kinds.NODE_AWAY.build(
         outage.because,
         row.id,

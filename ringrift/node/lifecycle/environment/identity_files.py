@@ -8,7 +8,7 @@ import structlog
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import create_directory, write_private_file
-from ringrift.node.lifecycle.create import load_seeds
+from ringrift.node.lifecycle.seeds import load_seeds
 from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import NodePaths, PathError, read_identity
 from ringrift.node.runtime.faults import EnvironmentFault

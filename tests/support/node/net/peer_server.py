@@ -27,6 +27,7 @@ from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.joining import JoinHandler, build_join_route, build_renew_route
 from ringrift.node.net.leader_api import LeaderApi
 from ringrift.node.net.peers import NodeAddress, Peers
+from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
 from ringrift.node.raft.proposer import Proposer
 from ringrift.node.raft.voter import Voter
@@ -140,7 +141,10 @@ class PeerServer:
         credentials = lambda: self.credentials  # noqa: E731
         now = lambda: self.now()  # noqa: E731
         signing = CertificateIssuer(node, credentials, now, self.peers.clocks)
-        join_handler = JoinHandler(signing, "ab" * 16, state, self.propose)
+        join_handler = JoinHandler(signing, "ab" * 16, state, self.propose, self.voter.read_barrier)
+        self.reissue = ReissueHandler(
+            join_handler, lambda: self.voter.voters, self.peers.record_expired
+        )
         blobs, blocking = BlobStore(self.paths.blobs), ThreadRunner(4)
         blob_server = BlobServer(blobs, blocking, clock)
         actions = ActionHandler(
@@ -151,6 +155,7 @@ class PeerServer:
         monitoring = build_monitoring_routes(FakeViewCache(), self.events, self._recent)
         return [
             build_join_route(join_handler, clock.now),
+            build_reissue_route(self.reissue),
             build_renew_route(signing, state),
             build_blob_route(blob_server),
             *monitoring,

@@ -1,7 +1,6 @@
 """Remember the node addresses that an operator or viewer can connect to."""
 
 from collections.abc import Iterable
-from contextlib import suppress
 from itertools import zip_longest
 from pathlib import Path
 from typing import Final
@@ -10,12 +9,13 @@ import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.writing import write_private_file
-from ringrift.node.runtime.directory import NodePaths, PathError
+from ringrift.client.errors import AddressError
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.join import JoinReply, Token
+from ringrift.wire.join import JoinReply, Place, Token
 from ringrift.wire.views import StatusView
 
 FILE_NAME: Final = "remote.json"
+SEEDS_FILE: Final = "seeds.json"
 MAX_URLS: Final = 12
 """The most addresses to try, which bounds the time that a command takes to fail."""
 
@@ -30,7 +30,7 @@ def load_urls(data: Path) -> list[str]:
     """Return the URLs to try in order: the remembered URLs or, without any, the seed voters.
 
     Raises:
-        PathError: A file is unreadable or damaged.
+        AddressError: A file is unreadable or damaged.
     """
     path = data / FILE_NAME
     try:
@@ -38,29 +38,46 @@ def load_urls(data: Path) -> list[str]:
     except FileNotFoundError:
         return _load_seed_urls(data)
     except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise PathError(
+        raise AddressError(
             f"{path} cannot be used ({error}). Replace it with `ringrift remote set URL`"
         ) from error
     return list(urls[:MAX_URLS])
 
 
-def save_urls(data: Path, preferred: str, status: StatusView | None = None) -> None:
+def list_fallback_urls(data: Path) -> list[str]:
+    """Like `load_urls`, for a caller that has an address of its own and can do without them."""
+    try:
+        return load_urls(data)
+    except AddressError:
+        return []
+
+
+def save_urls(data: Path, preferred: str | None, status: StatusView | None = None) -> None:
     """Remember a working URL and the failover candidates.
 
     Args:
         data: The directory with the operator's or viewer's credentials.
-        preferred: The URL to try first from now on.
+        preferred: The URL to try first from now on, or None to keep the current one.
         status: A current status, whose nodes take precedence over the earlier candidates.
 
     Raises:
         OSError: The file cannot be written.
     """
-    previous: list[str] = []
-    with suppress(PathError):  # A damaged file is replaced.
-        previous = load_urls(data)
+    _merge_urls(data, preferred, [] if status is None else list_candidate_urls(status))
+
+
+def save_voters(data: Path, voters: dict[str, tuple[Place, ...]]) -> None:
+    """Remember the voter addresses from any member's renewal. Raises `OSError`."""
+    write_private_file(data / SEEDS_FILE, msgspec.json.encode(voters))
+    if (data / FILE_NAME).exists():
+        _merge_urls(data, None, _load_seed_urls(data))
+
+
+def _merge_urls(data: Path, preferred: str | None, current: list[str]) -> None:
+    previous = list_fallback_urls(data)  # A damaged file is replaced.
+    first = previous[:1] if preferred is None else [preferred]
     # Earlier URLs stay at the end, because a tunnel or a DNS name is not an advertised address.
-    current = [] if status is None else list_candidate_urls(status)
-    urls = list(dict.fromkeys([preferred, *current, *previous]))[:MAX_URLS]
+    urls = list(dict.fromkeys([*first, *current, *previous]))[:MAX_URLS]
     if urls != previous:
         _write_urls(data, urls)
 
@@ -84,14 +101,20 @@ def list_candidate_urls(status: StatusView) -> list[str]:
 
 
 def _write_urls(data: Path, urls: Iterable[str]) -> None:
-
     write_private_file(data / FILE_NAME, msgspec.json.encode(_KnownNodes(tuple(urls))))
 
 
 def _load_seed_urls(data: Path) -> list[str]:
-    from ringrift.node.lifecycle.create import load_seeds
-
-    return _interleave(map(str, places) for places in load_seeds(NodePaths(data)).values())
+    path = data / SEEDS_FILE
+    try:
+        voters = json_decoder(dict[str, tuple[Place, ...]]).decode(read_bounded(path, MIB))
+    except FileNotFoundError:
+        return []
+    except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise AddressError(
+            f"{path} cannot be used ({error}). Set an address with `ringrift remote set URL`"
+        ) from error
+    return _interleave(map(str, places) for places in voters.values())
 
 
 def _interleave(nodes: Iterable[Iterable[str]]) -> list[str]:
