@@ -1,18 +1,20 @@
-"""`ringrift backup now | status | list | verify`.
+"""`ringrift backup now | status | list | verify | prune`.
 
 ringrift backup now --verify
 ringrift backup status --json
 ringrift backup list s3://my-bucket/ringrift
 ringrift backup verify /mnt/backup
+ringrift backup prune --dry-run
 """
 
 from functools import partial
 from typing import Annotated
 
 from cyclopts import App, Parameter
+from msgspec.structs import asdict
 
 from ringrift.base.errors import UserError
-from ringrift.base.format import plural
+from ringrift.base.format import format_size, plural
 from ringrift.cli.shared.options import AsJson, DataDirectory, Profile, flag
 from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.paths import NameOrPath
@@ -21,7 +23,7 @@ from ringrift.connection import DEFAULT_PROFILE
 from ringrift.wire.backup import BackupRequest, BackupView
 from ringrift.wire.text import printable
 
-app = App(name="backup", help="Run, monitor, list and verify backups.")
+app = App(name="backup", help="Run, monitor, list, verify and prune backups.")
 
 Location = Annotated[
     NameOrPath | None,
@@ -109,7 +111,7 @@ def verify(
     with Console() as console:
         catalog = Catalog(repository, verify=True, on_progress=partial(report_files, console))
         rows = catalog.summaries(catalog.matching(cluster, named if snapshot is None else snapshot))
-    damage = list(catalog.damage.values())
+    damage = sorted(catalog.damage.values(), key=lambda each: each.name)
     files = len(catalog.checked_files)
     if not rows:
         raise UserError(
@@ -128,6 +130,43 @@ def verify(
             "To repair the backup, run `ringrift backup now --verify` on a node that writes it",
             exit_code=1,
         )
+
+
+@app.command
+def prune(
+    location: Location = None,
+    /,
+    *,
+    dry_run: Annotated[bool, flag("Only count the files that would be deleted.")] = False,
+    machine_role: MachineRole = False,
+    as_json: AsJson = False,
+    profile: Profile = DEFAULT_PROFILE,
+    data: DataDirectory = None,
+) -> None:
+    """Permanently delete the games and models that no snapshot in a backup needs.
+
+    Does not need a running node, and is safe while nodes write to the backup.
+    """
+    from ringrift.node.data.backup.prune import prune_files
+    from ringrift.ops.backups import open_backup
+
+    repository, named = open_backup(location, profile, data, warn, machine_role=machine_role)
+    if named is not None:
+        raise UserError(f"Cannot prune a single snapshot. Pass the backup, {repository.location}")
+    with Console() as console:
+        result = prune_files(
+            repository,
+            dry_run=dry_run,
+            on_progress=lambda so_far: console.progress(plural(so_far.files, "unneeded file")),
+        )
+    if as_json:
+        print_json({"location": repository.location, "dry_run": dry_run, **asdict(result)})
+        return
+    print(
+        f"{'Would delete' if dry_run else 'Deleted'} {plural(result.files, 'file')} "
+        f"({format_size(result.bytes)}), keeping {result.needed_files:,} that snapshots need and "
+        f"{plural(result.recent_files, 'recent upload')}."
+    )
 
 
 def _print_status(view: BackupView, as_json: bool) -> None:

@@ -1,6 +1,5 @@
 """Run operations on the inventory's hosts in parallel, and record the result for each host."""
 
-import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ import msgspec
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.errors import UserError
+from ringrift.base.threads import run_in_threads
 from ringrift.deploy.host import HostError, HostState, Transport, UnreachableError
 from ringrift.deploy.host_observation import has_unseen_voter
 from ringrift.wire.actions import ActionReply, ActionRequest
@@ -62,25 +62,6 @@ class HostReport(msgspec.Struct):
     changes: list[str] = msgspec.field(default_factory=list[str])
     pending: list[str] = msgspec.field(default_factory=list[str])
     error: str | None = None
-
-
-def run_in_threads(tasks: Sequence[Callable[[], None]]) -> None:
-    """Run tasks concurrently and raise the first exception. Ctrl-C does not wait for them."""
-    errors = list[BaseException]()
-
-    def run(task: Callable[[], None]) -> None:
-        try:
-            task()
-        except BaseException as error:  # noqa: BLE001 - raised again below
-            errors.append(error)
-
-    threads = [threading.Thread(target=run, args=(task,), daemon=True) for task in tasks]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    if errors:
-        raise errors[0]
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,6 +21,7 @@ from ringrift.node.data.backup.contents import list_required_files
 from ringrift.node.data.backup.location import find_backup
 from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_games
 from ringrift.node.data.backup.store import ObjectLostError
+from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle import backup, intent
 from ringrift.node.lifecycle.cluster_switch import finish_cluster_switch
 from ringrift.node.lifecycle.recovery import inspect_log, require_identity
@@ -253,13 +254,39 @@ class _Restore:
         intent.record(paths, "restore")
         key = SnapshotId(snapshot.incarnation, state.index)
         self._fetch_files(state, key)
-        journal, moved = commit(plan, int(time.time() * 1000))
+        lost = self._find_lost_model_files(state)
+        journal, moved = commit(plan, int(time.time() * 1000), lost)
         for repair in plan.source.repairs:
             self._reporter.warn(repair)
         self.summary.update(repairs=plan.source.repairs)
         if moved is not None:
             self._reporter.info(printable(f"Moved the previous node's files to {moved}."))
         self._report_completion(journal)
+
+    def _find_lost_model_files(self, state: ClusterState) -> set[str]:
+        """Return the model files that are neither here nor in the backup, and report the models."""
+        if self._catalog is None:
+            return set()
+        models = state.models.rows
+        files = {*models, *filter(None, (model.provenance.state for model in models.values()))}
+        files -= BlobStore(self._paths.blobs).hashes()
+        failed = files.intersection(file.sha256 for file in state.needed_files())
+        lost = failed | self._catalog.find_absent(files - failed)
+        weightless = [sha256 for sha256 in models if sha256 in lost]
+        self.summary.update(models_without_weights=weightless)
+        if weightless:
+            self._reporter.info(
+                f"Marked {plural(len(weightless), 'model')} as unavailable, because the backup has "
+                "the records and ratings, but not the weights."
+            )
+            report_errors(
+                self._reporter,
+                [
+                    f"{it[:8]}  {models[it].config} generation {models[it].generation}"
+                    for it in weightless
+                ],
+            )
+        return lost
 
     def _fetch_files(self, state: ClusterState, key: SnapshotId | None) -> None:
         """Restore the game and model files that `state` references.

@@ -9,15 +9,16 @@ data directory's lock.
 """
 
 import datetime as dt
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from ringrift.base.threads import run_for_each
 from ringrift.node.data.backup.repository import Repository
 from ringrift.node.data.backup.snapshots import Snapshot, SnapshotId, count_games
-from ringrift.node.data.backup.store import BackupError, ObjectLostError
+from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS, BackupError, ObjectLostError
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.lifecycle.recovery import (
     RecoveryError,
@@ -173,31 +174,36 @@ def restore_files(
     """Verify the files that `state` needs, downloading those that are missing or corrupt.
 
     Returns:
-        An error message for each file that could not be restored, keyed by hash.
+        An error message for each file that is missing or corrupt in the backup, keyed by hash.
 
     Raises:
-        BackupError: The backup became unreachable.
+        BackupError: The backup failed in any other way, which does not prove a loss.
     """
     blobs, failures = BlobStore(paths.blobs), dict[str, str]()
-    needed = [file.sha256 for file in state.needed_files()]
-    for done, sha256 in enumerate(needed, start=1):
-        on_progress(done, len(needed))
+
+    def restore(sha256: str) -> None:
         if not blobs.scrub([sha256]):
-            continue
+            return
         if repository is None:
             failures[sha256] = f"{blobs.path(sha256)} is missing"
-            continue
+            return
         try:
             repository.download(sha256, blobs)
-        except BackupError as error:
-            if not isinstance(error, ObjectLostError) and not repository.snapshots():
-                raise
+        except ObjectLostError as error:
             failures[sha256] = str(error)
-    return failures
+        except BackupError as error:
+            raise BackupError(
+                f"{error}. Run the command again to resume. If only file {sha256} stays "
+                "unreadable, remove it from the backup"
+            ) from error
+
+    needed = dict.fromkeys(file.sha256 for file in state.needed_files())
+    run_for_each(restore, needed, MAX_CONCURRENT_REQUESTS, on_progress)
+    return {sha256: failures[sha256] for sha256 in needed if sha256 in failures}
 
 
-def commit(plan: Plan, now_ms: int) -> tuple[Journal, Path | None]:
-    """Create the restored cluster.
+def commit(plan: Plan, now_ms: int, lost: Collection[str] = ()) -> tuple[Journal, Path | None]:
+    """Create the restored cluster, in which the `lost` weights and optimizer states have no holder.
 
     Returns:
         The restore journal, and the directory to which existing files were moved, if any.
@@ -207,7 +213,7 @@ def commit(plan: Plan, now_ms: int) -> tuple[Journal, Path | None]:
     moved = None
     if plan.target.is_new:
         moved = archive_node_files(paths, needed if plan.options.replace else None)
-    _reset_holders(state, me.node_id, needed & BlobStore(paths.blobs).hashes())
+    _reset_holders(state, me.node_id, needed & BlobStore(paths.blobs).hashes(), lost)
     row = state.members.rows.get(me.node_id)
     boot = max(me.boot, 0 if row is None else row.boot)
     journal = Journal(SnapshotId(plan.source.old, state.index), plan.cluster, boot, plan.rejoin)
@@ -264,8 +270,10 @@ def _root_fingerprints(state: ClusterState) -> set[str]:
     }
 
 
-def _reset_holders(state: ClusterState, node: str, present: set[str]) -> None:
-    """Record `node` as the only holder of the `present` files.
+def _reset_holders(
+    state: ClusterState, node: str, present: set[str], lost: Collection[str]
+) -> None:
+    """Record `node` as the only holder of the `present` files, and none for the `lost` files.
 
     Other members report their replicas when they rejoin.
     """
@@ -277,9 +285,15 @@ def _reset_holders(state: ClusterState, node: str, present: set[str]) -> None:
     evidence = state.models.evidence_files
     for sha256 in present & evidence.keys():
         evidence[sha256] = replace(evidence[sha256], copies=(node,))
+
+    def select_holders(sha256: str | None, former: tuple[str, ...]) -> tuple[str, ...]:
+        if sha256 in present:
+            return (node,)
+        return () if sha256 in lost else former
+
     for sha256, model in list(models.items()):
         models[sha256] = replace(
             model,
-            copies=(node,) if sha256 in present else model.holders,
-            state_copies=(node,) if model.provenance.state in present else model.state_holders,
+            copies=select_holders(sha256, model.holders),
+            state_copies=select_holders(model.provenance.state, model.state_holders),
         )

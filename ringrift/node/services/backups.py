@@ -12,6 +12,7 @@ from ringrift.node.context import NodeContext
 from ringrift.node.data.backup import fallback
 from ringrift.node.data.backup.location import open_destination
 from ringrift.node.data.backup.service import BackupService, build_request_route, build_status_route
+from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS
 from ringrift.node.data.backup.writer import BackupWriter
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
@@ -20,7 +21,8 @@ from ringrift.node.worker.workspace import Fetch
 from ringrift.wire.proxy import parse_proxy
 from ringrift.wire.reports import BackupReport, NodeReport
 
-MAX_THREADS = 4
+MAX_THREADS = MAX_CONCURRENT_REQUESTS + 4
+"""Leaves threads for the recovery of lost files during a backup."""
 
 T = TypeVar("T")
 

@@ -106,7 +106,7 @@ def test_incomplete_snapshots_never_displace_the_last_complete_one(site: Site) -
         damage(site.blobs.path(site.play()), "rot")
         assert site.back_up().stored == 0
     kept = site.open().snapshots()
-    assert complete in kept and len(kept) == 7 and not site.open().files()
+    assert complete in kept and len(kept) == 7 and not any(site.nas.glob("files/*/*"))
 
 
 def test_file_retired_during_backup_does_not_make_it_incomplete(site: Site, monkeypatch) -> None:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from pathlib import Path
-from threading import Thread
+from threading import Thread, Timer
 
 import httpx
 import pytest
@@ -12,7 +12,8 @@ from werkzeug.serving import make_server
 from ringrift.node.data.backup import s3
 from ringrift.node.data.backup.location import open_destination
 from ringrift.node.data.backup.repository import file_name
-from ringrift.node.data.backup.store import BackupError, BackupUsageError
+from ringrift.node.data.backup.s3 import MAX_RETRIES
+from ringrift.node.data.backup.store import BackupError, BackupUsageError, ObjectLostError
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.wire.proxy import parse_proxy
 from tests.support.node.data.backup_site import Site, cli, damage, is_intact
@@ -115,7 +116,7 @@ def test_refused_upload_fails_the_backup(site: Site, bucket: FaultyS3, status: s
 def test_requests_use_the_proxy(site: Site, bucket: FaultyS3) -> None:
     bucket.refused = {"GET": "403 Forbidden"}
     with pytest.raises(BackupError):
-        open_destination(site.settings, site.environment, parse_proxy(bucket.url)).files()
+        open_destination(site.settings, site.environment, parse_proxy(bucket.url)).snapshots()
     assert bucket.proxied
     socks = parse_proxy(bucket.url.replace("http", "socks5"))
     with pytest.raises(BackupUsageError):
@@ -137,3 +138,22 @@ def test_redirect_to_another_region_names_the_variable(bucket: FaultyS3) -> None
     store = s3.BucketStore("s3://ours/backup", environment, None, machine_role=False)
     with pytest.raises(BackupError, match="Set AWS_REGION"):
         list(store.list("snapshots"))
+
+
+def test_error_gives_the_reason_of_the_store(site: Site) -> None:
+    store = s3.BucketStore("s3://absent/backup", site.environment, None, machine_role=False)
+    for request in (store.list("snapshots"), store.read("files/00/00")):
+        with pytest.raises(BackupError, match=r"NoSuchBucket: .*not exist\. Check") as caught:
+            list(request)
+        assert not isinstance(caught.value, ObjectLostError)
+
+
+@pytest.mark.extended
+def test_download_outlasts_a_brief_outage(site: Site, bucket: FaultyS3, monkeypatch) -> None:
+    sha256 = site.play()
+    site.back_up()
+    monkeypatch.setattr(s3, "MAX_RETRIES", MAX_RETRIES)
+    monkeypatch.setattr(s3, "MAX_BACKOFF", s3.MIN_BACKOFF)
+    bucket.refused = {"GET": "503 Slow Down"}
+    Timer(2, bucket.refused.clear).start()
+    site.open().verify_file(sha256)

@@ -2,23 +2,28 @@
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property
+from itertools import islice
 from typing import Literal
 
 import msgspec
 
+from ringrift.base.threads import run_for_each
 from ringrift.node.data.backup.contents import list_required_files
-from ringrift.node.data.backup.repository import Repository, file_name
+from ringrift.node.data.backup.repository import Repository, file_name, parse_file_name
 from ringrift.node.data.backup.snapshots import SnapshotId, count_games
 from ringrift.node.data.backup.store import (
+    MAX_CONCURRENT_REQUESTS,
     BackupError,
     BackupUsageError,
     ObjectCorruptError,
-    ObjectInfo,
     ObjectMissingError,
 )
 
 MAX_LISTED_READ_BYTES = 1 << 20
 """Size above which a listing reads a snapshot's manifest instead of downloading the snapshot."""
+MAX_LISTED_FILES = 100_000
+"""In a larger archive, the needed files are looked up individually instead."""
 MAX_CLOCK_SKEW_S = 60.0
 MAX_COMPARED = 50
 _SELECTOR = re.compile(r"(?:.*/)?([0-9]{1,16})(?:-([0-9a-f]{1,32}))?(?:\.snap)?")
@@ -67,7 +72,7 @@ class Catalog:
         self.damage: dict[str, DamagedObject] = {}
         self.checked_files: set[str] = set()
         self._verify, self._on_progress = verify, on_progress
-        self._files: dict[str, ObjectInfo] | None = None
+        self._is_stored: dict[str, bool] = {}
 
     def matching(self, cluster: str | None, snapshot: str | None) -> list[SnapshotId]:
         """Return the snapshots that match a cluster ID prefix and a snapshot ID, index or name."""
@@ -116,7 +121,6 @@ class Catalog:
         self, key: SnapshotId, lost: Sequence[str] = ()
     ) -> SnapshotSummary | None:
         """Return the cluster's latest intact snapshot before `key` whose files all exist."""
-        available = self._list_stored_files().keys() - set(lost)
         for older in reversed(self.snapshots):
             if older.cluster != key.cluster or older >= key:
                 continue
@@ -124,9 +128,19 @@ class Catalog:
                 state = self.repository.read_snapshot(older).state
             except BackupError:
                 continue
-            if list_required_files(state) <= available:
+            required = list_required_files(state)
+            if required.isdisjoint(lost) and not self.find_absent(required):
                 return self._summarize(older)
         return None
+
+    def find_absent(self, hashes: set[str]) -> set[str]:
+        """Return those of the files that the backup does not hold."""
+        if hashes and self._listing is not None:
+            return hashes - self._listing
+        unknown = hashes - self._is_stored.keys()
+        found = self.repository.find_files(unknown)
+        self._is_stored |= {sha256: sha256 in found for sha256 in unknown}
+        return {sha256 for sha256 in hashes if not self._is_stored[sha256]}
 
     def _summarize(self, key: SnapshotId) -> SnapshotSummary:
         info, manifest = self.snapshots[key], self.repository.read_manifest(key)
@@ -144,8 +158,8 @@ class Catalog:
             else:
                 games = count_games(state)
                 needed = {file.sha256 for file in state.needed_files()}
-                stored = needed & self._list_stored_files().keys()
-                missing = self._count_missing(list_required_files(state) | stored)
+                required = list_required_files(state)
+                missing = self._count_missing(needed - self.find_absent(needed - required))
                 status = "incomplete" if missing else "ok" if self._verify else "present"
         return SnapshotSummary(
             id=str(key),
@@ -160,21 +174,24 @@ class Catalog:
 
     def _count_missing(self, needed: set[str]) -> int:
         if not self._verify:
-            return len(needed - self._list_stored_files().keys())
-        pending = sorted(needed - self.checked_files)
-        for done, sha256 in enumerate(pending, start=1):
+            return len(self.find_absent(needed))
+
+        def verify(sha256: str) -> None:
             try:
                 self.repository.verify_file(sha256)
             except BackupError as error:
                 self._record_damage(file_name(sha256), error)
-            self._on_progress(done, len(pending))
+
+        pending = sorted(needed - self.checked_files)
+        run_for_each(verify, pending, MAX_CONCURRENT_REQUESTS, self._on_progress)
         self.checked_files |= needed
         return sum(file_name(sha256) in self.damage for sha256 in needed)
 
-    def _list_stored_files(self) -> dict[str, ObjectInfo]:
-        if self._files is None:
-            self._files = self.repository.files()
-        return self._files
+    @cached_property
+    def _listing(self) -> set[str | None] | None:
+        """The hashes of all stored files, or None if there are too many."""
+        names = [it.name for it in islice(self.repository.store.list("files"), MAX_LISTED_FILES)]
+        return set(map(parse_file_name, names)) if len(names) < MAX_LISTED_FILES else None
 
     def _record_damage(self, name: str, error: BackupError) -> Fault:
         match error:

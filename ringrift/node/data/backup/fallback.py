@@ -137,6 +137,6 @@ class BackupFallback:
         except ObjectLostError:
             # An empty mount point does not prove that the file is lost.
             receipt = read_receipt(self.data, repository.location, self.cluster)
-            check_destination(self.data, receipt, repository.snapshots(), repository.files)
+            check_destination(self.data, receipt, repository.snapshots(), repository.find_files)
             return False
         return True

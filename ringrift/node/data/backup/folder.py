@@ -53,6 +53,16 @@ class FolderStore:
                         status = entry.stat()
                         yield ObjectInfo(name, status.st_size, status.st_mtime)
 
+    def stat(self, name: str) -> ObjectInfo | None:
+        with self._map_errors():
+            try:
+                status = (self._root / name).stat()
+            except (FileNotFoundError, NotADirectoryError):
+                self._check_mounted()
+                return None
+        is_file = stat.S_ISREG(status.st_mode)
+        return ObjectInfo(name, status.st_size, status.st_mtime) if is_file else None
+
     def read(self, name: str) -> Iterator[bytes]:
         path = self._root / name
         with self._map_errors():
@@ -68,12 +78,15 @@ class FolderStore:
         target = self._root / name
         with self._map_errors():
             self._check_mounted()
-            if shutil.disk_usage(self._root).free - size < MIN_FREE_BYTES:
+            # A prune must be able to write its marker, because it is the fix for a full disk.
+            is_small = name.startswith("manifests/")
+            if not is_small and shutil.disk_usage(self._root).free - size < MIN_FREE_BYTES:
                 raise BackupError(f"{self._root} has less than {format_size(MIN_FREE_BYTES)} free")
             self._create_directory(target.parent)
             with atomic_write(target) as file:
                 file.writelines(blocks)
-            _remove_abandoned_uploads(target.parent, now=target.stat().st_mtime)
+            if not name.startswith("files/"):  # These grow with the archive; a prune cleans them.
+                _remove_abandoned_uploads(target.parent, now=target.stat().st_mtime)
 
     def delete(self, name: str) -> None:
         with self._map_errors():
@@ -98,12 +111,13 @@ class FolderStore:
             raise BackupError(f"Cannot access {path}: {error.strerror or error}") from error
 
 
+def is_abandoned_upload(name: str, age_s: float) -> bool:
+    """Recognize a stale temporary file by age, because locks may not be shared between machines."""
+    return age_s > ABANDONED_UPLOAD_S and bool(_UPLOAD_NAME.fullmatch(name.rpartition("/")[2]))
+
+
 def _remove_abandoned_uploads(directory: Path, now: float) -> None:
-    """Remove old temporary files by age, because locks may not be shared between machines."""
     for part in directory.glob(".*.part*"):
         with suppress(OSError):
-            if (
-                _UPLOAD_NAME.fullmatch(part.name)
-                and now - part.stat().st_mtime > ABANDONED_UPLOAD_S
-            ):
+            if is_abandoned_upload(part.name, now - part.stat().st_mtime):
                 part.unlink()

@@ -69,7 +69,7 @@ def check_destination(
     data: Path,
     receipt: Receipt,
     snapshots: Collection[SnapshotId],
-    list_files: Callable[[], Collection[str]],
+    find_files: Callable[[Collection[str]], Collection[str]],
 ) -> None:
     """Raise `DestinationLostError` if the destination was unmounted, emptied or swapped.
 
@@ -79,7 +79,7 @@ def check_destination(
     last = receipt.snapshot
     if last is None or any(key.cluster == last.cluster for key in snapshots):
         return
-    if not snapshots and not receipt.sample.isdisjoint(list_files()):
+    if not snapshots and find_files(receipt.sample):
         return
     raise DestinationLostError(
         f"{receipt.location} no longer contains this cluster's backup. Mount the original disk, "

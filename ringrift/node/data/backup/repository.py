@@ -3,14 +3,17 @@
 files/<first two digits>/<sha256>
 snapshots/<log index>-<cluster ID>.snap     same format as `ringrift operator snapshot save`
 manifests/<log index>-<cluster ID>.json
+manifests/prune                             changes whenever a prune deletes files
 """
 
 import hashlib
+import secrets
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import islice
 from pathlib import Path
 
+from ringrift.base.threads import run_for_each
 from ringrift.node.data.backup.snapshots import (
     Manifest,
     Snapshot,
@@ -20,10 +23,12 @@ from ringrift.node.data.backup.snapshots import (
     encode_manifest,
 )
 from ringrift.node.data.backup.store import (
+    MAX_CONCURRENT_REQUESTS,
     BackupError,
     BackupUsageError,
     ObjectCorruptError,
     ObjectInfo,
+    ObjectMissingError,
     Store,
 )
 from ringrift.node.data.blobs import (
@@ -37,10 +42,18 @@ from ringrift.node.data.blobs import (
 from ringrift.node.state.formats import FormatError
 from ringrift.node.state.snapshot import SnapshotError
 
+PRUNE_MARKER = "manifests/prune"
+
 
 def file_name(sha256: str) -> str:
     """Return a file's object name."""
     return f"files/{sha256[:2]}/{sha256}"
+
+
+def parse_file_name(name: str) -> str | None:
+    """Return the hash of a stored file, or None for any other object."""
+    sha256 = name[-64:]
+    return sha256 if is_sha256(sha256) and name == file_name(sha256) else None
 
 
 class Repository:
@@ -50,13 +63,28 @@ class Repository:
         self.store = store
         self.location = store.location
 
-    def files(self) -> dict[str, ObjectInfo]:
-        """List the stored files by hash, without verifying them."""
-        return {
-            sha256: info
-            for info in self.store.list("files")
-            if is_sha256(sha256 := info.name[-64:]) and info.name == file_name(sha256)
-        }
+    def find_files(self, hashes: Collection[str]) -> dict[str, ObjectInfo]:
+        """Return the files that are stored, at one request each, without verifying them."""
+        found: dict[str, ObjectInfo] = {}
+
+        def find(sha256: str) -> None:
+            if (info := self.store.stat(file_name(sha256))) is not None:
+                found[sha256] = info
+
+        run_for_each(find, hashes, MAX_CONCURRENT_REQUESTS)
+        return found
+
+    def read_prune_marker(self) -> bytes:
+        """Return a value that changes whenever a prune deletes files."""
+        try:
+            return b"".join(islice(self.store.read(PRUNE_MARKER), 1))
+        except ObjectMissingError:
+            return b""
+
+    def change_prune_marker(self) -> None:
+        """Make every writer discard what it remembers about the stored files."""
+        marker = secrets.token_hex(16).encode()
+        self.store.write(PRUNE_MARKER, [marker], len(marker))
 
     def upload(self, sha256: str, path: Path) -> None:
         """Store a file. If it does not match `sha256`, raise and keep the stored copy."""

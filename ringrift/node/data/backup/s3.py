@@ -1,5 +1,7 @@
 """Store backup objects in an S3-compatible bucket."""
 
+import html
+import re
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -33,8 +35,23 @@ _VARIABLES = {
     "AWS_REGION": "region",
     "AWS_ENDPOINT_URL": "endpoint",
 }
-MAX_RETRIES = 5
-RETRY_TIMEOUT = timedelta(minutes=3)
+_FIXES = {
+    "AuthorizationHeaderMalformed": "Check AWS_REGION",
+    "AccessDenied": "Check the permissions of AWS_ACCESS_KEY_ID",
+    "ExpiredToken": "Renew AWS_SESSION_TOKEN",
+    "InvalidAccessKeyId": "Check AWS_ACCESS_KEY_ID",
+    "InvalidToken": "Check AWS_SESSION_TOKEN",
+    "NoSuchBucket": "Check the bucket's name and AWS_ENDPOINT_URL",
+    "RequestTimeTooSkewed": "Synchronize this machine's clock",
+    "SignatureDoesNotMatch": "Check AWS_SECRET_ACCESS_KEY",
+}
+MAX_RETRIES = 1_000
+"""High enough that only `RETRY_TIMEOUT` ends the retries."""
+MAX_FIRST_RETRIES = 5
+"""The limit until the store has responded once, so that a wrong endpoint fails within seconds."""
+RETRY_TIMEOUT = timedelta(minutes=2)
+MIN_BACKOFF = timedelta(milliseconds=200)
+MAX_BACKOFF = timedelta(seconds=5)
 READ_TIMEOUT = timedelta(seconds=60)
 """Downloads may take any time, but fail if they receive no data for this long."""
 PART_TIMEOUT = timedelta(minutes=15)
@@ -70,23 +87,36 @@ class BucketStore:
                 )
             options["proxy_url"] = proxy.secret_url()
 
-        def connect(read_timeout: timedelta) -> S3Store:
+        def connect(read_timeout: timedelta, max_retries: int) -> S3Store:
             return S3Store.from_url(
                 url,
                 # Some S3-compatible stores do not implement bulk deletes.
                 config=cast("S3Config", {**config, "disable_bulk_delete": True}),
                 client_options={**options, "read_timeout": read_timeout},
-                retry_config={"max_retries": MAX_RETRIES, "retry_timeout": RETRY_TIMEOUT},
+                retry_config={
+                    "max_retries": max_retries,
+                    "retry_timeout": RETRY_TIMEOUT,
+                    "backoff": {"init_backoff": MIN_BACKOFF, "max_backoff": MAX_BACKOFF, "base": 3},
+                },
             )
 
         with self._map_errors():
-            self._client, self._uploader = connect(READ_TIMEOUT), connect(PART_TIMEOUT)
+            self._client = connect(READ_TIMEOUT, MAX_RETRIES)
+            self._uploader = connect(PART_TIMEOUT, MAX_RETRIES)
+            self._lister = connect(READ_TIMEOUT, min(MAX_FIRST_RETRIES, MAX_RETRIES))
 
     def list(self, prefix: str) -> Iterator[ObjectInfo]:
         with self._map_errors():
-            pages = cast(Any, obstore).list(self._client, prefix, chunk_size=1_000)
+            pages = cast(Any, obstore).list(self._lister, prefix, chunk_size=1_000)
             for meta in cast("Iterator[ObjectMeta]", chain.from_iterable(pages)):
                 yield ObjectInfo(meta["path"], meta["size"], meta["last_modified"].timestamp())
+        self._lister = self._client
+
+    def stat(self, name: str) -> ObjectInfo | None:
+        with self._map_errors(), suppress(FileNotFoundError):
+            meta = obstore.head(self._client, name)
+            return ObjectInfo(name, meta["size"], meta["last_modified"].timestamp())
+        return None
 
     def read(self, name: str) -> Iterator[bytes]:
         """Yield an object's blocks, resuming after errors while each attempt makes progress."""
@@ -123,6 +153,8 @@ class BucketStore:
             try:
                 response = obstore.get(self._client, name, options=options)
             except FileNotFoundError as error:
+                if _find_element(str(error), "Code") == "NoSuchBucket":
+                    raise
                 raise ObjectMissingError(f"{self.location}/{name} is missing") from error
             for block in response.stream(BLOCK_BYTES):
                 yield bytes(block)
@@ -132,11 +164,23 @@ class BucketStore:
         try:
             yield
         except (BaseError, OSError, ValueError, RuntimeError) as error:
-            first_line = REDACTOR.redact(str(error)).partition("\n")[0]
-            reason = printable(first_line)[:400] or type(error).__name__
+            reason = _describe_error(REDACTOR.redact(str(error))) or type(error).__name__
             if "redirect" in reason.lower() and not self._has_region:
                 reason += ". Set AWS_REGION to the bucket's region"
             raise BackupError(f"Cannot access {self.location}: {reason}") from error
+
+
+def _describe_error(text: str) -> str:
+    """Return the store's own reason and its fix or, without a reply, the library's summary."""
+    if not (code := _find_element(text, "Code")):
+        return printable(text.partition("\n")[0])[:400]
+    reason = ": ".join(filter(None, [code, _find_element(text, "Message").rstrip(".")]))
+    return f"{reason}. {_FIXES[code]}" if code in _FIXES else reason
+
+
+def _find_element(text: str, tag: str) -> str:
+    match = re.search(f"<{tag}>([^<]*)</{tag}>", text)
+    return "" if match is None else printable(html.unescape(match[1]))[:300]
 
 
 def _check_config(config: Mapping[str, str]) -> None:

@@ -5,6 +5,9 @@ from typing import NamedTuple, Protocol
 
 from ringrift.base.errors import UserError
 
+MAX_CONCURRENT_REQUESTS = 16
+"""A new file takes two requests, so this stores 80 files per second at 100 ms per request."""
+
 
 class BackupError(UserError):
     """A backup operation failed."""
@@ -45,6 +48,10 @@ class Store(Protocol):
 
     def list(self, prefix: str) -> Iterator[ObjectInfo]:
         """Yield the objects below a prefix, recursively."""
+        ...
+
+    def stat(self, name: str) -> ObjectInfo | None:
+        """Return an object's size and time, or None if it does not exist."""
         ...
 
     def read(self, name: str) -> Iterator[bytes]:

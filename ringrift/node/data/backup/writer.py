@@ -11,8 +11,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+import trio
+
 from ringrift.node.api.routes import frame_chunks
 from ringrift.node.data.backup.contents import list_required_files
+from ringrift.node.data.backup.inventory import Inventory
 from ringrift.node.data.backup.policy import select_expired_snapshots
 from ringrift.node.data.backup.receipt import (
     MAX_SAMPLE,
@@ -25,9 +28,10 @@ from ringrift.node.data.backup.receipt import (
 from ringrift.node.data.backup.repository import Repository, file_name
 from ringrift.node.data.backup.scrub import Findings, Scrubber
 from ringrift.node.data.backup.snapshots import Manifest, SnapshotId, count_games
-from ringrift.node.data.backup.store import BackupError, ObjectInfo
+from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS, BackupError, ObjectInfo
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.error_groups import unwrap_errors
 from ringrift.node.runtime.settings import BackupSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.backup import BackupRequest
@@ -65,11 +69,10 @@ class _Capture:
 
 @dataclass(frozen=True, slots=True)
 class _Destination:
-    """An open repository, its stored files and the snapshots that belong to this cluster."""
+    """An open repository and the snapshots that belong to this cluster."""
 
     repository: Repository
     receipt: Receipt
-    files: dict[str, ObjectInfo]
     snapshots: dict[SnapshotId, ObjectInfo]
 
 
@@ -87,6 +90,7 @@ class BackupWriter:
     clock: Clock
     blocking: BlockingRunner
     _scrubber: Scrubber = field(init=False)
+    _inventory: Inventory = field(default_factory=Inventory)
     _stored: set[str] = field(default_factory=set[str])
     _corrupt_snapshots: set[SnapshotId] = field(default_factory=set[SnapshotId])
     _times: dict[SnapshotId, float] = field(default_factory=dict[SnapshotId, float])
@@ -114,12 +118,12 @@ class BackupWriter:
         for sha256 in needed.intersection(findings.removed_locally):
             with suppress(BlobError):  # the upload below reports a file without any intact copy
                 await self.fetch(sha256)
-        intact = destination.files.keys() - findings.files
+        intact = self._inventory.files.keys() - findings.files
         capture = await self._upload_needed(repository, intact, progress)
-        for sha256 in findings.files - needed - intact:  # older snapshots may refer to these
+        # Older snapshots may refer to the former, and the latter may be on a bad sector.
+        for sha256 in (findings.files - needed - intact) | findings.unreadable.keys():
             with suppress(BlobError, OSError):
-                await self.blocking(partial(repository.upload, sha256, self.blobs.path(sha256)))
-                intact.add(sha256)
+                await self._store(repository, sha256, intact)
 
         complete = progress.stored == progress.needed
         key = (
@@ -131,6 +135,14 @@ class BackupWriter:
             key = capture.key
             chunks = [chunk async for chunk in frame_chunks(capture.chunks)]
             await self.blocking(partial(self._write, repository, capture, chunks, complete))
+        # A prune may have deleted an old file that only the new snapshot needs again.
+        if await self.blocking(partial(self._inventory.clear_if_pruned, repository)):
+            await self.blocking(
+                partial(self._inventory.refresh, repository, set(capture.needed), (), "")
+            )
+            intact.intersection_update(self._inventory.files)
+            await self._upload(repository, capture.needed, intact, progress)
+            complete = complete and progress.stored == progress.needed
         self._previous, self._stored = capture.key, intact.intersection(capture.needed)
         receipt = Receipt(
             location=repository.location,
@@ -154,23 +166,29 @@ class BackupWriter:
     def _open(self, accept: bool) -> _Destination:
         repository = self.open()
         receipt = read_receipt(self.data, repository.location, self.cluster)
-        snapshots, files = repository.snapshots(), repository.files()
+        snapshots = repository.snapshots()
         try:
-            check_destination(self.data, receipt, snapshots, lambda: files)
+            check_destination(self.data, receipt, snapshots, repository.find_files)
         except DestinationLostError:
             if not accept:
                 raise
             receipt, self._stored = Receipt(location=repository.location), set()
             write_receipt(self.data, receipt)
         own = {key: info for key, info in snapshots.items() if key.cluster == self.cluster}
-        return _Destination(repository, receipt, files, own)
+        self._inventory.clear_if_pruned(repository)
+        if receipt.snapshot is None or all(key < receipt.snapshot for key in own):
+            # The disk may have been swapped for an older copy.
+            self._inventory.clear()
+        return _Destination(repository, receipt, own)
 
     def _verify(
         self, destination: _Destination, needed: set[str], everything: bool, progress: Progress
     ) -> Findings:
         receipt, snapshots = destination.receipt, destination.snapshots
-        relevant = needed | self.blobs.hashes()
-        files = {sha256: info for sha256, info in destination.files.items() if sha256 in relevant}
+        if everything:
+            self._inventory.clear()
+        self._inventory.refresh(destination.repository, needed, self.blobs.hashes(), receipt.cursor)
+        files = self._inventory.files
         suspects = set(map(file_name, files if everything else receipt.corrupt))
         suspects.update(key.name for key in (snapshots if everything else self._corrupt_snapshots))
         findings = self._scrubber.run(
@@ -222,23 +240,37 @@ class BackupWriter:
         pending = [sha256 for sha256 in needed if sha256 not in intact]
         progress.needed, progress.stored = len(needed), len(needed) - len(pending)
         progress.error, failures = "", 0
-        for sha256 in pending:
-            try:
-                if await self.blocking(partial(self.blobs.scrub, [sha256])):
-                    await self.fetch(sha256)
-                await self.blocking(partial(repository.upload, sha256, self.blobs.path(sha256)))
-            except (BlobError, OSError) as error:
-                progress.error = str(error)
-            except BackupError as error:
-                progress.error, failures = str(error), failures + 1
-                if failures == MAX_CONSECUTIVE_FAILURES:
-                    await self.blocking(repository.snapshots)  # ends the run if the store is down
+        queue = iter(pending)
+
+        async def work() -> None:
+            nonlocal failures
+            for sha256 in queue:
+                try:
+                    if await self.blocking(partial(self.blobs.scrub, [sha256])):
+                        await self.fetch(sha256)
+                    await self._store(repository, sha256, intact)
+                except (BlobError, OSError) as error:
+                    progress.error = str(error)
+                except BackupError as error:
+                    progress.error = str(error)
+                    failures += 1
+                    if failures >= MAX_CONSECUTIVE_FAILURES:
+                        failures = 0
+                        await self.blocking(repository.snapshots)  # raises if the store is down
+                else:
+                    progress.stored += 1
+                    progress.uploaded += 1
                     failures = 0
-            else:
-                intact.add(sha256)
-                progress.stored += 1
-                progress.uploaded += 1
-                failures = 0
+
+        with unwrap_errors(BackupError):
+            async with trio.open_nursery() as nursery:
+                for _ in range(min(MAX_CONCURRENT_REQUESTS, len(pending))):
+                    nursery.start_soon(work)
+
+    async def _store(self, repository: Repository, sha256: str, intact: set[str]) -> None:
+        self._inventory.forget(sha256)
+        await self.blocking(partial(repository.upload, sha256, self.blobs.path(sha256)))
+        intact.add(sha256)
 
     def _find_reusable_snapshot(self, destination: _Destination) -> SnapshotId | None:
         """Return a recent, complete snapshot by another node that makes a new one redundant."""

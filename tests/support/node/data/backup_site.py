@@ -4,6 +4,7 @@ import hashlib
 import io
 import os
 import sys
+import time
 from contextlib import redirect_stderr, redirect_stdout
 from functools import cache
 from pathlib import Path
@@ -87,6 +88,35 @@ class ManualClock(VirtualClock):
         return 4_000_000_000_000 + int(1000 * self.seconds)
 
 
+class MeteredStore:
+    """Counts and delays the requests to a store. A listing takes one per page, as in S3."""
+
+    def __init__(self, store, delay_s: float = 0.0, page_size: int = 1_000) -> None:
+        self.location = store.location
+        self.requests: list[str] = []
+        self._store = store
+        self._delay_s = delay_s
+        self._page_size = page_size
+
+    def __getattr__(self, method: str):
+        def call(*arguments):
+            self._charge(method)
+            return getattr(self._store, method)(*arguments)
+
+        return call
+
+    def list(self, prefix: str):
+        self._charge("list")
+        for number, info in enumerate(self._store.list(prefix), start=1):
+            if number % self._page_size == 0:
+                self._charge("list")
+            yield info
+
+    def _charge(self, method: str) -> None:
+        self.requests.append(method)
+        time.sleep(self._delay_s)
+
+
 class Site:
     """Node "n" in `root/data`, backing up to `root/nas` unless `settings` say otherwise."""
 
@@ -166,6 +196,20 @@ class Site:
         promotion = c.SetChampion(config=CONFIG, model=outcome.model, reason="test", by=self.node)
         assert isinstance(self.ledger.do(promotion), Done)
         return outcome.model
+
+    def retire(self, sha256: str) -> None:
+        """Remove a shard from the state and from this node."""
+        self.ledger.do(c.ForgetShards(shards=(sha256,)))
+        self.blobs.remove([sha256])
+
+    def archive(self, count: int) -> list[Path]:
+        """Put old files that no snapshot needs in the backup directory."""
+        paths = [self.stored(hashlib.sha256(b"%d" % n).hexdigest()) for n in range(count)]
+        for path in paths:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.touch()
+            os.utime(path, (0, 0))
+        return paths
 
     def back_up(self, **options: bool) -> Progress:
         progress = Progress()
