@@ -22,6 +22,10 @@ def safe_spawning() -> Generator[None]:
             del os.environ["PYTHONSAFEPATH"]
 
 
+ENV_FILE_VARIABLE = "RINGRIFT_ENV_FILE"
+"""Names a file of variables that `ringrift` loads itself, because launchd cannot."""
+
+
 def existing_cwd() -> Path:
     """Return the working directory, or the root directory if it is deleted or inaccessible."""
     try:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ringrift.base.errors import UserError
+from ringrift.base.processes import ENV_FILE_VARIABLE
 from ringrift.cli.commands import COMMAND_GROUPS, COMMANDS
 
 if TYPE_CHECKING:
@@ -138,6 +139,10 @@ def main() -> None:
 
             filter_echoed_input()
             with exit_on_error():
+                if env_file := os.environ.pop(ENV_FILE_VARIABLE, None):
+                    from ringrift.deploy.env_file import read_env_file
+
+                    os.environ.update(read_env_file(Path(env_file)))
                 if sys.argv[1] in PYTORCH_COMMANDS:
                     require_working_directory()
                 build_parser()(sys.argv[1:])

@@ -62,7 +62,8 @@ def node(
         if not create:
             raise UserError(
                 f"{directory} holds no node, and --no-create forbids creating a cluster. Mount its "
-                "disk, pass --join-file, or run `ringrift init`"
+                "disk, pass --join-file, or run `ringrift init`",
+                exit_code=1,  # The disk may not be mounted yet, so a service must try again.
             )
         load_settings(profile, os.environ)
         print_note(announcement)

@@ -85,9 +85,9 @@ class ServiceOptions:
     join_file: Annotated[
         Path | None, _path_option("File with a join token, which the service reads to join.")
     ] = None
-    env_file: Annotated[
-        Path | None, _path_option("File with NAME=VALUE lines for the node (systemd only).")
-    ] = None
+    env_file: Annotated[Path | None, _path_option("File with NAME=VALUE lines for the node.")] = (
+        None
+    )
 
 
 DEFAULT_OPTIONS = ServiceOptions()

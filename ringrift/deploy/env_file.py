@@ -1,4 +1,4 @@
-"""Check a file of variables against the syntax of systemd's `EnvironmentFile=`.
+"""Read a file of variables in the syntax of systemd's `EnvironmentFile=`.
 
 Systemd reads the file itself, and only logs the assignments that it ignores. This module therefore
 rejects the encodings and habits that `base.text` would tolerate.
@@ -18,11 +18,20 @@ _ENTRY: Final = re.compile(
     r"""(?P<value>(?:'[^']*+'|"(?:[^"\\]|\\.)*+")?(?:[^\\\n]|\\.)*+))""",
     re.MULTILINE | re.DOTALL,
 )
+_VALUE_PART: Final = re.compile(
+    r"""\A'(?P<single>[^']*)'|\A"(?P<double>(?:[^"\\]|\\.)*)"|\\\n|\\(?P<escaped>.)|[ \t]+\Z""",
+    re.DOTALL,
+)
 _MISREAD_VALUE: Final = re.compile("^[“”„‘’\u00a0]|\u00a0$|[\ud800-\udfff]")
 
 
 def check_env_file(path: Path) -> None:
     """Raise `ServiceError` unless systemd would set every variable. No value is ever quoted."""
+    read_env_file(path)
+
+
+def read_env_file(path: Path) -> dict[str, str]:
+    """Return the variables that systemd would set. Raises `ServiceError` if it would lose any."""
     try:
         content = read_bounded(path, MIB)
     except OSError as error:
@@ -32,6 +41,7 @@ def check_env_file(path: Path) -> None:
             f"systemd cannot read {path}. Save it as UTF-8 without a byte-order mark"
         )
     text = re.sub("\r\n?", "\n", content.decode(errors="surrogateescape"))
+    variables: dict[str, str] = {}
     for entry in _ENTRY.finditer(text):
         if entry["name"] is None:
             continue
@@ -40,6 +50,14 @@ def check_env_file(path: Path) -> None:
         elif _MISREAD_VALUE.search(entry["value"]):
             reason = "would misread this value: expected UTF-8, with plain quotes and spaces"
         else:
+            variables[entry["name"].strip()] = _VALUE_PART.sub(_unquote, entry["value"])
             continue
         line = text.count("\n", 0, entry.start()) + 1
         raise ServiceError(f"{path}:{line}: systemd {reason}")
+    return variables
+
+
+def _unquote(part: re.Match[str]) -> str:
+    if part["double"] is not None:
+        return re.sub(r'\\(?:\n|(["\\`$]))', r"\1", part["double"])
+    return part["single"] or part["escaped"] or ""

@@ -7,6 +7,7 @@ import shlex
 from pathlib import Path
 from xml.parsers.expat import ExpatError
 
+from ringrift.base.processes import ENV_FILE_VARIABLE
 from ringrift.deploy.service_spec import (
     STOP_TIMEOUT_S,
     RebootObstacle,
@@ -41,9 +42,10 @@ class Launchd:
         self._run = run
 
     def render(self, spec: ServiceSpec) -> str:
-        if spec.env_file is not None:
-            raise ServiceError("launchd does not support --env-file. Put the settings in a profile")
-        for text in (*spec.arguments, spec.account):
+        variables = {"PATH": SEARCH_PATH}
+        if spec.env_file is not None:  # Other users can read the definition, so pass only the path.
+            variables[ENV_FILE_VARIABLE] = str(spec.env_file)
+        for text in (*spec.arguments, spec.account, *variables.values()):
             if re.search(r"[\x00-\x08\x0b-\x1f]", text):
                 raise ServiceError(
                     f"A property list cannot express {text!r}. Remove its control characters"
@@ -51,7 +53,7 @@ class Launchd:
         definition: dict[str, object] = {
             "Label": spec.name,
             "ProgramArguments": spec.arguments,
-            "EnvironmentVariables": {"PATH": SEARCH_PATH},
+            "EnvironmentVariables": variables,
             "RunAtLoad": True,
             "KeepAlive": {"SuccessfulExit": False},
             "ThrottleInterval": RESTART_INTERVAL_S,

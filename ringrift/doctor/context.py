@@ -28,6 +28,7 @@ from ringrift.doctor.check import (
 from ringrift.doctor.engine import probe_engine
 from ringrift.node.lifecycle.locate import holds_user_credentials, is_member
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import Settings, SettingsError
 from ringrift.wire.decoding import json_decoder
@@ -106,7 +107,7 @@ class Context:
         if (status := self.status) is not None:
             return status.port_offset or 0
         # A hung or starting node still has its command line.
-        with suppress(OSError, ValueError, IndexError, psutil.Error):
+        with suppress(ValueError, IndexError, *PSUTIL_ERRORS):
             command = psutil.Process(int(read_bounded(self.paths.lock, MIB))).cmdline()
             if str(self.data) in command:
                 return int(command[command.index("--port-offset") + 1])

@@ -24,6 +24,7 @@ from ringrift.doctor.check import (
     warning,
 )
 from ringrift.doctor.context import STANDALONE, Context, find_loop
+from ringrift.node.membership.tailnet_machine import describe_key_renewal
 from ringrift.node.runtime.settings import Settings
 from ringrift.wire.address import parse_address
 from ringrift.wire.decoding import json_decoder
@@ -40,10 +41,7 @@ TAILSCALE_FIXES = {
     "NeedsMachineAuth": "approve this machine in the Tailscale admin console",
     "Stopped": "sudo tailscale up",
 }
-KEY_FIX = (
-    "sudo tailscale up --force-reauth, or disable key expiry for this machine in the Tailscale "
-    "admin console"
-)
+KEY_FIX = describe_key_renewal("this machine")
 
 
 def check_mdns(context: Context) -> Finding:
@@ -178,8 +176,8 @@ def check_tailscale(context: Context) -> Finding:
         return warning(
             "userspace mode, and peers.proxy is not set",
             cause="without a TUN device, connections to the tailnet must use Tailscale's proxy",
-            fix="start tailscaled with --socks5-server=localhost:1055, then run "
-            "`export RINGRIFT_PEERS_PROXY=socks5://localhost:1055`",
+            fix="start tailscaled with --outbound-http-proxy-listen=localhost:1055, then run "
+            "`export RINGRIFT_PEERS_PROXY=http://localhost:1055`",
         )
     if left_s is not None and left_s < KEY_WARNING_S:
         value = f"the node key expires in {format_duration(left_s)}"

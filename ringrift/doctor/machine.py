@@ -14,7 +14,7 @@ from ringrift.base.format import format_size, plural
 from ringrift.deploy.agent import builds
 from ringrift.deploy.agent.machine import detect_machine
 from ringrift.deploy.agent.software import COMPLETE
-from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, warning
+from ringrift.doctor.check import Finding, ScriptError, failed, ok, run_script, unknown, warning
 from ringrift.engine.caches import (
     CacheError,
     cache_directory,
@@ -31,11 +31,16 @@ RECOMMENDED_DISK_HEADROOM_BYTES = 8 * GB
 """Free space above `node.disk_floor_bytes` below which a node may soon stop claiming work."""
 
 
-def check_memory(
-    available: Callable[[], int] = lambda: detect_usable_memory().free_bytes,
-) -> Finding:
+def _measure_free_memory() -> int | None:
+    memory = detect_usable_memory()
+    return memory.free_bytes if memory.is_measured else None
+
+
+def check_memory(available: Callable[[], int | None] = _measure_free_memory) -> Finding:
     """Check that there is enough free memory for a node and a job process."""
     free = available()
+    if free is None:
+        return unknown("the operating system does not report its free memory")
     value = f"{free / GB:.1f} GB"
     if free < MIN_MEMORY_BYTES:
         cause = f"job processes may be killed with less than {MIN_MEMORY_BYTES / GB:.0f} GB free"

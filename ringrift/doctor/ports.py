@@ -9,6 +9,7 @@ import psutil
 from ringrift.client import Client, ClientError, NotRunningError
 from ringrift.doctor.check import Finding, failed, not_applicable, ok, skipped, warning
 from ringrift.doctor.context import Context
+from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.node.runtime.listen import LOOPBACK, is_local_address, list_listen_addresses
 
 RECENT_RESTART_S = 300.0
@@ -32,7 +33,7 @@ def _is_foreign_port(port: int, data: Path) -> bool:
     try:
         process = _find_listener(port)
         return process is not None and not _is_own_node_command(process.cmdline(), data)
-    except psutil.Error:
+    except PSUTIL_ERRORS:
         return False
 
 
@@ -90,7 +91,7 @@ def _check_port_owner(port: int, data: Path) -> Finding:
     try:
         process = _find_listener(port)
         command = process.cmdline() if process else []
-    except psutil.AccessDenied:
+    except PSUTIL_ERRORS:
         process = None
         command = []
     if process is None:

@@ -17,7 +17,12 @@ from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap
 from ringrift.node.lifecycle.environment.rescue import rescue_state
 from ringrift.node.lifecycle.exit_request import ExitRequest
 from ringrift.node.lifecycle.options import Options, parse_node_options
-from ringrift.node.lifecycle.restarts import EXIT_FAILED, EXIT_REFUSED, EXIT_STOPPED
+from ringrift.node.lifecycle.restarts import (
+    EXIT_FAILED,
+    EXIT_REFUSED,
+    EXIT_STOPPED,
+    EXIT_UNAVAILABLE,
+)
 from ringrift.node.node import Node
 from ringrift.node.runtime.allocator import release_free_memory_periodically, use_single_arena
 from ringrift.node.runtime.clock import EventLoopClock, MonotonicClock, SystemClock
@@ -25,13 +30,13 @@ from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.runtime.garbage_collection import SurvivorFreezer
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
 from ringrift.node.runtime.reporting import print_error, print_warning
+from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.node.runtime.variables import list_variable_warnings
 from ringrift.node.state.commands import CommandError
 from ringrift.wire.problems import kinds
 from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.text import printable_lines
 
-TRANSIENT_ERRORS = (errno.EAGAIN, errno.ENOMEM, errno.ENFILE, errno.ESTALE, errno.ETIMEDOUT)
 GIL_SWITCH_INTERVAL_S = 0.0005
 """How long a busy thread may keep the GIL from the event loop, after each of its system calls.
 
@@ -58,13 +63,13 @@ def main(arguments: Sequence[str]) -> int:
         require_usable(options.paths)
         return trio.run(run, options, clock=EventLoopClock())
     except STARTUP_ERRORS as error:
-        return _report(EXIT_REFUSED, str(error))
+        return _report(EXIT_UNAVAILABLE if is_temporary(error) else EXIT_REFUSED, str(error))
     except CommandError as error:
         return _report(EXIT_REFUSED, _describe_unreadable_log(error))
     except OSError as error:
         if isinstance(error, DiskFullError) or error.errno in (errno.ENOSPC, errno.EDQUOT):
             return _report(EXIT_FAILED, "the disk is full; free up space for the data directory")
-        code = EXIT_FAILED if error.errno in TRANSIENT_ERRORS else EXIT_REFUSED
+        code = EXIT_FAILED if is_temporary(error) else EXIT_REFUSED
         return _report(code, describe_os_error(error))
     except Exception:  # noqa: BLE001 - the interpreter would print the traceback unredacted
         sys.stderr.write(printable_lines(REDACTOR.redact(traceback.format_exc())))

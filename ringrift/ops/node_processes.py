@@ -16,6 +16,7 @@ import psutil
 
 from ringrift.base.errors import UserError
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.ops import Reporter
 
 SENTINEL_MODULE: Final = "ringrift.node.lifecycle.sentinel"
@@ -58,7 +59,7 @@ def find_node_processes(directory: Path) -> NodeProcesses:
     """Return the visible sentinels and nodes whose `--data` is `directory`."""
     found = NodeProcesses([], [])
     for pid in psutil.pids():
-        with suppress(psutil.Error, OSError):  # The process exited or cannot be inspected.
+        with suppress(*PSUTIL_ERRORS):  # The process exited or cannot be inspected.
             process = psutil.Process(pid)
             parsed = parse_command_line(process.cmdline())
             if parsed is not None and _resolve_path(process, parsed[1]).samefile(directory):

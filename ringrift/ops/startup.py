@@ -11,6 +11,7 @@ from ringrift.connection import Warn
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.locate import holds_standalone_node, list_sibling_directories
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE
 
 
@@ -62,7 +63,9 @@ def explain_setup_errors() -> Generator[None]:
         raise
     except OSError as error:
         path = error.filename or "The data directory"
-        raise UserError(f"{path} cannot be used: {error.strerror}") from error
+        raise UserError(
+            f"{path} cannot be used: {error.strerror}", 1 if is_temporary(error) else 2
+        ) from error
     except Exception as error:
         # Imported on failure only, to keep a normal start fast.
         from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS

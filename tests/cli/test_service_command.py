@@ -159,7 +159,7 @@ def test_launchd_loads_a_service_once(data: Path, tmp_path: Path) -> None:
 
 def test_service_command_line_never_creates_a_cluster(data: Path) -> None:
     result = ringrift("node", "--no-create", "--profile", "voter", "--data", data / "empty")
-    assert result.returncode == 2 and not (data / "empty").exists()
+    assert result.returncode == 1 and not (data / "empty").exists()
 
 
 @pytest.mark.parametrize(

@@ -1,12 +1,15 @@
 """Files of variables are checked against what systemd would read from them."""
 
+import plistlib
 from pathlib import Path
 
 import pytest
 
 from ringrift.deploy.agent.service import format_env_file
-from ringrift.deploy.env_file import check_env_file
-from ringrift.deploy.service_spec import ServiceError
+from ringrift.deploy.env_file import check_env_file, read_env_file
+from ringrift.deploy.service_launchd import Launchd
+from ringrift.deploy.service_spec import ServiceError, ServiceSpec
+from tests.support.cli import ringrift
 
 
 def check(tmp_path: Path, content: bytes) -> None:
@@ -36,3 +39,22 @@ def test_lines_after_valid_syntax_are_still_checked(tmp_path: Path) -> None:
     valid += format_env_file({"F": '"$a` \\', "G": "“é”"}).encode()
     with pytest.raises(ServiceError, match=r"node\.env:11: "):
         check(tmp_path, valid + b"export H=1")
+
+
+def test_values_are_unquoted(tmp_path: Path) -> None:
+    awkward = {"E": '"$a` \\ \n# b '}
+    text = "# A=0\n A = a b \r\nB='x \\ '\nC=c\\\nd\\$\nD=\n" + format_env_file(awkward)
+    (tmp_path / "env").write_text(text)
+    assert (
+        read_env_file(tmp_path / "env") == {"A": "a b", "B": "x \\ ", "C": "cd$", "D": ""} | awkward
+    )
+
+
+def test_launchd_service_loads_the_file_itself(tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "env").write_text(f"RINGRIFT_BACKUP_TO={tmp_path}/hunter2\n")
+    spec = ServiceSpec("ringrift", "user", ("ringrift",), "me", tmp_path, env_file=tmp_path / "env")
+    definition = Launchd("user").render(spec)
+    assert "hunter2" not in definition
+    for name, value in plistlib.loads(definition.encode())["EnvironmentVariables"].items():
+        monkeypatch.setenv(name, value)
+    assert "hunter2" in ringrift("backup", "list", "--data", tmp_path).stderr

@@ -136,9 +136,9 @@ def test_node_exits_when_sentinel_dies(site: NodeProcess) -> None:
 def test_two_nodes_cannot_share_directory_or_port(site: NodeProcess) -> None:
     with site.running("ringrift.node") as node:
         site.until(lambda s: True)
-        assert f"(pid {node.pid})" in site.startup_error("ringrift.node")
+        assert f"(pid {node.pid})" in site.startup_error("ringrift.node.lifecycle.sentinel", 1)
         data, site.data = site.data, site.data.parent / "other"
-        message = site.startup_error("ringrift.node")
+        message = site.startup_error("ringrift.node", 69)
         assert f"port {8770 + site.offset}" in message
         assert f"(pid {node.pid})" in message
         assert not (site.data / "identity.json").exists()

@@ -15,10 +15,10 @@ import psutil
 from ringrift.base.format import format_size
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.subprocesses import RunError, run_command
-from ringrift.node.health.macos import detect_max_memory_tier
+from ringrift.node.health.macos import detect_max_memory_tier, read_kernel_tier
 from ringrift.node.health.resilience import MemoryEmergency, MemoryPressure, Tier
 from ringrift.node.runtime.clock import BlockingRunner, Clock
-from ringrift.node.runtime.limits import detect_usable_memory, get_open_file_limit
+from ringrift.node.runtime.limits import PSUTIL_ERRORS, detect_usable_memory, get_open_file_limit
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import NodeSettings
 from ringrift.train.base.gpus import VISIBLE_DEVICES_VARIABLE
@@ -31,6 +31,11 @@ TEMPERATURE_GPU = 0
 THRESHOLD_SLOWDOWN = 1
 """NVML sensor and threshold identifiers."""
 COMPUTE_MODE_EXCLUSIVE_PROCESS = 3
+OS_MANAGED_GPUS = ("GH200", "GB200", "GB300")
+"""GPUs whose memory the operating system manages, so that NVML counts cached files as used.
+
+For other GPUs, the total is more reliable, because a container sees only its own processes.
+"""
 MAX_OPEN_FILES_FRACTION = 0.8
 """Fraction of the open-file limit at which to warn, before connections start to fail."""
 MIN_GPU_FREE_BYTES = 1_000_000_000
@@ -52,6 +57,7 @@ class GpuReading:
         number: The device index. MIG instances share the index of their GPU.
         id: The UUID of the GPU or MIG instance.
         is_exclusive: Whether its compute mode admits only one process.
+        process_bytes: The memory that its processes use, if NVML reports that for all of them.
     """
 
     name: str
@@ -63,6 +69,7 @@ class GpuReading:
     number: int = 0
     id: str = ""
     is_exclusive: bool = False
+    process_bytes: int | None = None
 
     @property
     def usage(self) -> Gpu | None:
@@ -149,6 +156,8 @@ def _read_device(library: Any, handle: Any, number: int) -> GpuReading:
         lambda: library.nvmlDeviceGetTemperatureThreshold(handle, THRESHOLD_SLOWDOWN)
     )
     mode = try_query(lambda: library.nvmlDeviceGetComputeMode(handle))
+    processes = try_query(lambda: library.nvmlDeviceGetComputeRunningProcesses(handle))
+    sizes: list[Any] = [None] if processes is None else [it.usedGpuMemory for it in processes]
     return GpuReading(
         name=name[:MAX_GPU_NAME_CHARS] or "unnamed",
         busy_percent=None if load is None else float(load.gpu),
@@ -159,6 +168,7 @@ def _read_device(library: Any, handle: Any, number: int) -> GpuReading:
         number=number,
         id=_decode(try_query(lambda: library.nvmlDeviceGetUUID(handle)) or ""),
         is_exclusive=mode == COMPUTE_MODE_EXCLUSIVE_PROCESS,
+        process_bytes=None if None in sizes else sum(sizes),
     )
 
 
@@ -191,7 +201,11 @@ def torch_can_use_gpus(program: str = CUDA_PROBE_SCRIPT) -> bool:
 
 
 def diagnose_host(
-    readings: Sequence[GpuReading], open_files: int, open_file_limit: int, *, gpu: bool = False
+    readings: Sequence[GpuReading],
+    open_files: int | None,
+    open_file_limit: int,
+    *,
+    gpu: bool = False,
 ) -> ProblemView | None:
     """Return a problem with the GPUs or the open-file limit, if there is one.
 
@@ -207,13 +221,14 @@ def diagnose_host(
         if temperature is not None and threshold is not None and temperature >= threshold:
             because = f"{device.name} is at {temperature} °C and throttles at {threshold} °C"
             return kinds.GPU_HOT.build(because)
-        used = device.memory_used_bytes
+        is_shared = any(model in device.name for model in OS_MANAGED_GPUS)
+        used = device.process_bytes if is_shared else device.memory_used_bytes
         size = device.memory_bytes
         free = None if used is None or size is None else size - used
         if free is not None and free < MIN_GPU_FREE_BYTES:
             because = f"{device.name} has {format_size(free)} of free memory"
             return kinds.GPU_MEMORY_SHORT.build(because)
-    if open_files >= MAX_OPEN_FILES_FRACTION * open_file_limit:
+    if open_files is not None and open_files >= MAX_OPEN_FILES_FRACTION * open_file_limit:
         because = f"{open_files:,} files and connections are open; the limit is {open_file_limit:,}"
         return kinds.OPEN_FILES_HIGH.build(because)
     return None
@@ -291,8 +306,8 @@ class HostMonitor:
 
     @property
     def tier(self) -> Tier | None:
-        """The memory tier, None before the first measurement."""
-        return None if self.host.memory_percent is None else self._pressure.tier
+        """The memory tier, None if it is unknown."""
+        return self.host.memory_tier
 
     async def run(self, reporter: LoopReporter) -> None:
         while True:
@@ -302,15 +317,19 @@ class HostMonitor:
             # Exclusive-process mode is the cause of the unavailable GPU, and has another fix.
             if unavailable and (problem is None or problem.kind != kinds.GPU_EXCLUSIVE.code):
                 problem = kinds.GPU_UNAVAILABLE.build(unavailable)
-            self._pressure = self._pressure.with_sample(memory, self._max_tier)
-            self.memory_emergency = (
-                MemoryEmergency(memory, sampled_at) if self._pressure.is_emergency(memory) else None
-            )
+            self.memory_emergency = None
+            if memory is None:
+                tier = await self._blocking(read_kernel_tier)
+            else:
+                self._pressure = self._pressure.with_sample(memory, self._max_tier)
+                tier = self._pressure.tier
+                if self._pressure.is_emergency(memory):
+                    self.memory_emergency = MemoryEmergency(memory, sampled_at)
             gpus = [device.usage for device in readings if device.usage is not None]
             self.host = SoftState(
                 cpu_percent=cpu,
                 memory_percent=memory,
-                memory_tier=self._pressure.tier,
+                memory_tier=tier,
                 disk_free_bytes=disk_free,
                 gpus=tuple(gpus[:MAX_GPUS]),
             )
@@ -318,21 +337,24 @@ class HostMonitor:
                 {
                     "cpu_percent": cpu,
                     "memory_percent": memory,
-                    "memory_pressure_tier": self._pressure.tier,
+                    "memory_pressure_tier": tier,
                     "disk_free_bytes": disk_free,
                     "gpus": len(readings),
                 },
+                "memory usage is unknown" if memory is None and problem is None else "",
                 problem=problem,
             )
             await self._clock.sleep(self._interval_s)
 
     def _measure(
         self,
-    ) -> tuple[float | None, float, int, tuple[GpuReading, ...], ProblemView | None]:
+    ) -> tuple[float | None, float | None, int, tuple[GpuReading, ...], ProblemView | None]:
         # psutil.cpu_percent keeps one baseline per thread, and this runs in a thread pool.
         before = self._cpu_times
-        self._cpu_times = psutil.cpu_times()._asdict()
-        cpu = None if before is None else cpu_percent(before, self._cpu_times)
+        cpu = None
+        with suppress(*PSUTIL_ERRORS):
+            self._cpu_times = psutil.cpu_times()._asdict()
+            cpu = None if before is None else cpu_percent(before, self._cpu_times)
         memory = detect_usable_memory().used_percent
         self._max_tier = detect_max_memory_tier()
         disk = shutil.disk_usage(self._data)
@@ -340,7 +362,9 @@ class HostMonitor:
         readings = query_gpus()
         visible = os.environ.get(VISIBLE_DEVICES_VARIABLE)
         used = [device for device in readings if visible is None or device.is_selected_by(visible)]
-        open_files = psutil.Process().num_fds()
+        open_files = None
+        with suppress(*PSUTIL_ERRORS):
+            open_files = psutil.Process().num_fds()
         problem = diagnose_host(
             used, open_files, get_open_file_limit(), gpu=self._gpu and not readings
         )

@@ -22,15 +22,20 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("host")
 
 def detect_max_memory_tier(platform: str = sys.platform) -> Tier:
     """Return the highest tier that the kernel confirms. Other systems confirm every tier."""
+    return read_kernel_tier(platform) or "EMERGENCY"
+
+
+def read_kernel_tier(platform: str = sys.platform) -> Tier | None:
+    """Return the tier that matches the kernel's pressure level, or None if there is none."""
     if platform != "darwin":
-        return "EMERGENCY"
+        return None
     try:
         level = run_command(COMMAND, timeout_s=COMMAND_TIMEOUT_S).stdout.strip()
     except RunError as error:
         level = str(error)
     if level not in _MAX_TIERS:
         _warn_once(level)
-    return _MAX_TIERS.get(level, "EMERGENCY")
+    return _MAX_TIERS.get(level)
 
 
 @cache

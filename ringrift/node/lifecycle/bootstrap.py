@@ -4,6 +4,7 @@ Startup checks run here, before any background loop, and are ordered so that a r
 leaves the node's data unchanged.
 """
 
+import errno
 import os
 import random
 import secrets
@@ -106,7 +107,7 @@ STARTUP_ERRORS = (
     InvalidSeedError,
     RecoveryError,
 )
-"""Errors that prevent a start until an operator fixes them. Their messages are shown to users."""
+"""Errors that prevent a start. Their messages are shown to users."""
 
 
 async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstrap:
@@ -130,16 +131,14 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     # Report a port conflict before changing anything. The server binds the port again later.
     if not options.embedded:
         http_port = settings.http.port + options.port_offset
-        for host in list_listen_addresses(settings.http.listen):
-            bind(host, http_port).close()
+        # The sentinel probes this address. The other monitoring listeners may fail, and retry.
+        bind(list_listen_addresses(settings.http.listen)[0], http_port).close()
         if not is_local_address(settings.http.listen):
             log.warning(
                 "monitoring routes are exposed without authentication",
                 listen=settings.http.listen,
                 port=http_port,
             )
-        if settings.http.probe_port:
-            bind(settings.http.probe_listen, settings.http.probe_port + options.port_offset).close()
     credentials = own.read(paths.tls)
     if credentials is not None and not is_node_certificate(credentials.chain[0]):
         raise PathError(
@@ -152,7 +151,7 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     port = settings.peers.port + options.port_offset
     address = await log_thread(partial(NodeAddress.from_settings, settings.peers, port))
     if credentials is not None and address.reach.inbound:
-        bind(address.listen, address.port).close()
+        _check_peer_port(address)
     identity = start_next_boot(paths, node_name(settings), random_hex)
     if options.profile is not None:
         save_profile_name(paths, options.profile)
@@ -187,6 +186,15 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
         lock,
         None if log_error else disk,
     )
+
+
+def _check_peer_port(address: NodeAddress) -> None:
+    """Raise `BindError` unless the port is usable, or only its address is still missing."""
+    try:
+        bind(address.listen, address.port).close()
+    except BindError as error:
+        if getattr(error.__cause__, "errno", None) != errno.EADDRNOTAVAIL:
+            raise
 
 
 async def _open_replica(

@@ -16,6 +16,8 @@ EXIT_FAILED = 1
 EXIT_REFUSED = 2
 EXIT_RESTART = 75
 """Exit codes: stopped on request; failed, retry; cannot run until fixed; restart immediately."""
+EXIT_UNAVAILABLE = 69
+"""The node cannot start yet, as when its port is in use. A sentinel of any release retries."""
 
 STARTUP_TIMEOUT_S = 120.0
 """The time allowed for a node's first response, which includes replaying a long Raft log."""
@@ -104,6 +106,7 @@ def describe_exit_code(code: int) -> str:
     known = {
         EXIT_STOPPED: "stopped on request",
         EXIT_REFUSED: "stopped by a configuration or storage error",
+        EXIT_UNAVAILABLE: "could not start yet",
         EXIT_RESTART: "restart requested",
     }
     return known.get(code, f"failed with exit code {code}")

@@ -37,20 +37,23 @@ from ringrift.node.lifecycle.restarts import (
     EXIT_FAILED,
     EXIT_REFUSED,
     EXIT_STOPPED,
+    EXIT_UNAVAILABLE,
     RestartTracker,
     Stop,
 )
 from ringrift.node.net.access import json_response
-from ringrift.node.net.server import BindError, bind_loopback, serve
+from ringrift.node.net.server import bind_when_available, serve
 from ringrift.node.runtime.clock import AwakeClock, Clock, EventLoopClock
 from ringrift.node.runtime.directory import NodePaths, PathError, make_directory
 from ringrift.node.runtime.limits import raise_open_file_limit
+from ringrift.node.runtime.listen import LOOPBACK
 from ringrift.node.runtime.log_files import OUTPUT_LOG, OutputLog
 from ringrift.node.runtime.loops import RestartPolicy
 from ringrift.node.runtime.preflight import SENTINEL_LOG, describe_os_error, require_usable
 from ringrift.node.runtime.profile import absolute_profile, load_settings
 from ringrift.node.runtime.reporting import logging_to, print_error, print_warning
 from ringrift.node.runtime.settings import SettingsError
+from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.node.runtime.variables import list_variable_warnings
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.views import NodeView, SentinelView, StatusView
@@ -153,6 +156,17 @@ class Sentinel:
 
     async def run(self) -> int:
         """Supervise the node until a signal or a final exit, and return the exit code."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._serve_status)
+            nursery.start_soon(self._handle_signals)
+            nursery.start_soon(self._monitor_liveness)
+            nursery.start_soon(self._rotate_output)
+            nursery.start_soon(self._ping_watchdog)
+            code = await self._supervise()
+            nursery.cancel_scope.cancel()
+        return code
+
+    async def _serve_status(self) -> None:
         http = self._options.settings.http
         routes = [
             Route("/status", self._show_status),
@@ -161,16 +175,9 @@ class Sentinel:
             Route("/metrics", self._show_metrics),
         ]
         app = build_app(routes, http.max_body_bytes)
-        with bind_loopback(http.sentinel_port + self._options.port_offset) as listener:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(serve, app, listener, http.keep_alive_s)
-                nursery.start_soon(self._handle_signals)
-                nursery.start_soon(self._monitor_liveness)
-                nursery.start_soon(self._rotate_output)
-                nursery.start_soon(self._ping_watchdog)
-                code = await self._supervise()
-                nursery.cancel_scope.cancel()
-        return code
+        port = http.sentinel_port + self._options.port_offset
+        with await bind_when_available(LOOPBACK, port, self._clock) as listener:
+            await serve(app, listener, http.keep_alive_s)
 
     async def _supervise(self) -> int:
         while not self._stop.is_set():
@@ -180,6 +187,9 @@ class Sentinel:
             decision = self._tracker.record_exit(
                 code, self._clock.now(), stopping=self._stop.is_set()
             )
+            if code == EXIT_UNAVAILABLE and not is_restart and not self._stop.is_set():
+                # A user sees the error immediately, and a service manager starts again.
+                decision = Stop(EXIT_FAILED)
             log.info("the node exited", how=self._tracker.last_exit, then=decision.describe())
             if not isinstance(decision, Stop):
                 if code == EXIT_FAILED and not is_restart and await self._installation_is_broken():
@@ -369,7 +379,7 @@ def _find_local_node(status: StatusView | None) -> NodeView | None:
 def main(arguments: Sequence[str]) -> int:
     """Run the sentinel and return its exit code. See `build_parser` for the arguments.
 
-    Startup errors are printed to stderr and return code 2.
+    Startup errors are printed to stderr and return code 2, or 1 if they may be temporary.
     """
     try:
         options = load_options(
@@ -383,11 +393,10 @@ def main(arguments: Sequence[str]) -> int:
         with logging_to(options.paths.data / SENTINEL_LOG, options.settings.node.log_level):
             log.info("sentinel started", pid=os.getpid())
             return trio.run(Sentinel(options, arguments, AwakeClock()).run, clock=EventLoopClock())
-    except (SettingsError, PathError, BindError, CacheError) as error:
-        print_error(str(error))
-    except OSError as error:
-        print_error(describe_os_error(error))
-    return EXIT_REFUSED
+    except (SettingsError, PathError, CacheError, OSError) as error:
+        is_raw = not isinstance(error, SettingsError | PathError | CacheError)
+        print_error(describe_os_error(error) if is_raw else str(error))
+        return EXIT_FAILED if is_temporary(error) else EXIT_REFUSED
 
 
 if __name__ == "__main__":

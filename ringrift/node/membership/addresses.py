@@ -227,12 +227,15 @@ def list_local_addresses(listen: str) -> tuple[str, ...]:
         return (listen,)
     if not bind_address.is_unspecified:
         return (listen,)
-    up = {name for name, stats in psutil.net_if_stats().items() if stats.isup}
+    try:
+        down = {name for name, stats in psutil.net_if_stats().items() if not stats.isup}
+    except OSError:  # Some sandboxes lack the system call. Peers skip the addresses that are down.
+        down = set[str]()
     found = [
         (name, address.address)
         for name, addresses in psutil.net_if_addrs().items()
         for address in addresses
-        if name in up
+        if name not in down
     ]
     return rank_addresses(found, only_v4=bind_address.version == 4)
 

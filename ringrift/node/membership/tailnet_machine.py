@@ -18,3 +18,11 @@ class TailnetMachine:
     expired: bool = False
     key_expires_at: float | None = None
     is_direct: bool | None = None
+
+
+def describe_key_renewal(name: str) -> str:
+    """Return the fix for a machine's expiring key."""
+    return (
+        f"Disable key expiry for {name} in the Tailscale admin console, or run `sudo tailscale up "
+        "--force-reauth` on it. That command drops the connection, so do not use SSH over Tailscale"
+    )

@@ -46,6 +46,8 @@ class _Machine(msgspec.Struct):
     name: str = msgspec.field(default="", name="DNSName")
     active: bool = msgspec.field(default=False, name="Active")
     direct_address: str | None = msgspec.field(default=None, name="CurAddr")
+    peer_relay: str | None = msgspec.field(default=None, name="PeerRelay")
+    is_sharee: bool = msgspec.field(default=False, name="ShareeNode")
     expired: bool = msgspec.field(default=False, name="Expired")
     key_expiry: str | None = msgspec.field(default=None, name="KeyExpiry")
 
@@ -96,7 +98,8 @@ def parse_tailscale_status(data: bytes, port: int) -> Tailnet:
     if status.state != "Running":
         return Tailnet(_STATES.get(status.state, f"unknown state {status.state[:40]!r}"))
     local = set(_parse_machine_ips(status.me))
-    machines = (status.peers or {}).values()
+    # A sharee's device belongs to another tailnet, with which this machine is shared.
+    machines = [machine for machine in (status.peers or {}).values() if not machine.is_sharee]
     online = [machine for machine in machines if machine.online]
     # Skip commercial exit nodes: there can be hundreds, and none run ringrift.
     others = [machine for machine in machines if not machine.name.endswith(EXIT_NODE_SUFFIX)]
@@ -126,12 +129,14 @@ def _describe_machine(machine: _Machine) -> TailnetMachine:
         expires_at = datetime.fromisoformat(machine.key_expiry or "").timestamp()
     except (ValueError, OverflowError):
         expires_at = None
+    # Unlike Tailscale's public relays, a peer relay is the tailnet's own and is not throttled.
+    has_fast_path = bool(machine.direct_address or machine.peer_relay)
     return TailnetMachine(
         online=machine.online,
         expired=machine.expired,
         # Go encodes a missing time as the year 1.
         key_expires_at=expires_at if expires_at is not None and expires_at > 0 else None,
-        is_direct=bool(machine.direct_address) if machine.active and machine.online else None,
+        is_direct=has_fast_path if machine.active and machine.online else None,
     )
 
 

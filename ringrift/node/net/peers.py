@@ -31,7 +31,7 @@ from ringrift.node.net.link import Link, LinkError
 from ringrift.node.net.log_stream import LogStream, LogSubscription
 from ringrift.node.net.mesh import DIAL_TIMEOUT_S, Address, ConnectionPolicy, Mesh, choose_relays
 from ringrift.node.net.queries import NodeQueries
-from ringrift.node.net.server import bind
+from ringrift.node.net.server import bind_when_available
 from ringrift.node.net.tls import PeerPort, TlsContexts, TlsDialer
 from ringrift.node.raft.observer import Observer
 from ringrift.node.raft.timing import TIMINGS, Timing
@@ -542,7 +542,10 @@ class Peers:
         if not self.address.reach.inbound:
             reporter.ready("not listening: this node makes outbound connections only")
             await trio.sleep_forever()
-        with bind(self.address.listen, self.address.port) as listener:
+        address = self.address
+        with await bind_when_available(
+            address.listen, address.port, self._clock, reporter
+        ) as listener:
             port = PeerPort(
                 listener,
                 lambda: self.contexts,

@@ -29,12 +29,15 @@ from hypercorn.trio.tcp_server import TCPServer
 from hypercorn.typing import ASGIFramework
 from starlette.types import ASGIApp
 
-from ringrift.node.runtime.limits import get_open_file_limit
+from ringrift.node.runtime.clock import Clock
+from ringrift.node.runtime.limits import PSUTIL_ERRORS, get_open_file_limit
 from ringrift.node.runtime.listen import LOOPBACK, is_local_address
 from ringrift.node.runtime.loops import Body, LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
+from ringrift.wire.problems import kinds
 
 CLOSE_TIMEOUT_S = 1.0
+BIND_RETRY_S = 3.0
 BACKLOG = 128
 FILE_LIMIT_DIVISOR = 8
 """Each port may use the open-file limit divided by this number.
@@ -143,7 +146,7 @@ def build_server_config() -> Config:
     return config
 
 
-Bind = Callable[[], socket.socket]
+Bind = Callable[[LoopReporter], Awaitable[socket.socket]]
 
 
 def build_server_loop(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
@@ -151,7 +154,7 @@ def build_server_loop(app: ASGIApp, bind: Bind, keep_alive_s: float) -> Body:
 
     async def body(reporter: LoopReporter) -> None:
         while True:
-            with bind() as listener:
+            with await bind(reporter) as listener:
                 is_unix = listener.family == socket.AF_UNIX
                 file = SocketFile(Path(listener.getsockname())) if is_unix else None
                 async with trio.open_nursery() as nursery:
@@ -238,6 +241,28 @@ def bind(host: str, port: int) -> socket.socket:
     return listener
 
 
+async def bind_when_available(
+    host: str, port: int, clock: Clock, reporter: LoopReporter | None = None
+) -> socket.socket:
+    """Like `bind`, but retry, because a VPN may assign the address long after the boot."""
+    has_failed = False
+    while True:
+        try:
+            # Finding the process that holds the port can take long.
+            listener = await trio.to_thread.run_sync(bind, host, port)
+        except BindError as error:
+            if not has_failed:
+                log.warning("cannot listen yet; retrying", reason=str(error))
+            has_failed = True
+            if reporter is not None:
+                reporter.report(problem=kinds.LISTEN_FAILED.build(str(error)))
+            await clock.sleep(BIND_RETRY_S)
+        else:
+            if has_failed and reporter is not None:
+                reporter.report()
+            return listener
+
+
 def bind_unix(path: Path) -> socket.socket:
     """Listen on a Unix socket with mode 0600.
 
@@ -263,11 +288,11 @@ def _describe_port_owner(port: int) -> str:
     """Describe the process listening on a port, if the current user can see it."""
     try:
         connections = psutil.net_connections("tcp")
-    except (psutil.Error, OSError):
+    except PSUTIL_ERRORS:
         return ""
     for connection in connections:
         listening = connection.status == psutil.CONN_LISTEN
         if listening and tuple(connection.laddr)[1:] == (port,) and connection.pid:
-            with suppress(psutil.Error):
+            with suppress(*PSUTIL_ERRORS):
                 return f" by {psutil.Process(connection.pid).name()} (pid {connection.pid})"
     return ""

@@ -32,6 +32,12 @@ class PathError(UserError, ValueError):
     """The data directory cannot be used. The message includes the fix."""
 
 
+class MountError(PathError):
+    """The data directory's disk is unavailable, as it may be for a while after a boot."""
+
+    exit_code = 1
+
+
 class NodePaths:
     """The paths in a node's data directory."""
 

@@ -19,6 +19,7 @@ class EnvironmentFault:
     cause: str
     instruction: str = ""
     command: tuple[str, ...] = ()
+    is_temporary: bool = False
 
     @property
     def fix(self) -> FixStep:

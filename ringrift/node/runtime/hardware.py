@@ -11,7 +11,7 @@ import psutil
 
 from ringrift.base.subprocesses import RunError, run_command
 from ringrift.node.runtime.directory import NodePaths, read_profile_name
-from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
+from ringrift.node.runtime.limits import PSUTIL_ERRORS, detect_usable_cores, detect_usable_memory
 from ringrift.node.runtime.profile_selection import GpuInfo, Machine, ProfileChoice, select_profile
 
 NVIDIA_SMI_TIMEOUT_S = 20.0
@@ -74,6 +74,6 @@ def _parse_gpu(line: str) -> GpuInfo | None:
 
 
 def _has_battery() -> bool:
-    with suppress(OSError):  # a container may not expose the host's power supply
+    with suppress(*PSUTIL_ERRORS):  # a container may not expose the host's power supply
         return psutil.sensors_battery() is not None  # pyright: ignore[reportUnknownMemberType]
     return False

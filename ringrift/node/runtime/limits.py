@@ -19,6 +19,8 @@ N = TypeVar("N", int, float)
 ROOT = Path("/")
 MAX_OPEN_FILES = 10_240
 """The maximum that macOS allows, which is enough for a node."""
+PSUTIL_ERRORS = (psutil.Error, OSError, RuntimeError, SystemError)
+"""What psutil raises. On macOS, some failed system calls surface as the last two."""
 NO_LIMIT = 1 << 60
 """Memory limits at or above this value mean "unlimited" in cgroup v1."""
 
@@ -34,14 +36,20 @@ class ResourceLimits:
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """The memory available to this process, shared with the other processes in its cgroup."""
+    """The memory available to this process, shared with the other processes in its cgroup.
+
+    Unless `is_measured`, `free_bytes` is only an assumption for sizing jobs.
+    """
 
     total_bytes: int
     free_bytes: int
+    is_measured: bool = True
 
     @property
-    def used_percent(self) -> float:
-        """The percentage of memory in use."""
+    def used_percent(self) -> float | None:
+        """The percentage of memory in use, or None if it is unknown."""
+        if not self.is_measured:
+            return None
         return round(100 * (1 - self.free_bytes / self.total_bytes), 1)
 
 
@@ -55,12 +63,23 @@ def detect_usable_cores() -> int:
     return bound if allowed is None else max(1, min(bound, int(allowed)))
 
 
+def detect_machine_memory() -> Memory:
+    """Return the whole machine's memory. If its usage is unknown, assume that half is free."""
+    try:
+        machine = psutil.virtual_memory()
+    except PSUTIL_ERRORS:
+        total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+        return Memory(total, total // 2, is_measured=False)
+    return Memory(machine.total, machine.available)
+
+
 def detect_usable_memory() -> Memory:
     """Return the total and free memory, capped by cgroup and Slurm limits."""
-    machine, allowed = psutil.virtual_memory(), read_resource_limits(os.environ)
-    total = min(machine.total, allowed.memory_bytes or machine.total)
+    machine = detect_machine_memory()
+    allowed = read_resource_limits(os.environ)
+    total = min(machine.total_bytes, allowed.memory_bytes or machine.total_bytes)
     free = total if allowed.free_bytes is None else allowed.free_bytes
-    return Memory(total, min(machine.available, free, total))
+    return Memory(total, min(machine.free_bytes, free, total), machine.is_measured)
 
 
 def raise_open_file_limit() -> None:

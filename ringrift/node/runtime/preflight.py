@@ -6,10 +6,11 @@ import stat
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Literal
+from typing import Literal, NamedTuple
 
-from ringrift.node.runtime.directory import NodePaths, PathError
+from ringrift.node.runtime.directory import MountError, NodePaths, PathError
 from ringrift.node.runtime.faults import EnvironmentFault
+from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.wire.problems.kinds import DIRECTORY_UNUSABLE, FILE_UNUSABLE
 
 SENTINEL_LOG = "sentinel.jsonl"
@@ -18,10 +19,16 @@ READ_WRITE = os.R_OK | os.W_OK
 Kind = Literal["directory", "regular file", "log file", "socket"]
 
 
+class _Diagnosis(NamedTuple):
+    cause: str
+    fix: str
+    is_temporary: bool = False
+
+
 def require_usable(paths: NodePaths) -> None:
     """Raise `PathError`, with the cause and the fix, if a node cannot run in the directory."""
     if (fault := find_unusable(paths, nested=True)) is not None:
-        raise PathError(str(fault))
+        raise (MountError if fault.is_temporary else PathError)(str(fault))
 
 
 def find_unusable(paths: NodePaths, *, nested: bool) -> EnvironmentFault | None:
@@ -34,7 +41,12 @@ def find_unusable(paths: NodePaths, *, nested: bool) -> EnvironmentFault | None:
     for path, kind, access in _iter_expected_entries(paths, nested=nested):
         if (found := _diagnose(path, kind, access)) is not None:
             stores_work = kind == "directory" and path != paths.tls
-            return EnvironmentFault(DIRECTORY_UNUSABLE if stores_work else FILE_UNUSABLE, *found)
+            return EnvironmentFault(
+                DIRECTORY_UNUSABLE if stores_work else FILE_UNUSABLE,
+                found.cause,
+                found.fix,
+                is_temporary=found.is_temporary,
+            )
     return None
 
 
@@ -75,29 +87,43 @@ def _list_children(directory: Path, pattern: str) -> list[Path]:
     return []
 
 
-def _diagnose(path: Path, kind: Kind, access: int) -> tuple[str, str] | None:
+def _diagnose(path: Path, kind: Kind, access: int) -> _Diagnosis | None:
     """Return the cause and the fix if an existing entry is unusable."""
     quoted = shlex.quote(str(path))
     try:
         status = path.stat()
         if not _has_kind(status.st_mode, kind):
             aside = shlex.quote(f"{path}.moved")
-            return f"{path} is not a {kind}", f"Move it out of the way with `mv {quoted} {aside}`."
+            return _Diagnosis(
+                f"{path} is not a {kind}", f"Move it out of the way with `mv {quoted} {aside}`."
+            )
         if os.access(path, access):
             return None
         if access & os.W_OK and os.statvfs(path).f_flag & os.ST_RDONLY:
-            return f"{path} is on a read-only file system", "Remount the file system read-write."
+            return _Diagnosis(
+                f"{path} is on a read-only file system",
+                "Remount the file system read-write.",
+                is_temporary=True,
+            )
         path.stat()  # The node may have deleted the file since the first call.
     except FileNotFoundError:
         if kind in ("directory", "regular file") and path.is_symlink():
-            return f"{path} is a broken symbolic link", "Mount or restore its target."
+            return _Diagnosis(
+                f"{path} is a broken symbolic link",
+                "Mount or restore its target.",
+                is_temporary=True,
+            )
         return None
     except OSError as error:
-        return f"{path}: {error.strerror}", "Check the disk and the parent directories."
+        return _Diagnosis(
+            f"{path}: {error.strerror}",
+            "Check the disk and the parent directories.",
+            is_temporary(error),
+        )
     cause = f"{path} is not {'writable' if os.access(path, access & ~os.W_OK) else 'readable'}"
     if status.st_uid != os.getuid():
-        return cause, f"Change its owner with `sudo chown -RH {os.getuid()} {quoted}`."
-    return cause, f"Restore its permissions with `chmod -R u+rwX {quoted}`."
+        return _Diagnosis(cause, f"Change its owner with `sudo chown -RH {os.getuid()} {quoted}`.")
+    return _Diagnosis(cause, f"Restore its permissions with `chmod -R u+rwX {quoted}`.")
 
 
 def _has_kind(mode: int, kind: Kind) -> bool:

@@ -1,5 +1,6 @@
 """Serve the routes of all services on the probe port, the read-only port and the Unix socket."""
 
+import socket
 from collections.abc import Callable
 from functools import partial
 
@@ -10,7 +11,7 @@ from ringrift.node.api.probes import build_probe_app
 from ringrift.node.api.routes import build_app
 from ringrift.node.context import NodeContext
 from ringrift.node.net.access import Access, ApiRoute, select_routes
-from ringrift.node.net.server import Bind, bind, bind_unix, build_server_loop
+from ringrift.node.net.server import Bind, bind_unix, bind_when_available, build_server_loop
 from ringrift.node.runtime.listen import list_listen_addresses
 from ringrift.node.runtime.loops import Body, Loop, LoopReporter
 from ringrift.node.service import Service
@@ -33,15 +34,19 @@ class ListenerService(Service):
         def build_socket_app(routes: list[ApiRoute]) -> ASGIApp:
             return build_app(select_routes(routes, Access.SOCKET), http.max_body_bytes)
 
+        async def bind_socket(reporter: LoopReporter) -> socket.socket:
+            return bind_unix(node.paths.socket)
+
         loops: list[Loop] = []
         if http.probe_port:
-            listen = partial(bind, http.probe_listen, http.probe_port + offset)
+            listen = partial(
+                bind_when_available, http.probe_listen, http.probe_port + offset, node.clock
+            )
             loops.append(Loop("probes", "probe port", serve(build_probe_app, listen)))
         names = [("http", "HTTP port"), ("http-exposed", "exposed HTTP port")]
         for name, host in zip(names, list_listen_addresses(http.listen), strict=False):
-            listen = partial(bind, host, http.port + offset)
+            listen = partial(bind_when_available, host, http.port + offset, node.clock)
             loops.append(Loop(*name, serve(partial(ReadOnlyApp, http=http), listen)))
-        listen = partial(bind_unix, node.paths.socket)
         super().__init__(
-            [*loops, Loop("operators", "Unix socket", serve(build_socket_app, listen))]
+            [*loops, Loop("operators", "Unix socket", serve(build_socket_app, bind_socket))]
         )

@@ -13,8 +13,6 @@ from functools import partial
 from importlib import metadata
 from pathlib import Path
 
-import psutil
-
 from ringrift.base.bounded import MIB, open_bounded
 from ringrift.base.processes import PYTHON, existing_cwd
 from ringrift.base.writing import PRIVATE
@@ -22,6 +20,7 @@ from ringrift.build import build_id
 from ringrift.client import Address, Client, ClientError, NotRunningError, Remote
 from ringrift.connection.failover import NodeConnection
 from ringrift.node.runtime.directory import read_identity, read_profile_name
+from ringrift.node.runtime.limits import detect_machine_memory
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.node.runtime.log_reader import read_log
 from ringrift.node.runtime.profile import load_settings
@@ -96,14 +95,14 @@ def _list_versions() -> dict[str, object]:
 
 
 def _describe_platform() -> dict[str, object]:
-    memory = psutil.virtual_memory()
+    memory = detect_machine_memory()
     return {
         "system": platform.platform(),
         "machine": platform.machine(),
         "cpus": os.cpu_count(),
         "load_average": os.getloadavg(),
-        "memory_bytes": memory.total,
-        "available_memory_bytes": memory.available,
+        "memory_bytes": memory.total_bytes,
+        "available_memory_bytes": memory.free_bytes if memory.is_measured else None,
         "utc_offset": time.strftime("%z"),
         "variables": sorted(name for name in os.environ if name.startswith("RINGRIFT_")),
     }

@@ -219,6 +219,14 @@ LOOP_LAGS = _node(
     root_causes=(NODE_AWAY, MEMORY_SHORT),
     check="health",
 )
+LISTEN_FAILED = _host(
+    "listen_failed",
+    "warning",
+    "it cannot listen on a port",
+    "A port is in use, or the machine does not have the address in a `listen` setting.",
+    effect="the node runs without that port, and keeps trying",
+    fix=(FixStep("Free the port or bring up the network interface, or correct the setting"),),
+)
 OPEN_FILES_HIGH = _host(
     "open_files_high",
     "warning",

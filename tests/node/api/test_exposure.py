@@ -153,11 +153,18 @@ def test_node_exposes_only_monitoring_routes(monkeypatch: pytest.MonkeyPatch) ->
     with tempfile.TemporaryDirectory(prefix="rr-") as directory:
         node = NodeProcess(Path(directory))
         port = 8770 + node.offset
-        with socket.create_server((EXPOSED, port)):
-            assert f"port {port} of {EXPOSED}: already in use" in node.startup_error(
-                "ringrift.node"
-            )
-        with node.client, node.running("ringrift.node"), httpx.Client(trust_env=False) as client:
+        with (
+            socket.create_server((EXPOSED, port)) as squatter,
+            socket.create_server(("127.0.0.1", 8790 + node.offset)),
+            node.client,
+            node.running("ringrift.node.lifecycle.sentinel"),
+            httpx.Client(trust_env=False) as client,
+        ):
+            # Monitoring ports that are in use do not keep the node down.
+            in_use = f"port {port} of {EXPOSED}: already in use"
+            node.until(lambda s: s.leader_id and any(in_use in loop.reason for loop in s.loops))
+            squatter.close()
+            node.until(lambda s: not any(in_use in loop.reason for loop in s.loops))
             node.until(lambda status: status.readiness == "ready" and bool(status.healthy))
             served = set()
             for title in read_routes():

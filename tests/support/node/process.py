@@ -95,11 +95,11 @@ class NodeProcess:
                 if error.status != 503 or time.monotonic() > deadline:
                     raise
 
-    def startup_error(self, module: str) -> str:
+    def startup_error(self, module: str, code: int = 2) -> str:
         result = subprocess.run(
             self.command(module), capture_output=True, timeout=DEADLINE_S, check=False
         )
-        assert result.returncode == 2
+        assert result.returncode == code
         lines = result.stderr.decode().splitlines()
         (message,) = [line for line in lines if not line.startswith("{")]
         assert message.startswith("ringrift: ")

@@ -30,8 +30,9 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
         if shortage := _describe_disk_shortage(soft):
             yield kinds.DISK_FULL.build(shortage, row.id, name)
         if soft.memory_tier in MEMORY_EFFECTS:
+            usage = "high" if soft.memory_percent is None else f"{soft.memory_percent:.0f}%"
             yield kinds.MEMORY_SHORT.build(
-                f"memory usage is {soft.memory_percent or 0:.0f}% ({soft.memory_tier})",
+                f"memory usage is {usage} ({soft.memory_tier})",
                 row.id,
                 name,
                 so=MEMORY_EFFECTS[soft.memory_tier],

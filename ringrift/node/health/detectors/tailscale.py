@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.scan import Scan
-from ringrift.node.membership.tailnet_machine import TailnetMachine
+from ringrift.node.membership.tailnet_machine import TailnetMachine, describe_key_renewal
 from ringrift.node.state.members import Member
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
@@ -34,20 +34,13 @@ def _get_key_lifetime_s(observed: Observation, machine: TailnetMachine) -> float
     return None if expires_at is None else max(0.0, expires_at - observed.now_ms / 1000)
 
 
-def _suggest_key_renewal(name: str) -> FixStep:
-    return FixStep(
-        text=f"Run `sudo tailscale up --force-reauth` on {name}, or disable its key expiry in the "
-        "Tailscale admin console"
-    )
-
-
 def explain_outage(observed: Observation, row: Member, name: str) -> Outage | None:
     """Return what Tailscale knows about an unreachable node, or None outside the tailnet."""
     machine = _find_machine(observed, row)
     if machine is None:
         return None
     if _get_key_lifetime_s(observed, machine) == 0:
-        return Outage("its Tailscale key has expired", (_suggest_key_renewal(name),))
+        return Outage("its Tailscale key has expired", (FixStep(describe_key_renewal(name)),))
     if not machine.online:
         step = FixStep(text=f"Check that {name} is powered on, online and running tailscaled")
         return Outage("it is offline in Tailscale", (step,))
@@ -70,7 +63,7 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
         if lifetime_s is not None and lifetime_s < KEY_WARNING_S and not row.expires:
             name = scan.names[row.id]
             because = f"it expires in {lifetime_s / 3600:.0f} h" if lifetime_s else "it has expired"
-            fix = [_suggest_key_renewal(name)]
+            fix = [FixStep(describe_key_renewal(name))]
             yield kinds.TAILSCALE_KEY_EXPIRING.build(because, row.id, name, fix=fix)
     if sum(paths) < MIN_DIRECT_SHARE * len(paths):
         because = f"{sum(paths)} of {len(paths)} active paths to other members are direct"
