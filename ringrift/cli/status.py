@@ -12,6 +12,7 @@ ringrift audit --limit 20
 import re
 import shutil
 import sys
+import time
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -167,7 +168,8 @@ def events(
             if as_json:
                 line = msgspec.json.encode(event).decode()
             else:
-                line = f"{text.clock(event.at)}  {event.name.lower():<22} {event.text}"
+                at = text.clock(event.at, time.time())
+                line = f"{at}  {event.name.lower():<22} {event.text}"
             sys.stdout.write(line + "\n")
             sys.stdout.flush()
 

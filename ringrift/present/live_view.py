@@ -43,8 +43,11 @@ class LiveView:
     ) -> list[str]:
         """Return the lines to print after a poll. `now` is a monotonic time in seconds."""
         first = self._known_models is None
-        entries = [(text.clock(event.at), event.text) for event in self._filter_new_events(events)]
-        timestamp = text.clock(status.at)
+        entries = [
+            (text.clock(event.at, status.at), event.text)
+            for event in self._filter_new_events(events)
+        ]
+        timestamp = text.time_of_day(status.at)
         if self._unreachable:
             self._unreachable = False
             entries.append((timestamp, "the node is responding again"))

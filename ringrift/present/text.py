@@ -113,13 +113,24 @@ def moment(at: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at))
 
 
-def clock(at: float) -> str:
-    """Format a Unix time as the local time of day. The first Raft log entry has time 0."""
-    return UNKNOWN if at <= 0 else time.strftime("%H:%M:%S", time.localtime(at))
+def time_of_day(at: float) -> str:
+    """Format a Unix time as the local time of day. Use `clock` for a time in the past."""
+    return time.strftime("%H:%M:%S", time.localtime(at))
+
+
+def clock(at: float, now: float) -> str:
+    """Format a Unix time, with its date unless it is today. The first Raft log entry has time 0."""
+    return UNKNOWN if at <= 0 else f"{_format_other_day(at, now)} {time_of_day(at)}".lstrip()
 
 
 def recent_time(at: float, now: float) -> str:
-    """Format a Unix time as hours and minutes, or as a date if it is over a day old."""
-    if at <= 0:
-        return UNKNOWN
-    return time.strftime("%H:%M" if now - at < 86_400 else "%b %d", time.localtime(at))
+    """Format a Unix time as hours and minutes if it is today, and otherwise as a date."""
+    return UNKNOWN if at <= 0 else _format_other_day(at, now) or time_of_day(at)[:5]
+
+
+def _format_other_day(at: float, now: float) -> str:
+    then = time.localtime(at)
+    today = time.localtime(now)
+    if then[:3] == today[:3]:
+        return ""
+    return time.strftime("%b %d" if then.tm_year == today.tm_year else "%Y-%m-%d", then)

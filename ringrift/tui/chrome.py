@@ -75,7 +75,7 @@ def _draw_summary(data: ClusterData, width: int) -> Line:
     voters = [format_voter_symbol(data, voter) for voter in status.voters]
     speed = get_games_per_s(status)
     short_speed = text.UNKNOWN if speed is None else text.abbreviate(3600 * speed)
-    clock = text.clock(status.at)
+    clock = text.time_of_day(status.at)
     via = warn(f"via {data.get_name(status.node_id)} ") if data.failed_over else ""
     layouts: list[tuple[list[Content], Line]] = [
         (

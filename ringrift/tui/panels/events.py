@@ -65,10 +65,9 @@ def build_event_table(
     """
 
     def format_time(event: EventView) -> Span:
-        is_old = data.status.at - event.at >= 86_400
-        if compact or is_old:
+        if compact:
             return dim(text.recent_time(event.at, data.status.at))
-        return dim(text.clock(event.at))
+        return dim(text.clock(event.at, data.status.at))
 
     columns: list[Column[EventView]] = [
         Column("TIME", format_time, sort=lambda event: event.seq),

@@ -18,8 +18,8 @@ _LEVELS: Final = {
 }
 
 
-def format_log_time(line: LogLineView) -> Span:
-    return dim(text.UNKNOWN if line.at is None else text.clock(line.at))
+def format_log_time(line: LogLineView, now: float) -> Span:
+    return dim(text.UNKNOWN if line.at is None else text.clock(line.at, now))
 
 
 def format_log_level(line: LogLineView) -> Span:
@@ -50,7 +50,7 @@ def draw_log_tail(
     lines = [line for line in log.view.lines if until is None or (line.at or 0) <= until]
     rows = [
         [
-            format_log_time(line),
+            format_log_time(line, frame.data.status.at),
             format_log_level(line),
             dim(line.source),
             Span(line.text, get_log_style(line)),

@@ -118,6 +118,6 @@ def list_time_ticks(end: float, duration_s: float, columns: int) -> list[tuple[i
     step_s = next((s for s in steps_s if s >= TIME_TICK_COLUMNS * column_s), steps_s[-1])
     latest = end - (end + time.localtime(end).tm_gmtoff) % step_s
     moments = (latest - step_s * back for back in reversed(range(int(duration_s // step_s) + 1)))
-    ticks = [(round(columns - (end - at) / column_s), text.clock(at)[:5]) for at in moments]
+    ticks = [(round(columns - (end - at) / column_s), text.time_of_day(at)[:5]) for at in moments]
     # A label needs two columns on either side, and must not touch "now".
     return [*(tick for tick in ticks if 2 <= tick[0] <= columns - 7), (columns, "now")]

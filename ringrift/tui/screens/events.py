@@ -37,7 +37,11 @@ def draw(frame: Frame) -> list[Line]:
     view = frame.arrange(_build_event_table(frame))
     incidents, top = _list_incidents(data, notable), list[Line]()
     if incidents:
-        top = frame.draw(frame.arrange(_build_incident_table(incidents)), width, frame.height // 5)
+        top = frame.draw(
+            frame.arrange(_build_incident_table(incidents, data.status.at)),
+            width,
+            frame.height // 5,
+        )
     height = frame.height - (len(top) + gap if top else 0)
     lines = stack(top, frame.draw(view, width, height - height // 3 - gap), gap=gap)
     if frame.plain:
@@ -47,7 +51,8 @@ def draw(frame: Frame) -> list[Line]:
     frame.subjects["node"] = node or ""
     title, until = f"LOG OF {data.get_name(node)}", None
     if event is not None and view.state.cursor is not None:
-        title, until = f"{title} UNTIL {text.clock(event.at)}", event.at + LOG_MARGIN_S
+        title = f"{title} UNTIL {text.clock(event.at, data.status.at)}"
+        until = event.at + LOG_MARGIN_S
     size = width, frame.height - len(lines) - gap
     return stack(lines, draw_log_tail(frame, queries.query_log(node), title, size, until), gap=gap)
 
@@ -100,16 +105,13 @@ def _list_incidents(data: ClusterData, events: Sequence[EventView]) -> list[Inci
     return current + resolved[::-1]
 
 
-def _build_incident_table(incidents: Sequence[Incident]) -> Table[Incident]:
+def _build_incident_table(incidents: Sequence[Incident], now: float) -> Table[Incident]:
     current = sum(bool(incident.problem) for incident in incidents)
-    latest = max(incident.began_at + incident.duration_s for incident in incidents)
     return Table(
         name="incidents",
         title="INCIDENTS",
         columns=[
-            Column(
-                "BEGAN", lambda i: dim(text.recent_time(i.began_at, latest)), lambda i: i.began_at
-            ),
+            Column("BEGAN", lambda i: dim(text.recent_time(i.began_at, now)), lambda i: i.began_at),
             Column("DURATION", lambda i: text.age(i.duration_s), lambda i: i.duration_s, True),
             Column("PROBLEM", lambda incident: incident.title),
             Column("CAUSE", lambda i: (Span if i.problem else dim)(i.cause), flex=20),

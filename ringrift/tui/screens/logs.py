@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 
 from rich.cells import chop_cells
 
+from ringrift.present.text import clock
 from ringrift.tui import queries
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Line, Span, dim, good, panel, warn, wrap
@@ -13,8 +14,8 @@ from ringrift.tui.page import Frame, Page
 from ringrift.tui.panels.logs import NO_ACCESS, format_log_level, format_log_time, get_log_style
 from ringrift.wire.logs import LogLineView
 
-PREFIX_WIDTH: Final = 19
-"""The columns taken by the margins, the time and the level."""
+PREFIX_WIDTH: Final = 11
+"""The columns taken by the margins and the level."""
 MAX_SOURCE_WIDTH: Final = 10
 
 
@@ -39,7 +40,10 @@ def draw(frame: Frame) -> list[Line]:
         message = wrap(data.explain_missing(query), frame.width - 2, theme.MUTED)
         return panel(title, message, frame.width)
     show_source = frame.is_wide and not is_job
-    width = max(20, frame.width - PREFIX_WIDTH - show_source * (MAX_SOURCE_WIDTH + 2))
+    now = data.status.at
+    oldest = next((line.at for line in log.view.lines if line.at), now)
+    prefix_width = PREFIX_WIDTH + len(clock(oldest, now))
+    width = max(20, frame.width - prefix_width - show_source * (MAX_SOURCE_WIDTH + 2))
     rows = data.memoize(f"{query.name} {width}", lambda: _wrap_lines(log, width))
     title += f" ON {data.get_name(log.view.node)}" if is_job else ""
     state = frame.state.tables.get("log")
@@ -48,7 +52,7 @@ def draw(frame: Frame) -> list[Line]:
         note = warn(data.errors[query])
     elif log.view.finished:
         note = dim("job finished")
-    table = _build_table(title, rows, note, show_source=show_source)
+    table = _build_table(title, rows, note, now, show_source=show_source)
     return frame.draw(frame.arrange(table), frame.width, frame.height)
 
 
@@ -64,7 +68,7 @@ def _wrap_lines(log: queries.LogBuffer, width: int) -> list[LogRow]:
 
 
 def _build_table(
-    title: str, rows: Sequence[LogRow], note: Span, *, show_source: bool
+    title: str, rows: Sequence[LogRow], note: Span, now: float, *, show_source: bool
 ) -> Table[LogRow]:
     source = Column[LogRow](
         "SOURCE",
@@ -75,7 +79,9 @@ def _build_table(
         name="log",
         title=title,
         columns=[
-            Column("TIME", lambda r: "" if r.part else format_log_time(r.line), lambda r: r.number),
+            Column(
+                "TIME", lambda r: "" if r.part else format_log_time(r.line, now), lambda r: r.number
+            ),
             Column(
                 "LEVEL",
                 lambda r: "" if r.part else format_log_level(r.line),

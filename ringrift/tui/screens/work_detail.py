@@ -131,7 +131,11 @@ def _build_attempt_table(data: ClusterData, detail: WorkDetailView) -> Table[Att
         name="attempts",
         title="ATTEMPTS",
         columns=[
-            Column("STARTED", lambda a: text.clock(a.started_at), lambda a: a.started_at),
+            Column(
+                "STARTED",
+                lambda a: text.clock(a.started_at, data.status.at),
+                lambda a: a.started_at,
+            ),
             Column("NODE", lambda attempt: data.get_name(attempt.node)),
             Column("DURATION", lambda a: text.age(a.duration_s), lambda a: a.duration_s, True),
             Column("OUTCOME", _format_outcome, flex=16),
