@@ -198,9 +198,10 @@ def join_if_needed(directory: Path, source: TokenSource, profile: str, reporter:
     if member is None:
         reply = enroll(paths, token, profile, None, reporter, retry=True)
         reporter.info(f"Joined cluster {reply.incarnation[:8]} as {reply.node} ({reply.role}).")
-    elif not member.votes:  # A voter needs no token, and the quorum may be waiting for it.
+    else:
         try:
-            renew_with_token(paths, token, profile, reporter, retry=True)
+            # A voter must not wait, because it may be the signer, and it can renew while running.
+            renew_with_token(paths, token, profile, reporter, retry=not member.votes)
         except UserError as error:
             # A service keeps its old token. The running node reports the expiry and awaits the fix.
             reporter.warn(str(error))

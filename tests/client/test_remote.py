@@ -193,3 +193,30 @@ async def test_failed_renewal_backs_off_unless_it_is_urgent(
             os.utime(remote.tls / ATTEMPT_FILE, (0, 0))
             await in_thread(renew_if_due, remote, print)
             assert (remote.tls / own.CHAIN).read_bytes() != before
+
+
+async def test_open_client_renews_and_loads_its_certificate(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("ringrift.client.session.CHECK_INTERVAL", dt.timedelta(0))
+    async with run_peer_server(tmp_path) as server:
+        viewer = await server.admit("viewer", "viewer", NOW - dt.timedelta(days=22))
+        expired = server.issue_identity("viewer", NOW - dt.timedelta(days=40))
+        remote = Remote(server.url, expired.save(tmp_path / "viewer"))
+        with Client(remote) as client:
+            with pytest.raises(CredentialsError, match="expired on"):
+                await in_thread(client.models)
+            remote.tls.rename(tmp_path / "expired")
+            viewer.save(remote.data)
+            await in_thread(client.models)
+        assert not own.read(remote.tls).is_renewal_due(NOW)
+
+
+async def test_client_fails_over_only_on_request(tmp_path: Path) -> None:
+    async with run_peer_server(tmp_path) as server:
+        data = (await server.admit("viewer", "viewer")).save(tmp_path / "viewer")
+        NodePaths(data).seeds.write_text(f'{{"first": [["127.0.0.1", {server.port}]]}}')
+        with reserve_closed_port() as port:
+            gone = f"https://127.0.0.1:{port}"
+            assert isinstance(await capture_error(server, data, gone), NotRunningError)
+            async with AsyncClient(Remote(gone, data), failover=True) as client:
+                await client.models()
+                assert client.address.url == server.url

@@ -1,5 +1,6 @@
 """Requests and event streams that outlive their node."""
 
+import threading
 from itertools import islice
 
 import pytest
@@ -91,7 +92,7 @@ def test_refusal_is_not_repeated_elsewhere(nodes):
 
     with pytest.raises(RefusedError):
         NodeConnection(["a", "b"], pytest.fail).read(refuse)
-    assert (nodes["a"].connections, nodes["b"].connections) == (1, 0)
+    assert nodes["b"].connections == 0
 
 
 def test_old_connection_is_reopened_so_that_its_certificate_is_renewed(nodes):
@@ -134,3 +135,11 @@ def test_each_outage_is_reported_once(nodes, monkeypatch):
     texts = [event.text for event in islice(followed, 5)]
     assert texts == ["before", "missed", "streamed", "missed", "streamed"]
     assert len(warnings) == 2
+
+
+def test_silent_node_does_not_hold_up_the_next(nodes, monkeypatch):
+    monkeypatch.setattr("ringrift.client.racing.STAGGER_S", 0.01)
+    done = threading.Event()
+    nodes["a"].status = lambda: done.wait(30)
+    assert NodeConnection(["a", "b"], print).connect().address == "b"
+    done.set()

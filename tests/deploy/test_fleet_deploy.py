@@ -310,3 +310,14 @@ def test_git_ignores_the_root_key(tmp_path: Path) -> None:
     deploy(World("a"), tmp_path / "keys" / "#root [1].pem")
     status = subprocess.check_output(["git", "status", "--short"], cwd=tmp_path)
     assert status == b""
+
+
+def test_expired_workers_are_renewed_unless_revoked(root_key: Path) -> None:
+    world = World.deployed(workers="xyz")
+    for name in "xyz":
+        world[name].expired = True
+    world["y"].stop()
+    world["y"].wanted = "better"
+    world["z"].revoked = True
+    assert deploy(world, root_key) == "uuuccf"
+    assert ([host.name for host in world if host.expired], world.restarts) == (["z"], ["y"])

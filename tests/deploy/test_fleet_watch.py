@@ -141,3 +141,10 @@ def test_actions_wait_for_a_format_with_an_audit_command(site: Site) -> None:
     world["a"].held = False
     site.run()
     assert len(world.audit) == 1
+
+
+def test_expired_worker_is_renewed_unless_revoked(site: Site) -> None:
+    site.world["x"].expired = site.world["y"].expired = site.world["y"].revoked = True
+    site.run()
+    assert site.world.audit == ["fleet watch: x: renewed its expired certificate"]
+    assert site.world["y"].expired and not site.world.restarts

@@ -25,6 +25,7 @@ import psutil
 
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.wire.views import ProblemView
+from tests.support.soak.clock import shift_clock
 from tests.support.soak.worker_site import CONFIG, WORKER, WorkerSite, mount
 from tests.support.waiting import wait_until
 
@@ -71,7 +72,7 @@ def full_disk(site: WorkerSite) -> Repair:
 
 @fault(("clock_skew",), "2 h ahead", "Synchronize the clock of worker")
 def wrong_clock(site: WorkerSite) -> Repair:
-    site.clock_file.touch()
+    shift_clock(site.clock_file, 7_200)
     return site.clock_file.unlink
 
 

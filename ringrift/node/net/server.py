@@ -31,7 +31,7 @@ from starlette.types import ASGIApp
 
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.limits import PSUTIL_ERRORS, get_open_file_limit
-from ringrift.node.runtime.listen import LOOPBACK, is_local_address
+from ringrift.node.runtime.listen import is_local_address
 from ringrift.node.runtime.loops import Body, LoopReporter
 from ringrift.node.runtime.socket_file import SocketFile
 from ringrift.wire.problems import kinds
@@ -195,11 +195,6 @@ async def serve(
 
 class BindError(OSError):
     """A TCP port or Unix socket could not be bound."""
-
-
-def bind_loopback(port: int) -> socket.socket:
-    """Listen on 127.0.0.1; see `bind`."""
-    return bind(LOOPBACK, port)
 
 
 def bind(host: str, port: int) -> socket.socket:

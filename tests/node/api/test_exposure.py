@@ -49,7 +49,7 @@ ROUTES = [
 @asynccontextmanager
 async def serve_both_addresses(routes: list[ApiRoute]) -> AsyncIterator[int]:
     app = ReadOnlyApp(routes, HttpSettings(allowed_hosts=("GPU-1.example.com",)))
-    with server.bind_loopback(0) as local, trio.fail_after(60):
+    with server.bind("127.0.0.1", 0) as local, trio.fail_after(60):
         port = local.getsockname()[1]
         with server.bind(EXPOSED, port) as exposed:
             async with trio.open_nursery() as nursery:

@@ -16,7 +16,7 @@ from ringrift.node.api.routes import build_actions_route, build_app, build_monit
 from ringrift.node.lifecycle.sentinel import ProbeError, get
 from ringrift.node.net import server
 from ringrift.node.net.access import RequestError
-from ringrift.node.net.server import BindError, bind_loopback, bind_unix, serve
+from ringrift.node.net.server import BindError, bind, bind_unix, serve
 from ringrift.node.runtime.reporting import EventBus
 from ringrift.wire.actions import ActionReply, ActionRequest, SetNodeMode
 from ringrift.wire.views import EventView
@@ -50,7 +50,7 @@ class ApiServer:
 
 @asynccontextmanager
 async def run_api(socket_path: Path | None = None) -> AsyncIterator[ApiServer]:
-    listener = bind_loopback(0) if socket_path is None else bind_unix(socket_path)
+    listener = bind("127.0.0.1", 0) if socket_path is None else bind_unix(socket_path)
     port = 0 if socket_path is not None else listener.getsockname()[1]
     transport = None
     if socket_path is not None:
@@ -273,15 +273,15 @@ async def test_sentinel_probe_returns_body_or_raises() -> None:
 
 
 async def test_sentinel_probe_times_out() -> None:
-    with bind_loopback(0) as listener, pytest.raises(ProbeError, match=r"within 0\.1 s"):
+    with bind("127.0.0.1", 0) as listener, pytest.raises(ProbeError, match=r"within 0\.1 s"):
         await get(listener.getsockname()[1], "/status", 0.1)
 
 
 def test_port_in_use_error_names_the_process() -> None:
-    with bind_loopback(0) as listener:
+    with bind("127.0.0.1", 0) as listener:
         port = listener.getsockname()[1]
         with pytest.raises(BindError) as caught:
-            bind_loopback(port)
+            bind("127.0.0.1", port)
     assert str(port) in str(caught.value)
     assert "--port-offset" in str(caught.value)
     assert "(pid " in str(caught.value)

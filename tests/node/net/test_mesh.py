@@ -118,3 +118,20 @@ async def test_slow_rejected_dials_back_off(
     network.add("a", "b")
     await trio.sleep(300)
     assert 5 < network.dials < 35
+
+
+async def test_silent_addresses_delay_neither_a_dial_nor_a_redial(
+    network: MeshNetwork, autojump_clock: MockClock
+) -> None:
+    network.ports = [2, 3, 1]
+    network.add("a", "b")
+    network.add("b")
+    await trio.sleep(2)
+    assert network.linked() == {"a-b", "b-a"}
+    network.ports = [1, 2, 3]
+    network.down.add("b")
+    network.meshes["b"].links["a"].close()
+    await trio.sleep(2)
+    network.down.clear()
+    await trio.sleep(2)
+    assert network.linked() == {"a-b", "b-a"}

@@ -15,6 +15,7 @@ from ringrift.node.health.clocks import ClockSkew
 from ringrift.node.net import credentials as own
 from ringrift.node.net.credentials import CertificateRenewer, RenewalError, send_peer_request
 from ringrift.node.net.mesh import Address
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
 from ringrift.wire import certificates
@@ -181,7 +182,7 @@ async def test_expiring_signer_warns_and_tries_peers(
     harness.respond = refuse
     nursery.start_soon(harness.renewal.run, harness.reporter)
     await trio.sleep(60)
-    assert {path for _, _, path in harness.requests} == {"/reissue", "/renew"}
+    assert {path for _, _, path in harness.requests} == {"/reissue"}
     # No peer can sign, so the voter renews locally until its own signer expires.
     assert 9.9 < harness.reporter.metrics["days_left"] < 10.1  # type: ignore[operator]
     assert "ringrift operator authority --root FILE" in harness.reporter.reason
@@ -327,3 +328,26 @@ async def test_renewed_certificate_works_immediately(tmp_path: Path) -> None:
         new = ClientIdentity("viewer", viewer.key, reply.chain.encode(), viewer.root)
         async with server.client(new) as http:
             assert (await http.get("/models")).status_code == 200
+
+
+@pytest.mark.parametrize("votes", [False, True])
+async def test_expired_node_names_the_cause_and_loads_a_saved_certificate(
+    tmp_path: Path, autojump_clock: MockClock, nursery: trio.Nursery, votes: bool
+) -> None:
+    harness = RenewalHarness(tmp_path, signs=False)
+    harness.renewal.votes = votes
+
+    def refuse(node: str, body: bytes) -> bytes:
+        raise RenewalError(f"cannot reach {node}")
+
+    harness.respond = refuse
+    harness.day = 200
+    record = LoopRecord()
+    nursery.start_soon(harness.renewal.run, LoopReporter(record, VirtualClock(), lambda: None))
+    await trio.sleep(600)
+    assert record.problem.kind == "certificate_expired"
+    assert (record.problem.fix[-1].command == ("join", "TOKEN")) != votes
+    reply = harness.reply("gpu", harness.holder.credentials.key.public_key())
+    (harness.directory / own.CHAIN).write_text(msgspec.json.decode(reply)["chain"])
+    await trio.sleep(own.MAX_EXPIRED_BACKOFF_S + 1)
+    assert record.healthy

@@ -1,6 +1,7 @@
 """Simulated hosts that implement the agent's operations in virtual time."""
 
 import base64
+import datetime as dt
 import io
 import zipfile
 from collections.abc import Mapping
@@ -16,6 +17,7 @@ from ringrift.deploy.fleet import Fleet, Runtime
 from ringrift.deploy.host import HostError, UnreachableError
 from ringrift.deploy.inventory import HostSpec, Inventory
 from ringrift.deploy.release import Release, read_release
+from ringrift.wire import certificates
 from ringrift.wire.views import CircuitView, MemberView
 from tests.support import dashboard
 
@@ -52,6 +54,12 @@ def make_release(commit: str, newest_format: int = 14) -> Release:
 OLD, NEW = make_release("old"), make_release("new", 15)
 
 
+@cache
+def make_certificate() -> str:
+    root = certificates.create_root(dt.datetime(2027, 1, 1, tzinfo=dt.UTC))
+    return certificates.encode_certificates(root.certificate).decode()
+
+
 class Interrupted(BaseException):
     """The operator's process was killed."""
 
@@ -72,6 +80,7 @@ class FakeHost:
     role: str = "node"
     votes: bool = False
     revoked: bool = False
+    expired: bool = False
     signs: bool = False
     root_key: str | None = None
     root_certificate: str | None = None
@@ -126,7 +135,7 @@ class FakeHost:
 
     @property
     def is_caught_up(self) -> bool:
-        is_stuck = self.running in self.world.never_ready
+        is_stuck = self.running in self.world.never_ready or self.expired
         return self.responds and self.world.time >= self.started_at + CATCH_UP_S and not is_stuck
 
     def stop(self, service: str = "stopped") -> None:
@@ -146,6 +155,8 @@ class FakeHost:
             "trial": self.trial and self.trial["release"],
             "node_id": self.cluster and self.node_id,
             "root_certificate": self.root_certificate,
+            "certificate": make_certificate() if self.expired else None,
+            "time": 1e10,
             "has_root_key": self.root_key is not None,
             "configured": self.settings == self.wanted,
             "differences": ["change RINGRIFT_PIPELINE_CONFIGS"] if is_changed else [],
@@ -218,6 +229,7 @@ class FakeHost:
         if self.world.find_leader() is None:
             raise HostError("no leader", 1)
         self.cluster, self.role, self.votes = "cluster", token, token == "voter"
+        self.expired = False
 
     def authorize_signer(self, root_key: str) -> None:
         assert root_key == "key" and self.votes

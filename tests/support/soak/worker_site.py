@@ -11,6 +11,7 @@ from pathlib import Path
 from ringrift.wire.views import StatusView
 from tests.support.node.process import NodeProcess
 from tests.support.paths import ROOT
+from tests.support.soak.clock import build_clock_variables
 from tests.support.soak.drill_cluster import ONE_MACHINE, RINGRIFT
 from tests.support.waiting import DEADLINE_S
 
@@ -29,7 +30,7 @@ class WorkerSite:
 
     Attributes:
         code: The worker's own copy of the installation, which is first on its module path.
-        clock_file: While it exists, the worker's clock is two hours ahead.
+        clock_file: The file with which `shift_clock` moves the worker's clock.
     """
 
     def __init__(self, directory: Path, stack: ExitStack) -> None:
@@ -53,20 +54,13 @@ class WorkerSite:
 
         for package in ("ringrift", "profiles"):
             shutil.copytree(ROOT / package, self.code / package)
-        library = self.directory / "shift_clock.so"
-        source = Path(__file__).with_name("shift_clock.c")
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
         self.worker.data.mkdir()
         mount("-t", "tmpfs", "-o", f"size={DISK_SIZE},mode=700", "tmpfs", self.worker.data)
         self.write_profile()
         token = self.directory / "token"
         token.write_text(self.run("token", "create", "--role", "node"))
         self.run("join", token, "--name", WORKER, "--profile", self.worker.profile, on=self.worker)
-        variables = {
-            "PYTHONPATH": self.code,
-            "LD_PRELOAD": library,
-            "CLOCK_SHIFT_FILE": self.clock_file,
-        }
+        variables = {"PYTHONPATH": self.code, **build_clock_variables(self.clock_file)}
         self._start_node(
             self.worker, "env", *(f"{name}={path}" for name, path in variables.items())
         )

@@ -20,6 +20,8 @@ class MeshNetwork:
         self.received: dict[str, list[tuple[str, p.PeerMessage]]] = {}
         self.banned: set[str] = set()
         self.down: set[str] = set()
+        self.ports = [1]
+        """The ports that are dialed. All but port 1 are silent."""
         self.dials, self.dial_s = 0, 0.01
 
     def add(self, name: str, *wanted: str, boot: int = 1) -> Mesh:
@@ -34,7 +36,9 @@ class MeshNetwork:
             VirtualClock(),
             ConnectionPolicy(
                 self._make_dialer(name),
-                dial_targets=lambda: {peer: [(peer, 1)] for peer in wanted},
+                dial_targets=lambda: {
+                    peer: [(peer, port) for port in self.ports] for peer in wanted
+                },
                 check_peer=lambda peer: f"{peer} is banned" if peer in self.banned else None,
             ),
             receive=receive,
@@ -48,6 +52,8 @@ class MeshNetwork:
     def _make_dialer(self, name: str) -> Callable[..., object]:
         async def dial(peer: str, address: Address) -> trio.abc.Stream:
             self.dials += 1
+            if address[1] != 1:
+                await trio.sleep_forever()
             await trio.sleep(self.dial_s)
             if peer in self.down or name in self.down:
                 raise LinkError(f"{peer} is not there.")
