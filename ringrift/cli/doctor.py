@@ -8,6 +8,7 @@ ringrift doctor clocks voters --url https://gpu-3:8775
 
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -122,7 +123,9 @@ def _resolve_installation(
     directory = choose_directory(target.profile, data, remote=url is not None).data
     if url is None and not is_user_directory(directory):
         return resolve_installation(directory, profile, port_offset)
-    address = _choose_address(target.locate())
+    address = _choose_address(
+        [replace(it, read_only=True) if isinstance(it, Remote) else it for it in target.locate()]
+    )
     if isinstance(address, Remote):
         return resolve_installation(address.data, profile, port_offset, address)
     return resolve_installation(directory, profile, port_offset, str(address))

@@ -35,11 +35,13 @@ class Remote:
         url: The peer port's URL, such as `https://gpu-3:8775`.
         data: A data directory with credentials from `ringrift join`.
         proxy: The proxy to connect through, if any.
+        read_only: Never write to `data`, so neither renew the certificate nor save addresses.
     """
 
     url: str
     data: Path
     proxy: Proxy | None = None
+    read_only: bool = False
 
     def __str__(self) -> str:
         return self.url

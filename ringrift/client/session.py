@@ -39,7 +39,8 @@ class RemoteSession:
         from ringrift.client.renewal import renew_if_due  # Local clients need no X.509.
         from ringrift.wire.tunnel import replace_tls_context
 
-        renew_if_due(self.remote, _log.warning, eager=False)
+        if not self.remote.read_only:
+            renew_if_due(self.remote, _log.warning, eager=False)
         # Another process may have renewed it too.
         replace_tls_context(self._transport, self.remote.context())
         self._checked_at = dt.datetime.now(dt.UTC)
@@ -52,7 +53,7 @@ class RemoteSession:
         """Save the nodes' addresses for an operator or viewer. A node saves its own."""
         self._candidates = known_nodes.list_candidate_urls(status)
         with suppress(OSError):  # Credentials may be mounted read-only.
-            if (self.remote.data / known_nodes.FILE_NAME).exists():
+            if not self.remote.read_only and (self.remote.data / known_nodes.FILE_NAME).exists():
                 known_nodes.save_urls(self.remote.data, None, status)
 
     def fail_over(self) -> bool:

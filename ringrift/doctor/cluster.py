@@ -55,7 +55,8 @@ def check_certificates(context: Context) -> Finding:
         return failed(
             f"expired on {format_list(expired)}",
             cause="peers reject new connections from a node with an expired certificate",
-            fix=f"on that machine, run `{AUTHORITY}` with the cluster's root key, and restart it",
+            fix="on that machine, run `ringrift join TOKEN` with a new token or, if no voter can "
+            f"sign, `{AUTHORITY}` with the cluster's root key",
         )
     due = [
         f"{name} expires in {format_duration(left_s)}"

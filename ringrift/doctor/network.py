@@ -75,7 +75,7 @@ def check_voters(context: Context) -> Finding:
     noun = "voter" if context.url or status is None else "other voter"
     value = f"connected to {len(voters) - len(errors)} of {plural(len(voters), noun)}"
     if status is None:
-        value += ", at the addresses saved when joining"
+        value += ", at the saved addresses"
     if not errors:
         return ok(value)
 
@@ -92,6 +92,8 @@ def check_voters(context: Context) -> Finding:
     # A restored voter has a new identity, often at the address of the voter that it replaces.
     if any(WRONG_MEMBER in error for error in errors.values()):
         fix = f"if the cluster was restored, run `ringrift operator rejoin` here; otherwise {fix}"
+    if any("certificate has expired" in error for error in errors.values()):
+        fix = f"start a voter that can sign, which renews an expired voter; otherwise {fix}"
     # Links that the voters opened can keep a node connected.
     is_cut_off = len(errors) == len(voters) if status is None else not status.voter_quorum_ok
     report = failed if is_cut_off else warning

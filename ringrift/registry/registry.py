@@ -76,6 +76,7 @@ class ModelRegistry:
         cache: The download cache. The default is in the user's cache directory.
         on_stopped: Called with the data directory when a stopped node has been read.
         warn: Receives a message for each failover, and if the certificate cannot be renewed.
+        failover: Also try the addresses that are saved later, even if only one is known now.
     """
 
     def __init__(
@@ -84,7 +85,10 @@ class ModelRegistry:
         cache: "ModelCache | None" = None,
         on_stopped: Callable[[Path], None] = lambda data: None,
         warn: Callable[[str], None] = _logger.warning,
+        *,
+        failover: bool = False,
     ) -> None:
+        self._failover = failover
         self._addresses = addresses
         self._cache = cache
         self._on_stopped = on_stopped
@@ -109,7 +113,7 @@ class ModelRegistry:
             except UserError as error:
                 raise ModelReferenceError(str(error)) from error
 
-        return cls(list_addresses)
+        return cls(list_addresses, failover=url is None)
 
     def __enter__(self) -> Self:
         return self
@@ -227,7 +231,9 @@ class ModelRegistry:
     def _source(self) -> "NodeSource":
         from ringrift.registry.sources import NodeSource  # A path reference needs no HTTP client.
 
-        source = NodeSource(self._addresses(), self._on_stopped, self._warn)
+        source = NodeSource(
+            self._addresses(), self._on_stopped, self._warn, failover=self._failover
+        )
         self._is_used = True
         return source
 

@@ -42,10 +42,15 @@ class NodeSource:
     """
 
     def __init__(
-        self, addresses: Sequence[Address], on_stopped: Callable[[Path], None], warn: Warn
+        self,
+        addresses: Sequence[Address],
+        on_stopped: Callable[[Path], None],
+        warn: Warn,
+        *,
+        failover: bool = False,
     ) -> None:
         self.stopped: StoppedNode | None = None
-        self._connection = NodeConnection(addresses, warn)
+        self._connection = NodeConnection(addresses, warn, probe=failover)
         self._sockets = [address for address in addresses if isinstance(address, Path)]
         self._on_stopped = on_stopped
 

@@ -233,7 +233,7 @@ def test_closed_standard_streams_are_tolerated(node: FakeNode, data: Path) -> No
 
 def test_events_print_as_text_or_json(node: FakeNode, data: Path) -> None:
     lines = ringrift("events", "--limit", "2", "--data", data).stdout.splitlines()
-    assert [line.split()[1] for line in lines] == ["new_games_available", "work_failed"]
+    assert [line.split("  ")[1] for line in lines] == ["new_games_available", "work_failed"]
     found = ringrift("events", "--json", "--match", "promoted", "--data", data).stdout
     event = msgspec.json.decode(found, type=EventView)
     assert event.name == "MODEL_PROMOTED"

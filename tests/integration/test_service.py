@@ -99,7 +99,7 @@ def test_user_service_reports_missing_lingering_and_a_lost_disk(server: Server) 
     server.ssh(finding["fix"])
     assert check_reboot(server, data)["state"] == "ok"
 
-    server.ssh(f"{RINGRIFT} stop --data {data} && mv {data} {data}.moved")
+    server.ssh(f"{RINGRIFT} stop --data {data} && echo damaged > {data}/identity.json")
     assert server.ssh("systemctl --user start ringrift", check=False).returncode != 0
     status = run_json(server, RINGRIFT, "service", "status")
     assert status["state"] == "failed" and status["detail"].endswith("status 2")

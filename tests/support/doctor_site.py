@@ -247,7 +247,7 @@ class Site:
         self.patch.setattr(machine, "run_script", check.run_script)
 
     def set_free_memory(self, gigabytes: float) -> None:
-        memory = SimpleNamespace(free_bytes=gigabytes * machine.GB)
+        memory = SimpleNamespace(is_measured=True, free_bytes=gigabytes * machine.GB)
         self.patch.setattr(machine, "detect_usable_memory", lambda: memory)
 
     def serve(

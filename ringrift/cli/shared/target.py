@@ -72,4 +72,6 @@ def open_registry(target: Target) -> "ModelRegistry":
     def report_stopped(data: Path) -> None:
         print_note(f"The node is not running; reading {data}.")
 
-    return ModelRegistry(target.locate, on_stopped=report_stopped, warn=warn)
+    return ModelRegistry(
+        target.locate, on_stopped=report_stopped, warn=warn, failover=target.url is None
+    )

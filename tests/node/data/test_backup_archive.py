@@ -36,6 +36,7 @@ def store_long_ago(site: Site, sha256: str) -> str:
     return sha256
 
 
+@pytest.mark.extended
 def test_requests_depend_on_neither_the_archive_nor_unchanged_files(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(inventory, "MAX_VERIFIED_OBJECTS", 2)
 

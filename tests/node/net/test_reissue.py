@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from ringrift.client import AsyncClient, Remote
+from ringrift.node.health.quorum import diagnose_consensus
 from ringrift.node.net import credentials as own
 from ringrift.node.net.access import RequestError
 from ringrift.node.runtime.clock import SystemClock
@@ -20,6 +21,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.wire import certificates
 from ringrift.wire.join import Place, ReissueRequest, Token, write_token
 from tests.support.cli import ringrift
+from tests.support.node.health.observations import cluster, observed
 from tests.support.node.net.authority import NOW
 from tests.support.node.net.peer_server import ClientIdentity, PeerServer, run_peer_server
 
@@ -148,3 +150,11 @@ async def test_voter_needs_only_its_key_even_without_a_quorum(tmp_path: Path, ha
             assert await reissue(server, replace(voter, key=foreign.key, chain=chain)) == 400
         if has_state:
             assert await reissue(server, server.issue_identity("v", LONG_AGO)) == 403
+
+
+def test_expired_voters_are_not_a_reason_to_recover() -> None:
+    state = cluster("a", "b").state
+    view = replace(observed(("a", "b"), leader=None), voters=state.voters, expired=frozenset("ab"))
+    problem = diagnose_consensus(state, view)
+    assert "expired certificate" in problem.because
+    assert {step.command[:2] for step in problem.fix} == {("operator", "authority")}
