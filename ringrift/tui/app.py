@@ -1,35 +1,28 @@
 """The Textual application, which connects the session, the poller and the terminal."""
 
 import asyncio
-import os
-import signal
 import time
 from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar
 
 from textual import events
-from textual.app import App, ComposeResult
+from textual.app import ComposeResult
 from textual.containers import Horizontal
-from textual.driver import Driver
-from textual.drivers.linux_driver import LinuxDriver
-from textual.filter import Monochrome
 from textual.screen import Screen
-from textual.theme import Theme
 from textual.widgets import Input, Label
 
 from ringrift.tui import chrome, queries
 from ringrift.tui.changes import describe_changes
 from ringrift.tui.commands import CommandError, Suggestion, parse_command, suggest_commands
 from ringrift.tui.connection import Connection
-from ringrift.tui.draw import theme
 from ringrift.tui.help import build_help
 from ringrift.tui.page import Route
 from ringrift.tui.poller import Poller
 from ringrift.tui.runner import ActionRunner
 from ringrift.tui.screens import SCREENS
 from ringrift.tui.session import CopyText, Intent, RunAction, Session
-from ringrift.tui.terminal import SafeMonochrome, TerminalDriver
+from ringrift.tui.terminal import TerminalApp
 from ringrift.tui.widgets.canvas import Canvas
 from ringrift.tui.widgets.dialogs import ConfirmDialog, HelpDialog
 from ringrift.tui.widgets.palette import Palette
@@ -41,23 +34,9 @@ ANIMATION_INTERVAL_S: Final = 0.4
 MAX_LOADING_WAIT_S: Final = 2.0
 """How long a typed-ahead command or early key waits for the data that it needs."""
 SCROLL_ROWS: Final = 3
-TERMINAL_CHECK_INTERVAL_S: Final = 1.0
-
-THEME: Final = Theme(
-    name="ringrift",
-    primary=theme.ACCENT,
-    accent=theme.ACCENT,
-    foreground=theme.PLAIN,
-    background=theme.BACKGROUND,
-    surface=theme.CURSOR_BACKGROUND,
-    panel=theme.BAR_BACKGROUND,
-    success=theme.GOOD,
-    warning=theme.AMBER,
-    error=theme.RED,
-)
 
 
-class Dashboard(App[None]):
+class Dashboard(TerminalApp):
     """The dashboard application.
 
     Args:
@@ -85,9 +64,6 @@ class Dashboard(App[None]):
         color_system: str | None = None,
     ) -> None:
         super().__init__()
-        self._filters = [SafeMonochrome() if type(f) is Monochrome else f for f in self._filters]
-        self.register_theme(THEME)
-        self.theme = THEME.name
         self.session = session or Session()
         self.poller = Poller(connection, self._on_data, readonly=readonly, clock=clock)
         self.canvas = Canvas(color_system or self.console.color_system)
@@ -104,22 +80,8 @@ class Dashboard(App[None]):
         yield self.canvas
         yield self._filter_bar
 
-    def get_driver_class(self) -> type[Driver]:
-        default = super().get_driver_class()
-        return TerminalDriver if default is LinuxDriver else default
-
     def on_mount(self) -> None:
         self.run_worker(self.poller.run(), name="poller")
-        if not self.is_headless:
-            for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-                asyncio.get_running_loop().add_signal_handler(number, self.exit)
-            if os.isatty(1):
-                self.set_interval(TERMINAL_CHECK_INTERVAL_S, self._exit_if_terminal_closed)
-
-    def _exit_if_terminal_closed(self) -> None:
-        """Detect a closed terminal when there is no SIGHUP and nothing to draw."""
-        if not os.isatty(1):
-            self.exit()
 
     def on_resize(self, event: events.Resize) -> None:
         self.call_next(self.redraw)

@@ -1,15 +1,37 @@
 """Adapt Textual's terminal handling to redirected streams, closed terminals and NO_COLOR."""
 
+import asyncio
+import os
+import signal
 import sys
 from collections.abc import Callable
-from typing import Any, TextIO
+from typing import Any, Final, TextIO
 
 from rich.segment import Segment
 from rich.style import Style
 from textual.app import App
 from textual.color import Color
+from textual.driver import Driver
 from textual.drivers.linux_driver import LinuxDriver
 from textual.filter import Monochrome
+from textual.theme import Theme
+
+from ringrift.tui.draw import theme
+
+TERMINAL_CHECK_INTERVAL_S: Final = 1.0
+
+THEME: Final = Theme(
+    name="ringrift",
+    primary=theme.ACCENT,
+    accent=theme.ACCENT,
+    foreground=theme.PLAIN,
+    background=theme.BACKGROUND,
+    surface=theme.CURSOR_BACKGROUND,
+    panel=theme.BAR_BACKGROUND,
+    success=theme.GOOD,
+    warning=theme.AMBER,
+    error=theme.RED,
+)
 
 
 class SafeMonochrome(Monochrome):
@@ -55,3 +77,32 @@ class TerminalDriver(LinuxDriver):
         super().__init__(app, **options)  # pyright: ignore[reportUnknownMemberType]
         assert sys.__stdout__ is not None
         self._file: Any = _TerminalOutput(sys.__stdout__, lambda: app.call_later(app.exit))
+
+
+class TerminalApp(App[None]):
+    """An application in ringrift's theme that exits on a signal or when its terminal closes."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._filters = [SafeMonochrome() if type(f) is Monochrome else f for f in self._filters]
+        self.register_theme(THEME)
+        self.theme = THEME.name
+
+    def get_driver_class(self) -> type[Driver]:
+        default = super().get_driver_class()
+        return TerminalDriver if default is LinuxDriver else default
+
+    def on_mount(self) -> None:
+        if not self.is_headless:
+            for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+                asyncio.get_running_loop().add_signal_handler(number, self.exit_on_signal, number)
+            if os.isatty(1):
+                self.set_interval(TERMINAL_CHECK_INTERVAL_S, self._exit_if_terminal_closed)
+
+    def _exit_if_terminal_closed(self) -> None:
+        """Detect a closed terminal when there is no SIGHUP and nothing to draw."""
+        if not os.isatty(1):
+            self.exit()
+
+    def exit_on_signal(self, number: int) -> None:
+        self.exit()
