@@ -124,7 +124,8 @@ def show(
     from ringrift.engine.config import EngineError
     from ringrift.engine.kernels import new_scratch
     from ringrift.engine.notation import format_legal_moves, parse_state
-    from ringrift.play.board import Position, render_position, to_ansi, to_plain_text
+    from ringrift.play.board import render_position, to_ansi, to_plain_text
+    from ringrift.play.position import Position
     from ringrift.play.session import build_prompt
 
     state = "".join(normalize_input(state).split())

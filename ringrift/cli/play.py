@@ -6,8 +6,13 @@ ringrift play --seats human,champion --simulations 256
 ringrift play --load games.shard --game 3
 """
 
+import gc
 import os
 import sys
+import threading
+import time
+from collections.abc import Generator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -15,11 +20,13 @@ from cyclopts import Parameter
 
 from ringrift.base.bounded import UnsuitableFileError
 from ringrift.base.errors import UserError, as_user_error
+from ringrift.base.format import format_duration
 from ringrift.cli.shared.options import flag, number
 from ringrift.cli.shared.output import Console
 from ringrift.cli.shared.paths import NameOrPath
-from ringrift.cli.shared.streams import exit_without_cleanup
+from ringrift.cli.shared.streams import discard_output, exit_without_cleanup
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_registry
+from ringrift.engine.config import EngineError
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
 from ringrift.player.levels import MAX_LEVEL, MIN_LEVEL
 from ringrift.wire.text import printable
@@ -82,15 +89,11 @@ def play(
         )
     if level is not None and simulations is not None:
         raise UserError("--level cannot be combined with --simulations: a level sets the budget.")
-    simulations = simulations or DEFAULT_SIMULATIONS
-    from ringrift.ops.models import announce_compilation
+    is_interactive = sys.stdin.isatty() and sys.stdout.isatty() and not moves
+    with _starting_up(is_interactive), as_user_error(EngineError):
+        from ringrift.engine.trace import load as load_trace
+        from ringrift.ops.play import create_session, is_shard, load_shard_game, restore_session
 
-    announce_compilation(Console())
-    from ringrift.engine.config import EngineError
-    from ringrift.engine.trace import load as load_trace
-    from ringrift.ops.play import create_session, is_shard, load_shard_game
-
-    with as_user_error(EngineError):
         trace = None
         from_shard = load is not None and is_shard(load)
         if load is not None:
@@ -104,27 +107,66 @@ def play(
             return
         with open_registry(target) as registry:
             saved_in = Path() if load is None else load.parent
+            budget = simulations or DEFAULT_SIMULATIONS
             session = create_session(
-                trace, config, swap, seats, seed, simulations, registry, saved_in, level
+                trace, config, swap, seats, seed, budget, registry, saved_in, level
             )
-    if load is not None and not from_shard:
-        session.own_files.add(load.resolve())
-    _run_session(session)
+        if load is not None and not from_shard:
+            has_strength = level is not None or simulations is not None
+            restore_session(session, load, game or 1, Console(), keep_strength=has_strength)
+    with as_user_error(EngineError):
+        (_run_full_screen if is_interactive else _run_line_mode)(session)
 
 
-def _run_session(session: "Session") -> None:
+@contextmanager
+def _starting_up(is_interactive: bool) -> Generator[None]:
+    """Report the engine's compilation, with the elapsed time if a person is waiting."""
+    if is_interactive:
+        gc.disable()  # Imports leave little garbage. The screen enables it again.
+    from ringrift.engine.jit import has_cached_kernels
+    from ringrift.ops.models import announce_compilation
+    from ringrift.ops.play import compile_moves
+
+    if not is_interactive or has_cached_kernels():
+        announce_compilation(Console())
+        yield
+        return
+    gc.enable()
+    finished = threading.Event()
+    thread = threading.Thread(target=_report_compilation, args=(finished,))
+    thread.start()
+    try:
+        yield
+        compile_moves()
+    finally:
+        finished.set()
+        thread.join()
+
+
+def _report_compilation(finished: threading.Event) -> None:
+    started = time.monotonic()
+    with Console() as console:
+        while not finished.is_set():
+            elapsed = format_duration(time.monotonic() - started)
+            console.progress(f"Compiling the game engine (first run only): {elapsed}")
+            finished.wait(1.0)
+
+
+def _run_full_screen(session: "Session") -> None:
+    from ringrift.ops.play import open_builtin
+    from ringrift.play.app import run_full_screen
+
+    code = run_full_screen(session, not os.environ.get("NO_COLOR"), open_builtin)
+    if not sys.stdout.isatty():  # The terminal was closed.
+        discard_output()
+    exit_without_cleanup(code)
+
+
+def _run_line_mode(session: "Session") -> None:
     from ringrift.base.text import read_input_lines
-    from ringrift.engine.config import EngineError
-    from ringrift.play.screen import run_full_screen, run_line_mode
+    from ringrift.play.line_mode import run_line_mode
 
     try:
-        if sys.stdin.isatty() and sys.stdout.isatty():
-            run_full_screen(session, not os.environ.get("NO_COLOR"))
-            if session.models:
-                exit_without_cleanup(0)
-        else:
-            run_line_mode(session, map(printable, read_input_lines(sys.stdin.buffer)), sys.stdout)
+        run_line_mode(session, map(printable, read_input_lines(sys.stdin.buffer)), sys.stdout)
     except UnsuitableFileError as error:
         raise UserError(f"Cannot read moves from standard input: {error}") from error
-    except EngineError as error:
-        raise UserError(str(error)) from error

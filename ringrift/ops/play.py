@@ -3,6 +3,7 @@
 import os
 import secrets
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,6 +16,7 @@ from ringrift.engine.trace import Trace, new_start
 from ringrift.ops import Reporter
 from ringrift.ops.models import load_resolved_model
 from ringrift.play.advisors import Advice
+from ringrift.play.saved import Settings, read_settings
 from ringrift.play.session import (
     BUILT_IN_PLAYERS,
     HUMAN,
@@ -34,13 +36,18 @@ from ringrift.registry import (
     parse_reference,
 )
 from ringrift.registry.references import rebase_reference
-from ringrift.train.data.shards import RecordError, read_shard
 from ringrift.wire.views import ModelQuery
 
 if TYPE_CHECKING:
     from ringrift.player.model import Model
 
 _SHARD_MAGIC = b"RRSHARD\n"
+
+
+def compile_moves() -> None:
+    """Play a move, so that the user's first move does not wait for the compiler."""
+    game = Game.new("hex8_2p")
+    game.play(game.legal()[0])
 
 
 def is_shard(path: Path) -> bool:
@@ -56,6 +63,8 @@ def is_shard(path: Path) -> bool:
 
 def load_shard_game(path: Path, number: int | None, reporter: Reporter) -> Trace:
     """Load a shard's game by its position, starting at 1, for replay. Raises EngineError."""
+    from ringrift.train.data.shards import RecordError, read_shard
+
     try:
         header, records = read_shard(path)
     except RecordError as error:
@@ -126,6 +135,35 @@ def create_session(
     advisors = {name: ModelAdvisor(model) for name, model in models.items()}
     seed = secrets.randbits(31) if seed is None else seed
     return Session(trace.start, trace.moves, players, seed, advisors, simulations, level)
+
+
+def restore_session(
+    session: Session, path: Path, number: int, reporter: Reporter, *, keep_strength: bool
+) -> None:
+    """Apply a saved game's settings and resignation. Raises EngineError.
+
+    With `keep_strength`, the session's level or search budget overrides the saved one.
+    """
+    if not path.is_file():
+        reporter.warn(
+            f"Only the moves and players are read from the pipe {path}. "
+            "Load a regular file to restore the level and a resignation."
+        )
+        return
+    settings, resigned = read_settings(path, number)
+    if keep_strength:
+        settings = Settings(session.level, session.simulations, settings.shows_estimate)
+    session.restore(settings, resigned)
+    session.own_files.add(path.resolve())
+
+
+@cache
+def open_builtin(config: str) -> "ModelAdvisor":
+    """Return a configuration's built-in model, which needs no node. Raises EngineError."""
+    try:
+        return ModelAdvisor(ModelRegistry(list).resolve(builtin.NAME, config))
+    except ModelError as error:
+        raise EngineError(str(error)) from error
 
 
 def resolve_models(

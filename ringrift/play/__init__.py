@@ -1,5 +1,6 @@
 """Interactive terminal play between humans, baseline players and models.
 
-`session` holds the game and handles commands, and `board` renders the position and scoreboard.
-`screen` handles keys and owns the terminal or pipe.
+`session` holds the game and runs typed commands, which is all that `line_mode` needs. On a
+terminal, `controller` handles keys and clicks, `draw` renders its state, and `app` connects both to
+Textual.
 """

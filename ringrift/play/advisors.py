@@ -3,12 +3,12 @@
 The engine cannot import training code, so the command line injects models as `Advisor` objects.
 """
 
-import os
-import threading
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Generic, Protocol, TypeVar
 
+from ringrift.engine.config import EngineError
 from ringrift.engine.game import Game
 from ringrift.player.levels import Level
 
@@ -56,31 +56,17 @@ class Question:
     seed: int | None
 
 
-class BackgroundTask(Generic[T]):
-    """A call in a daemon thread. It can be passed to `select`, and is readable once finished."""
+@dataclass(frozen=True, slots=True)
+class Job(Generic[T]):
+    """Slow work for another thread, and the callbacks that receive its result or its error."""
 
-    def __init__(self, function: Callable[[], T]) -> None:
-        self._finished, signal = os.pipe()
-        self._results: list[T] = []
-        self._error: BaseException | None = None
-        self._thread = threading.Thread(target=self._run, args=(function, signal), daemon=True)
-        self._thread.start()
+    work: Callable[[], T]
+    finish: Callable[[T], None]
+    fail: Callable[[EngineError], None]
 
-    def _run(self, function: Callable[[], T], signal: int) -> None:
+    def run(self) -> Callable[[], None]:
+        """Do the work, which changes no shared state, and return the call that applies it."""
         try:
-            self._results.append(function())
-        except BaseException as error:  # noqa: BLE001 - raised again by `result`
-            self._error = error
-        finally:
-            os.close(signal)
-
-    def fileno(self) -> int:
-        return self._finished
-
-    def result(self) -> T:
-        """Wait for the call, and return its result or raise its exception. Call this only once."""
-        self._thread.join()
-        os.close(self._finished)
-        if self._error is not None:
-            raise self._error
-        return self._results[0]
+            return partial(self.finish, self.work())
+        except EngineError as error:
+            return partial(self.fail, error)

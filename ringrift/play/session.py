@@ -2,10 +2,12 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import groupby, takewhile
 from pathlib import Path
 from typing import Literal
 
+import msgspec
 import numpy as np
 
 from ringrift.base.format import inflect
@@ -17,6 +19,7 @@ from ringrift.engine.game import Game
 from ringrift.engine.heuristic import TURN_NAME
 from ringrift.engine.kernels import legal_moves, new_scratch
 from ringrift.engine.rng import seed_rng
+from ringrift.engine.state import Row
 from ringrift.engine.trace import Start, build_record, save_record
 from ringrift.play.advisors import (
     HINT_STRENGTH,
@@ -25,6 +28,7 @@ from ringrift.play.advisors import (
     Advisor,
     Question,
 )
+from ringrift.play.saved import SETTINGS_FIELD, Settings
 from ringrift.player.levels import LEVELS, MAX_LEVEL, MIN_LEVEL, Level
 from ringrift.registry.references import rebase_reference
 
@@ -44,6 +48,7 @@ _MOVE_SELECTORS = {
 }
 
 
+@lru_cache(maxsize=8192)
 def selection_steps(text: str) -> tuple[frozenset[str], ...]:
     """Return the cells to select for a move, as one set of interchangeable cells per step."""
     words = text.split(" ")
@@ -206,6 +211,7 @@ _MAX_INDEX_DIGITS = 6
 _HINT_SALT = 1 << 40
 _STEP_SALT = 1 << 20
 
+NOT_YOUR_TURN = "It is not your turn"
 HELP = (
     "Type a move, part of a move (3,4 5,6 or place 3,4 or skip) or its number in the list.",
     "l [PAGE] lists moves, b shows the board, h gives a hint, u undoes your last move,",
@@ -216,9 +222,6 @@ KEYS_HELP = (
     "Arrows move the cursor and space jumps to the next selectable cell.",
     "Enter selects the origin, the destination, then any options. Esc goes back.",
     "Tab switches to the move list: use arrows, PgUp, PgDn and Enter.",
-    "●4/2 stack: owner, height and cap (omitted if the cap is the whole stack)",
-    "• marker   ▒1▒ territory of seat 1   + or underlined: selectable",
-    "[ ] cursor   { } selected   ( ) must move   ‹ › recent moves",
 )
 
 
@@ -272,6 +275,7 @@ class Session:
         self._replay = moves if RECORDED in seats else None
         self.game = start.game()
         self.played: list[PlayedMove] = []
+        self.rows: list[Row] = [self.game.row]  # the position before each move, and the current one
         self.resigned: int | None = None
         self.left = False
         self.asking_for_file = False
@@ -364,6 +368,7 @@ class Session:
         by = self.waiting_for
         self.game.play(text)
         self.played.append(PlayedMove(text, seat, turn, by))
+        self.rows.append(self.game.row)
         self.narrowed = []
         self.hinted = ""
         self._wants_hint = False
@@ -428,8 +433,26 @@ class Session:
         self.record_answer(question, advice)
         return advice
 
-    def _record_key(self) -> tuple[int, str, int | None]:
-        return len(self.played), self.game.state, self.resigned
+    @property
+    def moves(self) -> tuple[str, ...]:
+        """The game's moves, including those that a replay has not reached yet."""
+        return self._replay or tuple(played.text for played in self.played)
+
+    @property
+    def settings(self) -> Settings:
+        return Settings(self.level, self.simulations, self.shows_estimate)
+
+    def restore(self, settings: Settings, resigned: int | None = None) -> None:
+        """Apply saved settings and, if a human is still to move in that seat, a resignation."""
+        self.level = settings.level
+        self.simulations = settings.simulations
+        self.shows_estimate = settings.shows_estimate
+        if self.waiting_for == "person" and resigned == self.game.seat:
+            self.resigned = resigned
+        self._saved_key = self._record_key()
+
+    def _record_key(self) -> tuple[int, str, int | None, Settings]:
+        return len(self.played), self.game.state, self.resigned, self.settings
 
     @property
     def is_saved(self) -> bool:
@@ -446,7 +469,8 @@ class Session:
         if word == "s":
             return [self._save(name[0].strip()) if name else "Usage: s FILE"]
         if word == "l" and (not rest or rest.isdecimal()):
-            return self.format_page(int(rest or 1))
+            page = int(rest or 1) if len(rest) <= _MAX_INDEX_DIGITS else 0
+            return self.format_page(page) if page else ["Usage: l [PAGE], starting at page 1"]
         if line == "?":
             return list(self.help_lines)
         if line in ("<", ">", "w") and not self.models:
@@ -506,6 +530,7 @@ class Session:
         undone = self.played[at].text
         while len(self.played) > at:
             self.played.pop()
+            self.rows.pop()
             self.game.undo()
         self.narrowed = []
         self.hinted = ""
@@ -534,7 +559,7 @@ class Session:
         return [reply]
 
     def _save(self, name: str) -> str:
-        moves = list(self._replay or (played.text for played in self.played))
+        moves = list(self.moves)
         try:
             path = Path(expand_home(name))
             # Overwrite only files that this session loaded or saved, so a typo cannot destroy data.
@@ -547,6 +572,7 @@ class Session:
             record = build_record(
                 self.start, moves, seats=seats, seed=self.seed, resigned=self.resigned
             )
+            record[SETTINGS_FIELD] = msgspec.to_builtins(self.settings)
             save_record(path, record)
         except (OSError, ValueError, RuntimeError) as error:
             return f"Cannot save: {getattr(error, 'strerror', None) or error}"
@@ -556,7 +582,7 @@ class Session:
 
     def _handle_move_input(self, line: str) -> list[str]:
         if self.waiting_for != "person":
-            return [self.result_text or "It is not your turn"]
+            return [self.result_text or NOT_YOUR_TURN]
         if not line:
             self.narrowed = []
             return []

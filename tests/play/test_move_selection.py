@@ -1,20 +1,26 @@
-"""Selecting moves by number, text and cursor, and undoing them."""
+"""Selecting moves by number, text, cursor and mouse, and undoing them."""
 
 import random
 
 import pytest
 
-from ringrift.play.screen import View
+from ringrift.engine.config import CONFIGS
+from ringrift.play.controller import Controller
 from ringrift.play.session import Session, abbreviate_move, build_prompt, match_moves
 from tests.support.play import (
     BOARDS,
     advance_to_human,
+    arrange,
+    click,
     load_recorded_games,
     move_cursor,
     new_session,
     play_by_cursor,
+    play_by_mouse,
     play_by_number,
     play_by_text,
+    press,
+    read_screen,
     replay_with_humans,
 )
 
@@ -27,7 +33,7 @@ def check_input_methods(session: Session, limit: int) -> None:
     legal, before = session.legal, session.game.row.tobytes()
     for text in random.Random(1).sample(legal, min(limit, len(legal))):
         for method in INPUT_METHODS:
-            method(View(session), text)
+            method(Controller(session), text)
             assert session.played[-1].text == text, (method, text)
             session.run_command("u")
             assert session.game.row.tobytes() == before
@@ -54,7 +60,7 @@ def test_every_move_kind_works_with_every_input_method() -> None:
 def test_undo_restores_each_position_on_every_board(config: str) -> None:
     """A human cycles through the input methods against random players."""
     session = new_session(config, "human", *["random"] * (int(config[-2]) - 1))
-    view, rng = View(session), random.Random(5)
+    view, rng = Controller(session), random.Random(5)
     rows: list[bytes] = []
     for decision in range(60):
         while view.key_timeout is not None:
@@ -63,7 +69,7 @@ def test_undo_restores_each_position_on_every_board(config: str) -> None:
             break
         rows.append(session.game.row.tobytes())
         INPUT_METHODS[decision % 3](view, rng.choice(session.legal))
-        view.render(80, 24)
+        read_screen(view)
     for row in reversed(rows):
         view.handle_key("u")
         assert session.game.row.tobytes() == row
@@ -90,6 +96,7 @@ def test_partial_text_matches_moves() -> None:
 def test_ambiguous_input_narrows_the_numbered_list() -> None:
     session = new_session("square8_2p", "human", "human")
     assert session.run_command("3,4")[:2] == ["3 moves match:", "   1 place_ring 3,4 1"]
+    assert session.run_command("l 0") == ["Usage: l [PAGE], starting at page 1"]
     assert session.run_command("7") == ["Enter a number from 1 to 3"]
     assert session.run_command("2") == []
     assert session.played[-1].text == "place_ring 3,4 2"
@@ -104,16 +111,16 @@ def test_selected_stack_can_be_changed() -> None:
         session.run_command(line)
     advance_to_human(session)
     session.run_command("skip")
-    view = View(session)
+    view = Controller(session)
     for cell in ("0,1", "5,1", "5,2"):
         move_cursor(view, cell)
         view.handle_key("enter")
     assert session.played[-1].text == "move_stack 5,1 5,2"
     advance_to_human(session)
-    view = View(session)
+    view = Controller(session)
     move_cursor(view, "5,1")
     view.handle_key("enter")
-    assert view.message == "Cannot select 5,1"
+    assert view.message == "Cannot select 5,1: rings cannot be placed on a marker."
 
 
 @pytest.mark.parametrize(
@@ -138,3 +145,88 @@ def test_prompt_matches_the_phase(phase: str, pending: str, texts: list[str], pr
 def test_long_moves_are_abbreviated() -> None:
     assert abbreviate_move("choose_territory_option 0,0;0,1;1,0") == "territory 0,0..1,0 (3 cells)"
     assert abbreviate_move("no_line_action") == "no line"
+
+
+def list_decisions(config: str) -> list[Session]:
+    length = new_session(config, "human").game.tables.line
+    line = " ".join(f"{x}0:1" for x in range(length))
+    stacks = "03:11 53:1 33:2"
+    buried = "13:12 53:12"
+    wall = " ".join(f"{x}{y}:2" for x in range(3) for y in range(3) if (x, y) != (1, 1))
+    sessions = [
+        arrange(config, "ring_placement", stacks),
+        arrange(config, "movement", stacks),
+        arrange(config, "capture", "01:1 11:2", must="01"),
+        arrange(config, "chain_capture", "01:1 11:2", must="01"),
+        arrange(config, "line_processing", stacks, f"{line} {line.replace('0:', '2:')}"),
+        arrange(config, "line_processing", stacks, f"{line} {length}0:1"),
+        arrange(config, "line_processing", stacks, pend="line"),
+        arrange(config, "territory_processing", stacks, collapsed=wall),
+        arrange(config, "territory_processing", stacks, pend="territory"),
+        arrange(config, "territory_processing", buried, pend="recovery", rec=1),
+        arrange(config, "forced_elimination", stacks),
+        arrange(config, "movement", buried, "12:1"),
+        arrange(config, "movement", buried, "00:1 10:1 21:1 30:1 40:1"),
+    ]
+    if config.endswith("2p"):
+        sessions.append(arrange(config, "ring_placement", "11:1", p=2, swap=1))
+    return sessions
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("config", [config.name for config in CONFIGS])
+def test_every_decision_can_be_made_with_the_mouse_and_with_the_keys(config: str) -> None:
+    covered = set()
+    for session in list_decisions(config):
+        kinds = {
+            " ".join(word for word in move.split() if "," not in word): move
+            for move in reversed(session.legal)
+        }
+        covered.update(kinds)
+        for move in kinds.values():
+            for method in (play_by_mouse, play_by_cursor):
+                view = Controller(session)
+                method(view, move)
+                assert session.moves == (move,)
+                assert "TURNS" in read_screen(view, 80, 40)
+                view.handle_key("u")
+    assert covered == {
+        *(f"place_ring {count}" for count in (1, 2, 3)),
+        *(f"skip_{step}" for step in ("placement", "capture", "recovery", "territory_processing")),
+        *(f"recovery_slide {mode}" for mode in ("line 1", "line 2", "fallback", "stack_strike")),
+        *(f"eliminate_rings_from_stack {cost}" for cost in ("line", "territory", "recovery")),
+        *("move_stack", "overtaking_capture", "continue_capture_segment", "forced_elimination"),
+        *("process_line", "choose_line_option 1", "choose_line_option 2"),
+        "choose_territory_option",
+        *(["swap_sides"] if config.endswith("2p") else []),
+    }
+
+
+def test_clicking_an_own_stack_offers_to_move_it_without_placing() -> None:
+    view = Controller(arrange("square8_2p", "ring_placement", "00:1 53:1"))
+    click(view, "cell", "0")
+    assert not view.session.moves
+    click(view, "move", "skip_placement")
+    assert "From 0,0: choose a destination" in read_screen(view)
+
+
+@pytest.mark.parametrize(
+    ("cell", "reason"),
+    [
+        ("1,2", "a stack of 2 must move at least 2 cells"),
+        ("3,2", "straight line"),
+        ("2,1", "land beyond it"),
+        ("3,1", "a cap of 2 cannot capture a cap of 3"),
+        ("5,1", "only one stack"),
+        ("2,2", "territory blocks"),
+        ("3,3", "territory is in the way"),
+    ],
+)
+def test_illegal_destination_is_explained(cell: str, reason: str) -> None:
+    view = Controller(arrange("square8_2p", "movement", "11:11 21:222 41:2", collapsed="22:1"))
+    move_cursor(view, cell)
+    press(view, "enter")
+    assert reason in view.message
+    play_by_text(view, f"1,1 {cell}")
+    assert reason in view.message
+    assert not view.session.moves

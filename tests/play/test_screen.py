@@ -1,60 +1,54 @@
 """Rendering and input handling in full-screen mode and line mode."""
 
 import io
-import os
-import pty
-import re
-import select
-import signal
-import struct
 import subprocess
 import sys
-import termios
-import time
-from fcntl import ioctl
-from pathlib import Path
 
 import pytest
 
-from ringrift.engine.verify import verify_file
-from ringrift.play.board import Position, line_width, to_ansi, to_plain_text
-from ringrift.play.screen import View, parse_keys, run_line_mode
+from ringrift.play import deprecated
+from ringrift.play.board import to_plain_text
+from ringrift.play.controller import Controller
+from ringrift.play.deprecated import parse_keys
+from ringrift.play.draw.screen import draw_screen
+from ringrift.play.line_mode import run_line_mode
+from ringrift.play.position import Position
+from ringrift.tui.draw.lines import measure
 from tests.support.paths import ROOT
-from tests.support.play import BOARDS, advance_to_human, new_session
+from tests.support.play import (
+    BOARDS,
+    advance_to_human,
+    arrange,
+    move_cursor,
+    new_session,
+    play_by_text,
+    press,
+    read_screen,
+)
 
 PROGRAM = (sys.executable, "-c", "from ringrift.cli.main import main; main()", "play")
 
 
-def render_text(view: View, columns: int = 80, rows: int = 24) -> str:
-    return "\n".join(map(to_plain_text, view.render(columns, rows)))
-
-
-@pytest.mark.parametrize("size", [(80, 24), (200, 60), (60, 16), (300, 100)])
+@pytest.mark.extended
+@pytest.mark.parametrize("size", [(80, 24), (160, 50), (60, 16)])
 @pytest.mark.parametrize("config", BOARDS)
 def test_frame_matches_the_screen_size(config: str, size: tuple[int, int]) -> None:
-    seats = int(config[-2])
-    view = View(new_session(config, "human", *["random"] * (seats - 1)))
-    for key in ("", "enter", "tab", "enter", "h", "?", "x"):
+    view = Controller(new_session(config, "human", *["random"] * (int(config[-2]) - 1)))
+    for key in ("enter", "enter", "h", "?", "tab", "esc", "n", "esc", "v", "left", "esc", "界"):
         view.handle_key(key)
-        for _ in range(9):
-            if view.key_timeout is not None:
-                view.tick()
-        lines = view.render(*size)
-        assert {line_width(line) for line in lines} == {size[0]}
-        assert len(lines) == size[1]
-        assert f"seat{'':3}" in render_text(view, *size) or view.helping
+        assert [measure(line) for line in draw_screen(view, *size)] == [size[0]] * size[1]
 
 
 def test_small_terminal_shows_the_minimum_size() -> None:
-    view = View(new_session("hex8_2p", "human", "human"))
-    assert render_text(view, 50, 5) == "Terminal too small: 50x5 (minimum 60x16)"
+    view = Controller(new_session("hex8_2p", "human", "human"))
+    assert read_screen(view, 50, 5).strip() == "Terminal too small: 50x5 (minimum 60x16)"
 
 
 def test_board_scrolls_to_keep_the_cursor_visible() -> None:
-    view = View(new_session("hexagonal_2p", "human", "human"))
+    view = Controller(new_session("hexagonal_2p", "human", "human"))
     for cell in ("-12,12,0", "0,-12,12", "12,-12,0", "0,12,-12"):
-        view.cursor = cell
-        assert "[+]" in render_text(view)
+        move_cursor(view, cell)
+        assert "[ · ]" in read_screen(view)
 
 
 def test_board_is_readable_without_color() -> None:
@@ -63,13 +57,53 @@ def test_board_is_readable_without_color() -> None:
         advance_to_human(session)
         session.run_command(line)
     advance_to_human(session)
-    view = View(session)
-    rendered = render_text(view)
-    assert "●2" in rendered and "‹○1›" in rendered and "•" in rendered and "◦" in rendered
-    for line in view.render(80, 24):
-        numbers = re.findall(r"\x1b\[([\d;]+)m", to_ansi(line, False))
-        assert all(int(n) < 10 for found in numbers for n in found.split(";"))
-    assert "\x1b[1;4;96m" in "".join(to_ansi(line, True) for line in view.render(80, 24))
+    view = Controller(session)
+    rendered = read_screen(view)
+    for cell in ("│●2 │", "│ • │", "┊ ◦ ┊", "┃○1 ┃"):
+        assert cell in rendered
+
+
+def test_opponents_whole_turn_stays_marked_during_the_reply() -> None:
+    view = Controller(arrange("square8_2p", "movement", "00:1 20:2 42:2"))
+    for move in ("0,0 2,0 4,0", "4,0 4,2 4,6", "7,7 1"):
+        play_by_text(view, move)
+        while view.key_timeout is not None:
+            view.tick()
+    screen = read_screen(view)
+    assert "{○1 }" in screen and "┃●3¹┃" in screen
+    assert screen.count("┊") == 2 * 4
+
+
+def test_rules_fit_on_one_screen_and_use_the_games_thresholds() -> None:
+    view = Controller(new_session("square8_3p", "human", "human", "human"))
+    press(view, "?")
+    for text in ("24 rings", "22 cells", "3 of your markers", "pay a buried ring."):
+        assert text in read_screen(view)
+    press(view, "tab")
+    assert "SYMBOLS" in read_screen(view)
+
+
+def test_territory_goal_includes_the_majority() -> None:
+    owned = " ".join(f"{x}{y}:{2 + y}" for x in range(6) for y in range(3))
+    screen = read_screen(Controller(arrange("square8_4p", "movement", "53:1", collapsed=owned)))
+    assert "0/19" in screen and screen.count("6/17") == 3
+
+
+def test_pasted_text_is_typed_and_never_interpreted() -> None:
+    view = Controller(new_session("square8_2p", "human", "human"))
+    view.handle_paste("3,4 2\n3,4 3,6\r\n0,0 1\nq[bold]\x1b[2J")
+    assert view.session.moves[-1] == "place_ring 0,0 1"
+    assert "> q[bold][2J" in read_screen(view)
+
+
+def test_released_view_and_board_still_render() -> None:
+    session = new_session("hexagonal_2p", "human", "human")
+    assert {deprecated.line_width(line) for line in deprecated.View(session).render(80, 24)} == {80}
+    marks = deprecated.Highlights(cursor="12,0,-12")
+    lines = deprecated.draw_board(
+        Position.read(session.game.state), marks, 40, 10, centre=marks.cursor
+    )
+    assert any("[ · ]" in to_plain_text(line) for line in lines)
 
 
 def test_stack_description_lists_all_rings() -> None:
@@ -80,7 +114,7 @@ def test_stack_description_lists_all_rings() -> None:
 
 
 def test_spectator_mode_pauses_between_turns() -> None:
-    view = View(new_session("square8_2p", "random", "random"))
+    view = Controller(new_session("square8_2p", "random", "random"))
     assert view.key_timeout is None
     for turn in (2, 3):
         view.handle_key(" ")
@@ -91,13 +125,13 @@ def test_spectator_mode_pauses_between_turns() -> None:
     assert view.key_timeout is not None
     while view.session.waiting_for != "over":
         view.tick()
-    assert "won by" in render_text(view)
+    assert "(random) wins" in read_screen(view)
     view.handle_key("u")
     assert view.session.waiting_for == "computer"
 
 
 def test_user_can_edit_input_resign_and_quit_with_the_keyboard() -> None:
-    view = View(new_session("square8_2p", "human", "human"))
+    view = Controller(new_session("square8_2p", "human", "human"))
     for key in (*"3,4 2", "backspace", "3", "enter", "r", "enter"):
         view.handle_key(key)
     assert view.session.result_text == "Seat 1 (human) resigned"
@@ -110,11 +144,11 @@ def test_user_can_edit_input_resign_and_quit_with_the_keyboard() -> None:
 
 
 def test_enter_plays_the_hinted_move() -> None:
-    view = View(new_session("square8_2p", "human", "heuristic"))
+    view = Controller(new_session("square8_2p", "human", "heuristic"))
     for key in ("enter", "enter", "h"):
         view.handle_key(key)
     hinted = view.session.hinted
-    assert hinted and hinted in view.message
+    assert hinted.split()[-1] in view.message
     view.handle_key("enter")
     assert view.session.played[-1].text == hinted
 
@@ -159,71 +193,3 @@ def test_play_command_runs_with_piped_input() -> None:
     )
     assert (done.returncode, done.stderr) == (0, "")
     assert " won by " in done.stdout.splitlines()[-1]
-
-
-class Terminal:
-    """A `ringrift play` process attached to a pseudo-terminal."""
-
-    def __init__(self, *words: str) -> None:
-        self.fd, child_fd = pty.openpty()
-        ioctl(child_fd, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
-        self.program = subprocess.Popen(
-            [*PROGRAM, *words], stdin=child_fd, stdout=child_fd, stderr=child_fd, cwd=ROOT
-        )
-        os.close(child_fd)
-        self.seen = ""
-
-    def read(self) -> bool:
-        """Read any available output and return whether the terminal is still open."""
-        if not select.select([self.fd], [], [], 0.1)[0]:
-            return True
-        try:
-            self.seen += os.read(self.fd, 65536).decode(errors="ignore")
-        except OSError:
-            return False
-        return True
-
-    def expect(self, words: str) -> None:
-        """Wait for the given text and discard all output up to its end."""
-        deadline = time.monotonic() + 120
-        while words not in self.seen:
-            assert self.read() and time.monotonic() < deadline, (words, self.seen[-3000:])
-        self.seen = self.seen.partition(words)[2]
-
-    def resize(self, rows: int, columns: int) -> None:
-        """Resize and send SIGWINCH explicitly, because this is not the controlling terminal."""
-        ioctl(self.fd, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
-        self.program.send_signal(signal.SIGWINCH)
-
-    def type(self, text: str) -> None:
-        os.write(self.fd, text.encode())
-
-
-@pytest.mark.extended
-def test_play_command_runs_on_a_terminal(tmp_path: Path) -> None:
-    terminal = Terminal("--seed", "1", "--seats", "human,random")
-    terminal.expect("Place 1-3 rings")
-    terminal.type("\r")
-    terminal.expect("Choose a move")
-    terminal.type("2\r")
-    terminal.expect("From ")
-    terminal.type("h")
-    terminal.expect("Hint: move_stack")
-    terminal.type("\r")
-    terminal.expect("turn 3")
-    terminal.expect("Place 1-3 rings, or skip")
-    terminal.resize(24, 50)
-    terminal.expect("too small: 50x24")
-    terminal.resize(60, 200)
-    terminal.expect("Place 1-3 rings, or skip")
-    terminal.type("q")
-    terminal.expect("Save first?")
-    terminal.type(f"{tmp_path}/game.jsonl\r")
-    terminal.expect("Saved to")
-    while terminal.read():
-        pass
-    os.close(terminal.fd)
-    assert terminal.program.wait(60) == 0
-    report = verify_file(tmp_path / "game.jsonl", lambda _: None)
-    assert (report.differences, report.games) == (0, 1)
-    assert report.steps > 4

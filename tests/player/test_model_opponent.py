@@ -1,21 +1,22 @@
 """Models and shards in `ringrift play`."""
 
 import io
-import select
+import json
 import threading
 
 import pytest
 
 from ringrift import EngineError, read_shard
+from ringrift.base.errors import UserError
 from ringrift.cli.main import exit_on_error
 from ringrift.cli.play import play
 from ringrift.cli.shared.target import Target
 from ringrift.engine.trace import load, new_start
 from ringrift.play.advisors import Advice
-from ringrift.play.board import to_plain_text
-from ringrift.play.screen import View
+from ringrift.play.controller import Controller
 from ringrift.play.session import Session
 from tests.support.paths import ROOT
+from tests.support.play import ScriptedAdvisor, finish_jobs, read_screen
 from tests.support.player import save_model
 
 SHARD = ROOT / "tests/train/data/version-2-hex8_2p.shard"
@@ -41,11 +42,7 @@ class SlowAdvisor:
 def open_view(advisor, *seats):
     session = Session(new_start("hex8_2p", False), (), seats, 1, {"champion": advisor})
     session.is_async = True
-    return View(session)
-
-
-def read_screen(view):
-    return "\n".join(map(to_plain_text, view.render(100, 30)))
+    return Controller(session)
 
 
 @pytest.fixture
@@ -64,13 +61,13 @@ def run(monkeypatch, capsys):
 def test_keys_work_while_the_model_thinks_and_stale_answers_are_dropped():
     advisor = SlowAdvisor()
     view = open_view(advisor, "champion", "human")
-    task = view.start_thinking()
+    job = view.next_job()
     view.handle_key(">")
     assert "(gen 7) is thinking" in read_screen(view)
-    assert view.key_timeout is None and not select.select([task], [], [], 0)[0]
+    assert view.key_timeout is None
     advisor.release.set()
-    while view.start_thinking():
-        view.finish_thinking()
+    job.run()()
+    finish_jobs(view)
     view.tick()
     assert (advisor.budgets, len(view.session.played)) == ([64, 256], 1)
     assert "75%" in read_screen(view)
@@ -81,13 +78,12 @@ def test_keys_work_while_the_model_thinks_and_stale_answers_are_dropped():
 def test_hint_appears_when_the_model_has_answered():
     advisor = SlowAdvisor()
     view = open_view(advisor, "human", "champion")
-    view.start_thinking()
     view.handle_key("h")
     assert not view.session.hinted
     advisor.release.set()
-    view.finish_thinking()
-    assert view.message == f"Hint: {view.session.legal[-1]}"
-    assert view.cursor == view.session.hinted.split()[1]
+    finish_jobs(view)
+    assert view.message == "Hint: Place 3 rings on 4,0"
+    assert view.selection.cursor == view.session.hinted.split()[1]
 
 
 def test_model_failure_is_shown_and_not_retried():
@@ -95,10 +91,9 @@ def test_model_failure_is_shown_and_not_retried():
     advisor.error = EngineError("Damaged file.")
     advisor.release.set()
     view = open_view(advisor, "champion", "human")
-    view.start_thinking()
-    view.finish_thinking()
+    finish_jobs(view)
     assert "Damaged file." in read_screen(view)
-    assert (view.start_thinking(), view.key_timeout) == (None, None)
+    assert (view.next_job(), view.key_timeout) == (None, None)
 
 
 @pytest.mark.extended
@@ -138,3 +133,37 @@ def test_shard_game_is_replayed_and_never_overwritten(run, tmp_path):
     assert load(tmp_path / "two.jsonl", 2).moves == record.moves
     with pytest.raises(EngineError, match="expected 1 to 2"):
         load(tmp_path / "two.jsonl", 3)
+
+
+@pytest.mark.parametrize(
+    ("first", "resumed", "expected"),
+    [
+        ({"level": 1}, {}, "level 3 of"),
+        ({"simulations": 1}, {}, "per move: 16"),
+        ({"level": 1}, {"level": 5}, "level 6 of"),
+        ({"level": 1}, {"simulations": 64}, "per move: 256"),
+    ],
+)
+def test_saved_game_restores_settings_unless_overridden(
+    run, tmp_path, monkeypatch, first, resumed, expected
+):
+    monkeypatch.setattr("ringrift.ops.play.ModelAdvisor", lambda _: ScriptedAdvisor())
+    saved = tmp_path / "game.jsonl"
+    run(f"1\n>\nw\nr\ns {saved}\n", seats="human,builtin", seed=1, **first)
+    assert "Save first" not in run("q\n", load=saved, **resumed)
+    output = run(f"u\n>\ns {saved}\n", load=saved, **resumed)
+    for text in ("Resignation undone", expected, "Saved to"):
+        assert text in output
+    assert "Win estimate" not in output
+
+
+def test_saved_settings_are_optional_but_validated(run, tmp_path):
+    saved = tmp_path / "game.jsonl"
+    run(f"1\ns {saved}\n", seed=1)
+    record = json.loads(saved.read_text())
+    del record["play"]
+    saved.write_text(json.dumps(record))
+    assert "Saved to" in run(f"s {saved}\n", load=saved)
+    saved.write_text(json.dumps(record | {"play": {"level": 11}}))
+    with pytest.raises(UserError, match=r"play\.level.*Correct or remove"):
+        run(load=saved)

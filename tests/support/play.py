@@ -2,13 +2,20 @@
 
 import gzip
 import json
+import re
+from collections.abc import Iterator
 from typing import Any
 
+from ringrift.engine.config import Config
 from ringrift.engine.game import Game
+from ringrift.engine.notation import cell_numbers
 from ringrift.engine.trace import Start, new_start
-from ringrift.play.board import Position
-from ringrift.play.screen import View
+from ringrift.play.advisors import Advice
+from ringrift.play.controller import Controller
+from ringrift.play.draw.screen import draw_screen
+from ringrift.play.position import locate_cells
 from ringrift.play.session import Session, selection_steps
+from ringrift.tui.draw.lines import Link, to_plain
 from tests.support.paths import ROOT
 
 DATA = ROOT / "tests/engine/data"
@@ -38,44 +45,149 @@ def advance_to_human(session: Session) -> None:
         session.step()
 
 
-def move_cursor(view: View, cell: str) -> None:
-    """Move the cursor to a cell with the arrow keys."""
-    places = Position.read(view.session.game.state).coordinates
+def arrange(config, phase, stacks, markers="", collapsed="", must="-", **fields) -> Session:
+    """Start humans in a position near the left edge of any board, with seat 1 to act.
+
+    Contents are written as `XY:OWNERS`, with x up to 5 and y up to 3.
+    """
+    board = Config.parse(config).board_spec
+    players = int(config[-2])
+    names = {place: name for name, place in locate_cells(board.name).items()}
+    left, top = (1 - board.radius, -1) if board.is_hex else (0, 0)
+
+    def name(cell):
+        return names[left + int(cell[0]), top + int(cell[1])]
+
+    for field, text in (("S", stacks), ("M", markers), ("C", collapsed)):
+        owners = {name(entry): entry[3:] for entry in text.split()}
+        fields[field] = ";".join(f"{c}:{owners[c]}" for c in names.values() if c in owners)
+    fields["terr"] = ",".join(str(collapsed.count(f":{seat + 1}")) for seat in range(players))
+    fields["hand"] = ",".join(["5"] * players)
+    fields |= {"ph": phase, "must": must if must == "-" else name(must)}
+    state = new_start(config, False).state
+    for field, value in fields.items():
+        state = re.sub(rf"\|{field}=[^|]*", f"|{field}={value}", state)
+    return Session(Start(state), (), ("human",) * players, 1)
+
+
+class ScriptedAdvisor:
+    """Plays the last legal move, and reads seat 1's win probability from a table by turn."""
+
+    label = "gen 7"
+    is_loaded = True
+
+    def __init__(self, chances=None):
+        self.chances = chances or {}
+
+    def advise(self, game, strength, seed):
+        chance = self.chances.get(game.turn, 0.5)
+        others = game.tables.players - 1
+        return Advice(game.legal()[-1], (chance, *[(1 - chance) / others] * others))
+
+
+def read_screen(view: Controller, columns: int = 80, rows: int = 24) -> str:
+    return "\n".join(map(to_plain, draw_screen(view, columns, rows)))
+
+
+def press(view: Controller, *keys: str) -> None:
+    for key in keys:
+        view.handle_key(key)
+
+
+def finish_jobs(view: Controller) -> None:
+    while job := view.next_job():
+        job.run()()
+
+
+def list_links(view: Controller) -> set[Link]:
+    return {span.link for line in draw_screen(view, 80, 24) for span in line if span.link}
+
+
+def click(view: Controller, *link: str) -> None:
+    assert Link(*link) in list_links(view)
+    view.handle_click(Link(*link))
+
+
+def plan_arrows(view: Controller, cell: str) -> Iterator[str]:
+    places = view.selection.position.coordinates
     x, y = places[cell]
     for _ in range(200):
-        here_x, here_y = places[view.cursor]
+        here_x, here_y = places[view.selection.cursor]
         if here_y != y:
-            view.handle_key("down" if here_y < y else "up")
+            yield "down" if here_y < y else "up"
         elif here_x != x:
-            view.handle_key("right" if here_x < x else "left")
+            yield "right" if here_x < x else "left"
         else:
             return
-    raise AssertionError(f"{cell} cannot be reached from {view.cursor}")
+    raise AssertionError(f"{cell} cannot be reached")
 
 
-def play_by_number(view: View, text: str) -> None:
+def plan_keys(view: Controller, text: str) -> Iterator[str]:
+    """Yield the keys that play a move. The caller presses each one before taking the next."""
+    selection = view.selection
+    steps = selection_steps(text)
+    if steps and selection.picked and selection.picked[0] not in steps[0]:
+        yield "esc"
+    for cells in steps[len(selection.picked) :]:
+        yield from plan_arrows(view, min(cells))
+        yield "enter"
+        if view.selection is not selection:
+            return
+    if not selection.listing:
+        yield "tab"
+    while distance := view.session.listed_moves.index(text) - selection.at:
+        yield "down" if distance > 0 else "up"
+    yield "enter"
+
+
+def plan_clicks(view: Controller, text: str) -> Iterator[Link]:
+    """Yield the visible links that play a move at 80×24, scrolling with the buttons as needed."""
+    selection = view.selection
+    numbers = cell_numbers(selection.position.board.name)
+    for at, cells in enumerate(selection_steps(text)):
+        if cells.isdisjoint(selection.picked[at : at + 1]):
+            target = Link("cell", str(numbers[min(cells)]))
+            yield from _plan_scrolling(view, target)
+            yield target
+        if view.selection is not selection:
+            return
+    assert Link("move", text) in list_links(view)
+    yield Link("move", text)
+
+
+def _plan_scrolling(view: Controller, target: Link) -> Iterator[Link]:
+    for direction in ("left", "up", "right", "down", "left"):
+        button = Link("key", f"shift-{direction}")
+        while target not in (links := list_links(view)) and button in links:
+            yield button
+        if target in links:
+            return
+    raise AssertionError(f"{target} never became visible")
+
+
+def move_cursor(view: Controller, cell: str) -> None:
+    for key in plan_arrows(view, cell):
+        view.handle_key(key)
+
+
+def play_by_number(view: Controller, text: str) -> None:
     for key in (*str(view.session.listed_moves.index(text) + 1), "enter"):
         view.handle_key(key)
 
 
-def play_by_text(view: View, text: str) -> None:
+def play_by_text(view: Controller, text: str) -> None:
     for key in (*text, "enter"):
         view.handle_key(key)
 
 
-def play_by_cursor(view: View, text: str) -> None:
-    """Select a move's cells on the board, then choose any remaining options from the list."""
-    steps = len(view.session.played)
-    for cells in selection_steps(text)[len(view.picked) :]:
-        move_cursor(view, min(cells))
-        view.handle_key("enter")
-        if len(view.session.played) > steps:
-            return
-    if not view.listing:
-        view.handle_key("tab")
-    while view.session.listed_moves[view.at] != text:
-        view.handle_key("down")
-    view.handle_key("enter")
+def play_by_cursor(view: Controller, text: str) -> None:
+    for key in plan_keys(view, text):
+        view.handle_key(key)
+
+
+def play_by_mouse(view: Controller, text: str) -> None:
+    for link in plan_clicks(view, text):
+        view.handle_click(link)
 
 
 def rows_equal(one: Game, other: Game) -> bool:

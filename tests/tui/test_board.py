@@ -91,5 +91,5 @@ def test_out_of_range_data_is_ignored(board):
 
 @pytest.mark.parametrize("players", [-1, 2, 3, 4, 99])
 def test_legend_fits_in_40_columns(players):
-    legend = render_legend(replace(make_game("hex8"), players=players))
+    legend = render_legend(players)
     assert max(measure(line) for line in legend) <= 40

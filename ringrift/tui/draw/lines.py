@@ -12,7 +12,7 @@ COLUMN_GAP = 2
 
 
 class Link(NamedTuple):
-    """What a mouse click selects: a `tab`, or a table's `row` or `column`."""
+    """What a mouse click selects, such as a `tab`, a table's `row` or a board's `cell`."""
 
     kind: str
     key: str

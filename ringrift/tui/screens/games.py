@@ -8,7 +8,7 @@ from ringrift.present import text
 from ringrift.tui import queries
 from ringrift.tui.board import SEAT_COLORS, board_size, render_legend
 from ringrift.tui.draw import theme
-from ringrift.tui.draw.charts import Series, draw_bar, draw_lines
+from ringrift.tui.draw.charts import draw_bar
 from ringrift.tui.draw.lines import (
     COLUMN_GAP,
     Content,
@@ -37,6 +37,7 @@ from ringrift.tui.panels.board import (
     format_seat,
 )
 from ringrift.tui.state import ClusterData
+from ringrift.tui.win_chart import draw_win_chart
 from ringrift.wire.games import GameSummaryView, GameView
 
 GAME_TABLE: Final = "games"
@@ -108,7 +109,7 @@ def _build_table(data: ClusterData, games: list[GameSummaryView]) -> Table[GameS
 def _draw_position(game: GameView, step: int, width: int, height: int) -> list[Line]:
     heading = rule(game.summary.config, width, game.summary.player)
     board = draw_board(game, step, width, height - 1)
-    legend = [join(" ", line) for line in render_legend(game)]
+    legend = [join(" ", line) for line in render_legend(game.players)]
     return stack([heading, *board], legend if len(board) + len(legend) + 2 <= height else [])
 
 
@@ -130,20 +131,9 @@ def _draw_estimate(game: GameView, step: int, width: int, height: int) -> list[L
     lines = panel("WIN ESTIMATE", align(rows), width, f"move {step} of {len(game.steps)}")
     if not any(move.values for move in game.steps):
         return [*lines, join(" ", dim("No estimates: this game was played without a model."))]
-    later = [(n, move.values) for n, move in enumerate(game.steps, 1) if move.values and n > step]
-    series = [
-        Series([(n, 100 * values[seat]) for n, values in points], color or SEAT_COLORS[seat])
-        for points, color in ((estimates[-1:] + later, theme.RULE), (estimates, ""))
-        for seat in range(game.players)
-    ]
-    chart = draw_lines(
-        series,
-        width - 1,
-        min(20, height - len(lines)),
-        x_range=(1, max(2, len(game.steps))),
-        y_range=(0, 100),
-        y_format="{:.0f} %",
-    )
+    points = [(n, move.values) for n, move in enumerate(game.steps, 1) if move.values]
+    size = (width - 1, min(20, height - len(lines)))
+    chart = draw_win_chart(points, range(game.players), step, len(game.steps), size)
     return pad(lines + chart, min(height, len(lines) + 20))
 
 

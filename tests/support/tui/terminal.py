@@ -5,12 +5,14 @@ import os
 import pty
 import re
 import select
+import signal
 import struct
 import subprocess
 import termios
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import pyte
 
@@ -20,7 +22,10 @@ TIMEOUT_S = 240.0
 class Terminal:
     """The user's side of a terminal."""
 
-    def __init__(self, descriptor: int, columns: int, lines: int) -> None:
+    def __init__(
+        self, descriptor: int, columns: int, lines: int, process: subprocess.Popen
+    ) -> None:
+        self.process = process
         self._descriptor = descriptor
         self._screen = pyte.Screen(columns, lines)
         self._stream = pyte.ByteStream(self._screen)
@@ -31,6 +36,26 @@ class Terminal:
 
     def type(self, keys: str) -> None:
         os.write(self._descriptor, keys.encode())
+
+    def resize(self, columns: int, lines: int) -> None:
+        """Resize and send SIGWINCH explicitly, because this is not the controlling terminal."""
+        self._screen.resize(lines, columns)
+        fcntl.ioctl(self._descriptor, termios.TIOCSWINSZ, struct.pack("HHHH", lines, columns, 0, 0))
+        self.process.send_signal(signal.SIGWINCH)
+
+    def hang_up(self) -> None:
+        """Close the terminal, but keep its descriptor valid for the cleanup."""
+        with Path(os.devnull).open("rb") as null:
+            os.dup2(null.fileno(), self._descriptor)
+
+    def wait_for_exit(self) -> int:
+        """Read the remaining output, and return the exit code."""
+        with suppress(OSError):
+            while select.select([self._descriptor], [], [], TIMEOUT_S)[0]:
+                if not (output := os.read(self._descriptor, 1 << 16)):
+                    break
+                self._stream.feed(output)
+        return self.process.wait(TIMEOUT_S)
 
     def escape(self, until: str) -> None:
         """Press escape alone, because a key right after it would be read as alt+key."""
@@ -58,7 +83,7 @@ def run_in_terminal(command: Sequence[str], columns: int, lines: int) -> Iterato
     with subprocess.Popen(command, stdin=slave, stdout=slave, stderr=slave, env=env) as process:
         os.close(slave)
         try:
-            yield Terminal(master, columns, lines)
+            yield Terminal(master, columns, lines, process)
         finally:
             process.kill()
             os.close(master)

@@ -1,0 +1,1 @@
+"""Draw the state of a `Controller` as styled, clickable lines, without Textual."""

@@ -1,0 +1,118 @@
+"""The Textual application, with simulated events and on a pseudo-terminal."""
+
+import asyncio
+import signal
+import sys
+import threading
+
+import pytest
+from textual import events
+
+from ringrift.engine.trace import load, new_start
+from ringrift.engine.verify import verify_file
+from ringrift.play.app import PlayApp
+from ringrift.play.controller import Controller
+from ringrift.play.session import Session, choose_baseline_move
+from ringrift.tui.draw.lines import measure, to_plain
+from tests.support.play import ScriptedAdvisor, new_session, plan_clicks, plan_keys
+from tests.support.tui.terminal import TIMEOUT_S, run_in_terminal
+
+pytestmark = pytest.mark.extended
+PROGRAM = (sys.executable, "-c", "from ringrift.cli.main import main; main()", "play")
+
+
+async def send(app, event):
+    """Post an event as the terminal driver does, and wait until it has been handled."""
+    handled = asyncio.Event()
+    app.post_message(event)
+    app.call_later(handled.set)
+    await asyncio.wait_for(handled.wait(), TIMEOUT_S)
+
+
+async def wait_for(app, *texts):
+    async with asyncio.timeout(TIMEOUT_S):
+        while not any(text in to_plain(line) for line in app.canvas.lines for text in texts):
+            await asyncio.sleep(0.005)
+
+
+def use_keys(app, move):
+    for key in plan_keys(app.controller, move):
+        yield events.Key("escape" if key == "esc" else key, None)
+
+
+def use_mouse(app, move):
+    for link in plan_clicks(app.controller, move):
+        x, y = next(
+            (measure(line[:at]), y)
+            for y, line in enumerate(app.canvas.lines)
+            for at, span in enumerate(line)
+            if span.link == link
+        )
+        yield events.MouseDown(None, x, y, 0, 0, 1, False, False, False)
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("device", [use_mouse, use_keys])
+async def test_whole_game_is_played_with_one_device(device, monkeypatch):
+    monkeypatch.setattr("ringrift.play.controller.MOVE_DELAY_S", 0.001)
+    session = new_session("hex8_2p", "human", "random")
+    app = PlayApp(Controller(session))
+    async with app.run_test(size=(80, 24)):
+        while session.legal:
+            count = len(session.moves)
+            move = choose_baseline_move("heuristic", session.game, count)
+            for event in device(app, move):
+                await send(app, event)
+            await wait_for(app, "▶● 1", "GAME OVER")
+            assert session.moves[count] == move
+        await wait_for(app, "Seat 1 (human) wins")
+
+
+@pytest.mark.asyncio
+async def test_keys_and_quitting_do_not_wait_for_the_model():
+    release = threading.Event()
+
+    class StuckAdvisor(ScriptedAdvisor):
+        is_loaded = False
+
+        def advise(self, game, strength, seed):
+            release.wait()
+            return super().advise(game, strength, seed)
+
+    session = Session(new_start("hex8_2p", False), (), ("m", "human"), 1, {"m": StuckAdvisor()})
+    app = PlayApp(Controller(session))
+    async with app.run_test() as pilot:
+        await wait_for(app, "loading")
+        await pilot.press("?")
+        await wait_for(app, "HOW TO WIN")
+        await pilot.press("ctrl+c")
+    assert session.left and not session.moves
+    release.set()
+
+
+@pytest.mark.parametrize("ending", ["ctrl-c", "terminate", "hang up"])
+def test_saved_game_survives_the_end_of_the_terminal_session(ending, tmp_path):
+    saved = tmp_path / "[game].jsonl"
+    with run_in_terminal([*PROGRAM, "--seed", "1", "--seats", "human,random"], 80, 24) as terminal:
+        terminal.wait_for("Place 1-3 rings")
+        terminal.type("\x1b[<0;21;12M\x1b[<0;21;12m")
+        terminal.wait_for("2 Place 2 rings on 0,0")
+        terminal.type(f"2\rs {saved}\r")
+        terminal.wait_for("Saved to")
+        terminal.resize(50, 24)
+        terminal.wait_for("too small: 50x24")
+        terminal.resize(100, 30)
+        terminal.type("\r")
+        terminal.wait_for("turn 2|turn 3")
+        if ending == "ctrl-c":
+            terminal.type("\x03")
+            terminal.wait_for("Save first")
+            terminal.type("\x03")
+        elif ending == "terminate":
+            terminal.process.send_signal(signal.SIGTERM)
+        else:
+            terminal.hang_up()
+        assert terminal.wait_for_exit() == (143 if ending == "terminate" else 0)
+    assert list(tmp_path.iterdir()) == [saved]
+    assert load(saved).moves == ("place_ring 0,0,0 2",)
+    assert verify_file(saved, lambda _: None).differences == 0
