@@ -1,0 +1,50 @@
+"""Regenerate the picture of `ringrift play` in the docs: `python -m tools.play_picture`."""
+
+from pathlib import Path
+
+from textual.pilot import Pilot
+
+from ringrift import builtin
+from ringrift.engine.trace import new_start
+from ringrift.ops.play import open_builtin
+from ringrift.play.app import PlayApp
+from ringrift.play.controller import Controller
+from ringrift.play.session import HUMAN, Session
+from ringrift.tui.svg import position_text
+
+PICTURE = Path(__file__).parents[1] / "docs/pictures/play-hex8.svg"
+
+
+def play_opening(config: str, players: int, turns: int) -> Controller:
+    """Let the built-in model play every seat, until seat 1 is about to move a stack."""
+    seats = (HUMAN, *[builtin.NAME] * (players - 1))
+    models = {builtin.NAME: open_builtin(config)}
+    session = Session(new_start(config, False), (), seats, 5, models, level=2)
+    game = session.game
+    while session.legal:
+        advice = session.think()
+        if game.turn > turns and session.waiting_for == "person" and game.phase == "movement":
+            break
+        if session.waiting_for == "person":
+            advice = models[builtin.NAME].advise(game, session.strength, session.seed)
+        session.play_or_narrow([advice.move])
+    return Controller(session, open_builtin)
+
+
+def take_screenshot(controller: Controller, size: tuple[int, int], *, color: bool = True) -> str:
+    """Return the screen as an SVG image."""
+    app = PlayApp(controller, color=color, color_system="truecolor")
+    images: list[str] = []
+
+    async def capture(pilot: Pilot[object]) -> None:
+        await pilot.pause(0.1)
+        images.append(position_text(app.export_screenshot()))
+        app.exit()
+
+    app.run(headless=True, size=size, auto_pilot=capture)
+    return images[0]
+
+
+if __name__ == "__main__":
+    image = take_screenshot(play_opening("hex8_2p", 2, 8), (140, 43))
+    PICTURE.write_text(image, encoding="utf-8")
