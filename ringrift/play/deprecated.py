@@ -106,5 +106,12 @@ def draw_board(
 class View(Controller):
     """A controller that also renders its screen."""
 
+    # `moved.py` adds old names only for attributes that the class itself defines.
+    handle_key = Controller.handle_key
+
+    @property
+    def key_timeout(self) -> float | None:
+        return super().key_timeout
+
     def render(self, columns: int, rows: int) -> list[Line]:
         return [to_runs(line) for line in draw_screen(self, columns, rows)]
