@@ -8,7 +8,7 @@ import httpx
 import msgspec
 
 from ringrift.client.addresses import Remote, peer_url, tls_context
-from ringrift.client.errors import CredentialsError, NotRunningError
+from ringrift.client.errors import ClientError, CredentialsError, NotRunningError
 from ringrift.client.racing import find_reachable
 from ringrift.client.responses import decode_response, parse_error_response
 from ringrift.client.transport import HEADERS
@@ -16,7 +16,7 @@ from ringrift.wire.join import JoinReply, JoinRequest, Place, RenewReply, RenewR
 from ringrift.wire.proxy import Proxy
 
 _JOIN_TIMEOUT = httpx.Timeout(15.0, connect=3.0)
-_RETRYABLE = (401, 408, 429)  # An earlier release responds to `/reissue` with 401.
+_RETRYABLE = (408, 429)
 _CERTIFICATE_TIME_ERRORS = (9, 10)  # OpenSSL: not yet valid, expired
 
 T = TypeVar("T")
@@ -91,6 +91,9 @@ def post_with_failover(
                 response = http.post(f"{url}{path}", content=body)
             except httpx.TransportError as error:
                 errors[url] = error
+                continue
+            if response.status_code == 401 and path == "/reissue":
+                errors[url] = ClientError("its release cannot replace certificates; upgrade it")
                 continue
             if response.status_code in _RETRYABLE or response.is_server_error:
                 errors[url] = parse_error_response(response.status_code, response.content)
