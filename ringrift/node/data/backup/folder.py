@@ -27,6 +27,9 @@ ABANDONED_UPLOAD_S = 86_400
 class FolderStore:
     """A `Store` in an existing directory, which is never created: it may be a mount point."""
 
+    max_lookups = 1
+    """A lookup barely waits, so more threads would only keep the GIL from the event loop."""
+
     def __init__(self, root: Path) -> None:
         self.location = str(root)
         self._root = root

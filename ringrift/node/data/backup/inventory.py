@@ -1,7 +1,7 @@
 """Remember which of the files in use are stored, so that a run never lists the archive."""
 
-from bisect import bisect_right
 from collections.abc import Collection
+from heapq import nsmallest
 
 from ringrift.node.data.backup.policy import MAX_VERIFIED_OBJECTS
 from ringrift.node.data.backup.repository import Repository, file_name
@@ -51,14 +51,15 @@ class Inventory:
         """
         relevant = needed.union(local)
         self.files = {sha256: info for sha256, info in self.files.items() if sha256 in relevant}
-        self._absent &= relevant - needed
-        known = sorted(self.files)
-        start = bisect_right(known, cursor, key=file_name)
-        sample = (known[start:] + known[:start])[:MAX_VERIFIED_OBJECTS]
+        self._absent = (self._absent & relevant) - needed
+        # Unlike a full sort, this does not keep the GIL from the event loop.
+        sample = nsmallest(
+            MAX_VERIFIED_OBJECTS, self.files, key=lambda it: (file_name(it) <= cursor, it)
+        )
         found = repository.find_files(sample)
         if len(found) < len(sample):  # A lifecycle rule or a disk fault rarely takes just one file.
             self.clear()
         self.files |= found
-        unknown = relevant - self.files.keys() - self._absent
+        unknown = [it for it in relevant if it not in self.files and it not in self._absent]
         self.files |= repository.find_files(unknown)
-        self._absent |= unknown - self.files.keys()
+        self._absent.update(it for it in unknown if it not in self.files)

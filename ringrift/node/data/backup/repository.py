@@ -23,7 +23,6 @@ from ringrift.node.data.backup.snapshots import (
     encode_manifest,
 )
 from ringrift.node.data.backup.store import (
-    MAX_CONCURRENT_REQUESTS,
     BackupError,
     BackupUsageError,
     ObjectCorruptError,
@@ -71,7 +70,7 @@ class Repository:
             if (info := self.store.stat(file_name(sha256))) is not None:
                 found[sha256] = info
 
-        run_for_each(find, hashes, MAX_CONCURRENT_REQUESTS)
+        run_for_each(find, hashes, self.store.max_lookups)
         return found
 
     def read_prune_marker(self) -> bytes:

@@ -14,6 +14,7 @@ from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
 from ringrift.node.data.backup.store import (
+    MAX_CONCURRENT_REQUESTS,
     BackupError,
     BackupUsageError,
     ObjectInfo,
@@ -63,6 +64,8 @@ BLOCK_BYTES = 64 << 10
 
 class BucketStore:
     """A `Store` at `s3://BUCKET/PREFIX`, with credentials from `environment`."""
+
+    max_lookups = MAX_CONCURRENT_REQUESTS
 
     def __init__(
         self, url: str, environment: Mapping[str, str], proxy: Proxy | None, *, machine_role: bool

@@ -45,6 +45,8 @@ class Store(Protocol):
     """An object storage backend. Every method blocks and raises `BackupError` on failure."""
 
     location: str
+    max_lookups: int
+    """How many calls of `stat` should run concurrently."""
 
     def list(self, prefix: str) -> Iterator[ObjectInfo]:
         """Yield the objects below a prefix, recursively."""

@@ -18,6 +18,7 @@ from ringrift.node.data.backup.fallback import BackupFallback
 from ringrift.node.data.backup.location import open_destination
 from ringrift.node.data.backup.repository import Repository, file_name
 from ringrift.node.data.backup.snapshots import SnapshotId
+from ringrift.node.data.backup.store import MAX_CONCURRENT_REQUESTS
 from ringrift.node.data.backup.writer import BackupWriter, Progress
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.runtime.directory import NodePaths
@@ -90,6 +91,8 @@ class ManualClock(VirtualClock):
 
 class MeteredStore:
     """Counts and delays the requests to a store. A listing takes one per page, as in S3."""
+
+    max_lookups = MAX_CONCURRENT_REQUESTS
 
     def __init__(self, store, delay_s: float = 0.0, page_size: int = 1_000) -> None:
         self.location = store.location
