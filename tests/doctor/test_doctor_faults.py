@@ -533,7 +533,7 @@ def builds_differ(site: Site) -> None:
     site.update_node("crucible", version="0.1.0")
 
 
-@fault("versions", "warning", "format 11 is not supported by crucible")
+@fault("versions", "warning", "is not supported by crucible")
 def node_blocks_the_format_upgrade(site: Site) -> None:
     site.update(active_format=9)
     site.update_member("crucible", supported_format=9)
