@@ -27,4 +27,4 @@ def test_root_causes_concern_the_same_node() -> None:
 
 def test_non_voter_can_suggest_only_commands_that_affect_itself() -> None:
     commands = {command[0] for command in OWN_COMMANDS if command}
-    assert commands == {"backup", "doctor", "health", "restart"}
+    assert commands == {"backup", "doctor", "health", "join", "restart"}
