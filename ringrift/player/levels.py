@@ -34,7 +34,7 @@ class Level:
         return self.simulations
 
 
-# The steps are about even in Elo. Level 10 takes up to about a second on one core.
+# Level 10 takes up to about a second on one core.
 LEVELS: Final = {
     1: Level(1, 5.0),
     2: Level(1, 2.7),

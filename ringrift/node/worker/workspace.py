@@ -279,7 +279,7 @@ def list_claim_directories(work: Path) -> Iterator[ClaimDirectory]:
 
 
 def _has_claim_layout(directory: Path) -> bool:
-    """Tell a claim's directory, which recovery deletes, from a user's, such as `work/2025-10`."""
+    """Distinguish a claim directory from a user directory, such as `work/2025-10`."""
     try:
         names = {path.name for path in directory.iterdir()}
     except (FileNotFoundError, NotADirectoryError):
