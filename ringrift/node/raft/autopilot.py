@@ -107,11 +107,14 @@ NAME = "format"
 
 
 def plan_format_upgrade(state: ClusterState, dead: AbstractSet[str]) -> list[RaiseFormat]:
-    """Plan an upgrade to the next state format, if all voters and live nodes support it."""
-    target = state.parameters.current.format + 1
-    if target > formats.NEWEST:
-        return []
-    behind = state.members.find_outdated_nodes(target, state.voters)
-    if any(node in state.voters or node not in dead for node in behind):
-        return []
-    return [RaiseFormat(format=target, without=tuple(behind) or UNSET, by=NAME)]
+    """Plan the upgrades to each later state format that all voters and live nodes support.
+
+    They are planned together, so that little work is scheduled under the formats in between.
+    """
+    upgrades: list[RaiseFormat] = []
+    for target in range(state.parameters.current.format + 1, formats.NEWEST + 1):
+        behind = state.members.find_outdated_nodes(target, state.voters)
+        if any(node in state.voters or node not in dead for node in behind):
+            break
+        upgrades.append(RaiseFormat(format=target, without=tuple(behind) or UNSET, by=NAME))
+    return upgrades

@@ -139,3 +139,14 @@ def test_outdated_voter_blocks_the_format_upgrade() -> None:
         assert plan_format_upgrade(cluster.ledger.state, DEAD | {"w"}) == []
     request = c.RaiseFormat(format=2, without=("dead", "w"), by="format")
     assert cluster.do(request) == Refused("w must be updated or revoked first.")
+
+
+def test_all_supported_formats_are_planned_together() -> None:
+    cluster = Cluster()
+    supported = formats.RELEASED[1]
+    for node in NODES:
+        cluster.ledger.do(replace(join_command(node), boot_record=make_boot(2, supports=supported)))
+    planned = plan_format_upgrade(cluster.ledger.state, DEAD)
+    assert [it.format for it in planned] == list(range(2, supported + 1))
+    assert all(isinstance(cluster.ledger.do(it), Done) for it in planned)
+    assert plan_format_upgrade(cluster.ledger.state, DEAD) == []
