@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -143,6 +144,24 @@ def test_two_nodes_cannot_share_directory_or_port(site: NodeProcess) -> None:
         assert f"(pid {node.pid})" in message
         assert not (site.data / "identity.json").exists()
         site.data = data
+
+
+def test_existing_node_is_supervised_while_its_http_port_is_in_use(site: NodeProcess) -> None:
+    with site.running("ringrift.node") as node:
+        site.until(lambda status: status.leader_id)
+        node.terminate()
+        node.wait(DEADLINE_S)
+    with (
+        socket.socket() as squatter,
+        httpx.Client(trust_env=False) as client,
+    ):
+        squatter.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        squatter.bind(("127.0.0.1", 8770 + site.offset))
+        squatter.listen()
+        with site.running("ringrift.node.lifecycle.sentinel"):
+            site.until(lambda status: any("in use" in loop.reason for loop in status.loops))
+            health = f"http://127.0.0.1:{8790 + site.offset}/health"
+            wait_until(lambda: client.get(health).json()["healthy"])
 
 
 RUN_MAIN_SCRIPT = """

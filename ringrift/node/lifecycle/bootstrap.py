@@ -128,17 +128,13 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
     stack.enter_context(
         logging_to(paths.logs, settings.node.log_level, stderr=not options.embedded)
     )
-    # Report a port conflict before changing anything. The server binds the port again later.
-    if not options.embedded:
-        http_port = settings.http.port + options.port_offset
-        # The sentinel probes this address. The other monitoring listeners may fail, and retry.
-        bind(list_listen_addresses(settings.http.listen)[0], http_port).close()
-        if not is_local_address(settings.http.listen):
-            log.warning(
-                "monitoring routes are exposed without authentication",
-                listen=settings.http.listen,
-                port=http_port,
-            )
+    http_port = settings.http.port + options.port_offset
+    if not options.embedded and not is_local_address(settings.http.listen):
+        log.warning(
+            "monitoring routes are exposed without authentication",
+            listen=settings.http.listen,
+            port=http_port,
+        )
     credentials = own.read(paths.tls)
     if credentials is not None and not is_node_certificate(credentials.chain[0]):
         raise PathError(
@@ -147,6 +143,10 @@ async def bootstrap(options: Options, stack: ExitStack, clock: Clock) -> Bootstr
         )
     standalone = credentials is None and not options.embedded
     is_new = standalone and creation_guard.check_standalone(paths, restarted=restarted)
+    if is_new:
+        # A node on this port suggests a mistaken `--data`, so do not create a second cluster.
+        # An existing node starts without its monitoring ports, and retries them.
+        bind(list_listen_addresses(settings.http.listen)[0], http_port).close()
     log_thread = ThreadRunner(1)
     port = settings.peers.port + options.port_offset
     address = await log_thread(partial(NodeAddress.from_settings, settings.peers, port))

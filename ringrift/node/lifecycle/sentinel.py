@@ -16,6 +16,7 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 import msgspec
 import structlog
@@ -73,11 +74,11 @@ class ProbeError(Exception):
     """The node did not return a valid HTTP response."""
 
 
-async def get(port: int, path: str, timeout_s: float) -> bytes:
-    """Send a GET request to a loopback port and return the body. Raises `ProbeError`."""
+async def get(address: int | Path, path: str, timeout_s: float) -> bytes:
+    """Return the body of a GET request to a loopback port or Unix socket. Raises `ProbeError`."""
     try:
         with trio.fail_after(timeout_s):
-            response = await _send_request(port, path)
+            response = await _send_request(address, path)
     except trio.TooSlowError as error:
         raise ProbeError(f"no response within {timeout_s:g} s") from error
     except (OSError, trio.BrokenResourceError) as error:
@@ -89,11 +90,15 @@ async def get(port: int, path: str, timeout_s: float) -> bytes:
     return body
 
 
-async def _send_request(port: int, path: str) -> bytes:
+async def _send_request(address: int | Path, path: str) -> bytes:
     # HTTP/1.0: the response ends with the connection and is never chunked.
-    request = f"GET {path} HTTP/1.0\r\nHost: localhost:{port}\r\n\r\n".encode()
+    request = f"GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n".encode()
     response = bytearray()
-    async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+    if isinstance(address, Path):
+        stream = await trio.open_unix_socket(address)
+    else:
+        stream = await trio.open_tcp_stream(LOOPBACK, address)
+    async with stream:
         await stream.send_all(request)
         async for chunk in stream:
             response += chunk
@@ -310,18 +315,26 @@ class Sentinel:
 
     async def _probe(self) -> None:
         port = self._options.settings.http.port + self._options.port_offset
+        # Another process may hold the port, and a cleanup job may delete the socket.
+        for address in (port, self._options.paths.socket):
+            liveness, status = await self._read_status(address)
+            if liveness is not None:
+                self._tracker.record_response(self._clock.now())
+                self._liveness, self._status = liveness, status
+                return
+        self._liveness = self._status = None
+
+    async def _read_status(self, address: int | Path) -> tuple[_Liveness | None, StatusView | None]:
         liveness, status = None, None
         try:
-            body = await get(port, "/status?ratings=0", PROBE_TIMEOUT_S)
+            body = await get(address, "/status?ratings=0", PROBE_TIMEOUT_S)
             response = json_decoder(_Liveness).decode(body)
             if self._process is not None and response.pid == self._process.pid:
                 liveness = response
                 status = _status_decoder.decode(body)
         except (ProbeError, msgspec.DecodeError, UnicodeDecodeError) as error:
-            log.debug("cannot read the node's status", reason=str(error))
-        self._liveness, self._status = liveness, status
-        if liveness is not None:
-            self._tracker.record_response(self._clock.now())
+            log.debug("cannot read the node's status", address=str(address), reason=str(error))
+        return liveness, status
 
     async def _show_status(self, request: Request) -> Response:
         return json_response(self.view())
