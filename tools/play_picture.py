@@ -9,7 +9,8 @@ from ringrift.engine.trace import new_start
 from ringrift.ops.play import open_builtin
 from ringrift.play.app import PlayApp
 from ringrift.play.controller import Controller
-from ringrift.play.session import HUMAN, Session
+from ringrift.play.seats import HUMAN
+from ringrift.play.session import Session
 from ringrift.tui.svg import position_text
 
 PICTURE = Path(__file__).parents[1] / "docs/pictures/play-hex8.svg"

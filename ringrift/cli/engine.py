@@ -125,8 +125,8 @@ def show(
     from ringrift.engine.kernels import new_scratch
     from ringrift.engine.notation import format_legal_moves, parse_state
     from ringrift.play.board import render_position, to_ansi, to_plain_text
+    from ringrift.play.move_text import build_prompt
     from ringrift.play.position import Position
-    from ringrift.play.session import build_prompt
 
     state = "".join(normalize_input(state).split())
     with as_user_error(EngineError):

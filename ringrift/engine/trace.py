@@ -139,7 +139,8 @@ def _describe_loss(path: Path, record: Record) -> str | None:
     return None
 
 
-def _read_record(path: Path, number: int) -> Record:
+def read_record(path: Path, number: int) -> Record:
+    """Return a game's JSON object without validating it. Games are numbered from 1."""
     count, text = 0, ""
     with open_text(path) as file:
         for _, text in islice(json_lines(bounded_lines(file)), number):  # noqa: B007
@@ -163,7 +164,7 @@ def load(path: Path, number: int = 1) -> Trace:
         EngineError: The file is unreadable or has no valid game record at that position.
     """
     try:
-        data = _read_record(path, number)
+        data = read_record(path, number)
         moves = tuple(get_field(step, "m", str) for step in get_steps(data))
         rules = get_object(data, "rules")
         rings, rounds = get_integer(rules, "ringsPerPlayer"), get_integer(rules, "lpsRounds")

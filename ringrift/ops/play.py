@@ -17,14 +17,8 @@ from ringrift.ops import Reporter
 from ringrift.ops.models import load_resolved_model
 from ringrift.play.advisors import Advice
 from ringrift.play.saved import Settings, read_settings
-from ringrift.play.session import (
-    BUILT_IN_PLAYERS,
-    HUMAN,
-    RECORDED,
-    Session,
-    parse_seats,
-    split_seats,
-)
+from ringrift.play.seats import BUILT_IN_PLAYERS, HUMAN, RECORDED, parse_seats, split_seats
+from ringrift.play.session import Session
 from ringrift.player.levels import Level
 from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position

@@ -7,12 +7,14 @@ from typing import Any
 from ringrift.engine.config import EngineError
 from ringrift.engine.notation import cell_names
 from ringrift.play.advisors import Advice, Advisor, Job, Question
+from ringrift.play.move_text import extract_cells, match_moves
 from ringrift.play.narration import label_move
 from ringrift.play.new_game import NewGameForm, OpenBuiltin, create_branch, create_rematch
 from ringrift.play.refusals import explain_typed_move
 from ringrift.play.review import Review
+from ringrift.play.seats import RECORDED
 from ringrift.play.selection import ARROW_OFFSETS, Selection
-from ringrift.play.session import NOT_YOUR_TURN, RECORDED, Session, extract_cells, match_moves
+from ringrift.play.session import NOT_YOUR_TURN, Session
 from ringrift.play.turns import list_recent_turns
 from ringrift.play.viewport import Viewport
 from ringrift.tui.draw.lines import Link

@@ -5,8 +5,9 @@ from typing import TextIO
 
 from ringrift.base.text import normalize_input
 from ringrift.play.board import render_position, to_plain_text
+from ringrift.play.move_text import build_prompt
 from ringrift.play.position import Position
-from ringrift.play.session import Session, build_prompt, format_estimate, format_step
+from ringrift.play.session import Session, format_estimate, format_step
 
 
 def run_line_mode(session: Session, lines: Iterable[str], out: TextIO) -> None:

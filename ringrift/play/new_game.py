@@ -7,8 +7,9 @@ from ringrift.engine.config import Config
 from ringrift.engine.trace import new_start
 from ringrift.play.advisors import Advisor
 from ringrift.play.position import Position
+from ringrift.play.seats import BUILT_IN_PLAYERS, HUMAN, RECORDED
 from ringrift.play.selection import ARROW_OFFSETS
-from ringrift.play.session import BUILT_IN_PLAYERS, HUMAN, RECORDED, Session
+from ringrift.play.session import Session
 from ringrift.play.turns import SWAP
 from ringrift.player.levels import LEVELS
 from ringrift.player.positions import check_position

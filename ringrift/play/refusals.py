@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from ringrift.base.text import normalize_input
+from ringrift.play.move_text import filter_by_selection
 from ringrift.play.position import Position, cap_height, shorten_cell
-from ringrift.play.session import filter_by_selection
 
 
 def explain_refusal(position: Position, picked: Sequence[str], cell: str) -> str:

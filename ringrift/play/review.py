@@ -11,7 +11,8 @@ from ringrift.engine.notation import format_state
 from ringrift.engine.state import SWAP as SWAP_FIELD
 from ringrift.play.advisors import HINT_STRENGTH, Advisor, Job
 from ringrift.play.position import Position
-from ringrift.play.session import HUMAN, RECORDED, Session
+from ringrift.play.seats import HUMAN, RECORDED
+from ringrift.play.session import Session
 from ringrift.play.turns import SWAP, Turn, iterate_turns_backward, try_moves
 from ringrift.play.viewport import Viewport
 from ringrift.player.positions import check_position

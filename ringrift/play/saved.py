@@ -6,7 +6,7 @@ from typing import Annotated
 import msgspec
 
 from ringrift.engine.config import MAX_PLAYERS, EngineError
-from ringrift.engine.trace import _read_record  # pyright: ignore[reportPrivateUsage]
+from ringrift.engine.trace import read_record
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
 from ringrift.player.levels import MAX_LEVEL, MIN_LEVEL
 from ringrift.wire.decoding import convert
@@ -30,7 +30,7 @@ class _SavedGame(msgspec.Struct):
 def read_settings(path: Path, number: int) -> tuple[Settings, int | None]:
     """Return a saved game's settings and the seat that resigned. Raises EngineError."""
     try:
-        saved = convert(_read_record(path, number), _SavedGame, strict=False)
+        saved = convert(read_record(path, number), _SavedGame, strict=False)
     except msgspec.ValidationError as error:
         raise EngineError(
             f"Invalid game in {path}: {error}. Correct or remove that field."

@@ -1,8 +1,9 @@
 """Choose one move by pointing at cells, and from a list when cells do not determine it."""
 
+from ringrift.play.move_text import filter_by_selection, selectable_cells, selection_steps
 from ringrift.play.position import Position
 from ringrift.play.refusals import explain_refusal
-from ringrift.play.session import Session, filter_by_selection, selectable_cells, selection_steps
+from ringrift.play.session import Session
 
 ARROW_OFFSETS = {"left": (-1, 0), "right": (1, 0), "up": (0, -1), "down": (0, 1)}
 PAGE_MOVES = 10

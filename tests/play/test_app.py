@@ -12,7 +12,8 @@ from ringrift.engine.trace import load, new_start
 from ringrift.engine.verify import verify_file
 from ringrift.play.app import PlayApp
 from ringrift.play.controller import Controller
-from ringrift.play.session import Session, choose_baseline_move
+from ringrift.play.seats import choose_baseline_move
+from ringrift.play.session import Session
 from ringrift.tui.draw.lines import measure, to_plain
 from tests.support.play import ScriptedAdvisor, new_session, plan_clicks, plan_keys
 from tests.support.tui.terminal import TIMEOUT_S, run_in_terminal

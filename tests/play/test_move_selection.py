@@ -6,7 +6,8 @@ import pytest
 
 from ringrift.engine.config import CONFIGS
 from ringrift.play.controller import Controller
-from ringrift.play.session import Session, abbreviate_move, build_prompt, match_moves
+from ringrift.play.move_text import abbreviate_move, build_prompt, match_moves
+from ringrift.play.session import Session
 from tests.support.play import (
     BOARDS,
     advance_to_human,

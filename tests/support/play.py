@@ -13,8 +13,9 @@ from ringrift.engine.trace import Start, new_start
 from ringrift.play.advisors import Advice
 from ringrift.play.controller import Controller
 from ringrift.play.draw.screen import draw_screen
+from ringrift.play.move_text import selection_steps
 from ringrift.play.position import locate_cells
-from ringrift.play.session import Session, selection_steps
+from ringrift.play.session import Session
 from ringrift.tui.draw.lines import Link, to_plain
 from tests.support.paths import ROOT
 

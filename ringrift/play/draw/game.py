@@ -15,10 +15,11 @@ from ringrift.play.draw.board import (
 )
 from ringrift.play.draw.controls import draw_entry, draw_key, draw_seat, with_link
 from ringrift.play.draw.scores import draw_scores
+from ringrift.play.move_text import build_prompt, extract_cells, selection_steps
 from ringrift.play.narration import announce_result, describe_turn, explain_result, label_move
 from ringrift.play.position import shorten_cell
 from ringrift.play.selection import PAGE_MOVES
-from ringrift.play.session import Session, build_prompt, extract_cells, selection_steps
+from ringrift.play.session import Session
 from ringrift.play.turns import iterate_turns_backward, list_recent_turns, try_moves
 from ringrift.tui.board import Mark
 from ringrift.tui.draw import theme
