@@ -27,7 +27,7 @@ from hypercorn.app_wrappers import ASGIWrapper
 from hypercorn.config import Config, Sockets
 from hypercorn.trio.tcp_server import TCPServer
 from hypercorn.typing import ASGIFramework
-from starlette.types import ASGIApp
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.limits import PSUTIL_ERRORS, get_open_file_limit
@@ -54,10 +54,16 @@ log: structlog.stdlib.BoundLogger = structlog.get_logger("http")
 
 
 class ConnectionLimiter:
-    """Limits the connections to one port, evicting the longest-idle connection when full."""
+    """Limits the connections to one port, evicting the longest-idle connection when full.
 
-    def __init__(self, limit: int) -> None:
+    Args:
+        limit: The number of connections.
+        on_drop: Called for each connection that is evicted or refused.
+    """
+
+    def __init__(self, limit: int, on_drop: Callable[[], None] | None = None) -> None:
         self._limit = limit
+        self._on_drop = on_drop
         self._open = 0
         self._idle: dict[object, trio.abc.AsyncResource] = {}
 
@@ -66,6 +72,8 @@ class ConnectionLimiter:
         """Count a connection for the duration of the context, and yield whether to serve it."""
         self._open += 1
         try:
+            if self._open > self._limit and self._on_drop is not None:
+                self._on_drop()
             if self._open > self._limit and self._idle:
                 longest = next(iter(self._idle))
                 await trio.aclose_forcefully(self._idle.pop(longest))
@@ -137,7 +145,41 @@ def _is_exposed_connection(stream: object) -> bool:
     return not is_local_address(stream.socket.getsockname()[0])
 
 
-def build_server_config() -> Config:
+def _discard_unread_bodies(app: ASGIApp) -> ASGIApp:
+    """Keep a response that precedes the end of the request's body from leaking its connection.
+
+    To finish a response, hypercorn adds a message to the request's bounded queue. It waits forever
+    if unread parts of the body fill that queue.
+    """
+
+    async def run(scope: Scope, receive: Receive, send: Send) -> None:
+        is_read = False
+
+        async def receive_part() -> Message:
+            nonlocal is_read
+            message = await receive()
+            is_read = is_read or not message.get("more_body")
+            return message
+
+        async def discard_parts() -> None:
+            while not is_read:
+                await receive_part()
+
+        async def send_part(message: Message) -> None:
+            if is_read or message["type"] != "http.response.body" or message.get("more_body"):
+                await send(message)
+                return
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(discard_parts)
+                await send(message)
+                nursery.cancel_scope.cancel()
+
+        await app(scope, receive_part, send_part)
+
+    return run
+
+
+def build_server_config() -> ServerConfig:
     """Configure hypercorn for HTTP/1.1 only, without a Server header or logging."""
     config = ServerConfig()
     config.alpn_protocols = ["http/1.1"]
@@ -174,18 +216,22 @@ async def serve(
     *,
     until: Callable[[], Awaitable[None]] = trio.sleep_forever,
     grace_s: float = 1.0,
+    limiter: ConnectionLimiter | None = None,
 ) -> None:
     """Serve `app` on a bound, listening socket until cancelled or `until` returns.
 
-    In the latter case, requests in progress have `grace_s` seconds to finish.
+    In the latter case, requests in progress have `grace_s` seconds to finish. `limiter` replaces
+    the default limits on both local and exposed connections.
     """
     # Patch here instead of at import time, so that only server processes are affected.
     hypercorn.trio.run.TCPServer = SafeTCPServer  # pyright: ignore[reportPrivateImportUsage]
     config = build_server_config()
     config.keep_alive_timeout = keep_alive_s
     config.graceful_timeout = grace_s
+    if limiter is not None:
+        config.limiter = config.exposed_limiter = limiter
     await hypercorn.trio.run.worker_serve(
-        ASGIWrapper(cast("ASGIFramework", app)),
+        ASGIWrapper(cast("ASGIFramework", _discard_unread_bodies(app))),
         config,
         sockets=Sockets([], [listener], []),
         shutdown_trigger=until,
