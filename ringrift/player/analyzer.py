@@ -12,7 +12,7 @@ from ringrift.player.analysis import DEFAULT_SIMULATIONS, Analysis, RankedMove
 from ringrift.player.first_turn import analyze_first_turn, is_first_turn
 from ringrift.player.options import SearchOptions
 from ringrift.player.pie_rule import add_swap
-from ringrift.player.search import PositionSearch, RankedChoice, WinEvaluator
+from ringrift.player.search import PositionSearch, RankedChoice, ReserveTree, WinEvaluator
 from ringrift.train.data.replay import Referee
 from ringrift.train.games.openings import make_value_function
 from ringrift.train.network import Network
@@ -24,13 +24,15 @@ class Analyzer:
     Args:
         network: The network, which is copied.
         tables: The rules of the positions to analyze.
+        reserve_tree: Limits the tree's size, and with it the search budget.
     """
 
-    def __init__(self, network: Network, tables: Tables) -> None:
+    def __init__(self, network: Network, tables: Tables, reserve_tree: ReserveTree) -> None:
         self._tables = tables
+        self._reserve_tree = reserve_tree
         self._evaluator = WinEvaluator(network, tables)
         self._evaluate = make_value_function(tables, self._evaluator)
-        self._search = PositionSearch(tables, self._evaluator, DEFAULT_SIMULATIONS)
+        self._search = PositionSearch(tables, self._evaluator, DEFAULT_SIMULATIONS, reserve_tree)
         self._referee = Referee(tables)
         self._scratch = pin(new_scratch(tables))
 
@@ -44,11 +46,22 @@ class Analyzer:
             options: The budget, noise and time limit.
             moves: The codes of the legal moves to choose from, at least one. The default is all.
         """
-        if options.simulations > self._search.capacity:
-            self._search = PositionSearch(self._tables, self._evaluator, options.simulations)
+        options = replace(options, simulations=self._allocate_tree(options.simulations))
         legal: list[int] = self._referee.legal_moves(row).tolist()
         analysis = self._analyze_moves(row, options, legal, moves or legal)
         return replace(analysis, forced=len(legal) == 1, timed_out=options.deadline.was_reached)
+
+    def _allocate_tree(self, simulations: int) -> int:
+        """Prepare a tree for `simulations`, or for as many as fit, and return that number."""
+        while simulations > self._search.capacity:
+            # A new tree takes no physical memory until it is used.
+            search = PositionSearch(self._tables, self._evaluator, simulations, self._reserve_tree)
+            if self._reserve_tree(search.tree_bytes):
+                self._search = search
+            else:
+                simulations //= 2
+        self._reserve_tree(self._search.tree_bytes)
+        return simulations
 
     def _analyze_moves(
         self, row: Row, options: SearchOptions, legal: Sequence[int], moves: Sequence[int]

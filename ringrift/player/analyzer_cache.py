@@ -3,7 +3,9 @@
 import copy
 import threading
 from collections.abc import Sequence
+from functools import partial
 
+from ringrift.base.bounded import KIB
 from ringrift.engine.game import Game
 from ringrift.engine.kernels import position_hash
 from ringrift.engine.rng import seed_rng
@@ -11,11 +13,19 @@ from ringrift.engine.state import Tables
 from ringrift.player.analysis import Analysis
 from ringrift.player.analyzer import Analyzer
 from ringrift.player.levels import Level
+from ringrift.player.memory import Lease, SearchMemory
 from ringrift.player.options import Deadline, SearchOptions
 from ringrift.train.network import Network
+from ringrift.train.network.fused import can_fuse
 
 MAX_RULE_SETS = 4
 """The search trees that a model keeps: for the standard rules, and the web game's two callers."""
+_FUSED_WEIGHT_COPIES = 5
+"""Besides the folded weights, fused kernels have transformed ones, up to four times as large."""
+_BUFFER_BYTES_PER_CELL = 16 * KIB
+"""An analyzer's lookup tables, and the part of its scratch buffers that is used."""
+
+_Rules = tuple[int, ...]
 
 
 class AnalyzerCache:
@@ -23,12 +33,20 @@ class AnalyzerCache:
 
     Args:
         network: The network, which is copied.
+
+    Attributes:
+        memory: The limit that the analyzers share with those of other models, if any.
     """
 
     def __init__(self, network: Network) -> None:
         self._network = copy.deepcopy(network)
-        self._analyzers: dict[tuple[int, ...], Analyzer] = {}
+        self._analyzers: dict[_Rules, Analyzer] = {}
+        self._leases: dict[_Rules, Lease] = {}
         self._lock = threading.Lock()
+        self.memory: SearchMemory | None = None
+        network_bytes = sum(tensor.nbytes for tensor in network.state_dict().values())
+        copies = _FUSED_WEIGHT_COPIES if can_fuse(network.architecture) else 1
+        self._weight_bytes = copies * network_bytes
 
     def analyze(
         self,
@@ -60,8 +78,26 @@ class AnalyzerCache:
 
     def _get_analyzer(self, t: Tables) -> Analyzer:
         rules = (t.rings, t.threshold, t.lps_rounds, t.pool, t.line, t.territory)
-        analyzer = self._analyzers.pop(rules, None) or Analyzer(self._network, t)
+        analyzer = self._analyzers.pop(rules, None) or self._create_analyzer(t, rules)
         self._analyzers[rules] = analyzer  # The least recently used rules come first.
         if len(self._analyzers) > MAX_RULE_SETS:
-            del self._analyzers[next(iter(self._analyzers))]
+            self._discard(next(iter(self._analyzers)))
         return analyzer
+
+    def _create_analyzer(self, t: Tables, rules: _Rules) -> Analyzer:
+        if self.memory is None:
+            return Analyzer(self._network, t, _allow_any_tree)
+        fixed_bytes = self._weight_bytes + _BUFFER_BYTES_PER_CELL * t.cells
+        lease = Lease(self.memory, fixed_bytes, partial(self._discard, rules))
+        lease.reserve_tree(0)
+        self._leases[rules] = lease
+        return Analyzer(self._network, t, lease.reserve_tree)
+
+    def _discard(self, rules: _Rules) -> None:
+        self._analyzers.pop(rules, None)
+        if (lease := self._leases.pop(rules, None)) is not None:
+            lease.release()
+
+
+def _allow_any_tree(_size_bytes: int) -> bool:
+    return True

@@ -22,6 +22,10 @@ class Deadline:
         self._ends_at = math.inf if limit_s is None else clock() + limit_s
         self.was_reached = False
 
+    def expire(self) -> None:
+        """End the time now. This may be called from a signal handler."""
+        self._ends_at = -math.inf
+
     def has_passed(self) -> bool:
         self.was_reached = self.was_reached or self._clock() >= self._ends_at
         return self.was_reached

@@ -4,7 +4,7 @@ Search maximizes utility, which equals the win probability only with two players
 includes the final rank, so the win head's outputs are averaged over the same tree as well.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from typing import cast
 
@@ -19,10 +19,13 @@ from ringrift.train.games.player import match_budget
 from ringrift.train.network import Network
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse
+from ringrift.train.search import kernels
 from ringrift.train.search.search import Budget, Decision, Search
-from ringrift.train.search.tree import WIN_SHARE
+from ringrift.train.search.tree import WIN_SHARE, Forest, grow_edge_arrays
 
 Floats = NDArray[np.float32]
+ReserveTree = Callable[[int], bool]
+"""Takes a tree's size in bytes and makes room for it, or returns False if it is too large."""
 
 MIN_BEST_FIRST_SIMULATIONS = 8
 """With fewer, best-first search rarely tries a second choice, and sequential halving wins."""
@@ -109,15 +112,40 @@ def plan_budget(simulations: int) -> Budget:
 class PositionSearch(Search):
     """A search for one position at a time.
 
+    A search ends early if `reserve_tree` does not allow its tree to grow.
+
     Attributes:
         capacity: The largest supported number of simulations.
+        tree_bytes: The memory allocated for the tree.
     """
 
-    def __init__(self, tables: Tables, evaluator: WinEvaluator, capacity: int) -> None:
+    def __init__(
+        self, tables: Tables, evaluator: WinEvaluator, capacity: int, reserve_tree: ReserveTree
+    ) -> None:
         track_wins = tables.players > 2
         source = _WinAppender(evaluator) if track_wins else evaluator
         super().__init__(tables, source, slots=1, simulations=capacity, track_wins=track_wins)
         self.capacity = capacity
+        self._reserve_tree = reserve_tree
+        self.tree_bytes, self._edge_bytes = self._measure_tree()
+
+    def _measure_tree(self) -> tuple[int, int]:
+        """Return the allocated size of the tree, and the part that its edges take."""
+        f = self._forest
+        arrays = [getattr(f, name) for name in Forest._fields if name != "c_scale"]
+        edge_arrays = [array for array in arrays if array.shape == f.move.shape]
+        return sum(array.nbytes for array in arrays), sum(array.nbytes for array in edge_arrays)
+
+    def _select_leaves(self, low: int, high: int) -> None:
+        scratch = self._scratches[0]
+        while edges := kernels.select_leaves(self._forest, self._tables, scratch, low, high):
+            # The edges are copied to arrays of twice the size.
+            if not self._reserve_tree(self.tree_bytes + 2 * self._edge_bytes):
+                self.cut_short(0)
+                return
+            self._forest = grow_edge_arrays(self._forest, edges)
+            self.tree_bytes, self._edge_bytes = self._measure_tree()
+            self._reserve_tree(self.tree_bytes)
 
     def rank(
         self, row: Row, options: SearchOptions, choices: Collection[int]

@@ -14,6 +14,8 @@ _THREAD_VARIABLES = (
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 _MMAP_THRESHOLD_BYTES = 32 << 20
 _TRIM_THRESHOLD_BYTES = 512 << 20
+_MIN_RELEASED_BYTES = 1 << 20
+"""Above the activations of one position, so that inference still reuses its memory."""
 
 
 def limit_cpu_usage(threads: int, niceness: int = NICENESS) -> None:
@@ -23,13 +25,25 @@ def limit_cpu_usage(threads: int, niceness: int = NICENESS) -> None:
         os.environ[variable] = str(threads)
 
 
+def release_freed_memory() -> None:
+    """Configure glibc to return large freed blocks to the OS, for a process with a memory limit.
+
+    By default, it serves ever larger blocks from its heap, which rarely shrinks.
+    """
+    _configure_allocator(_MIN_RELEASED_BYTES, 4 * _MIN_RELEASED_BYTES)
+
+
 def retain_freed_memory() -> None:
     """Configure glibc to reuse freed memory. This has no effect with other C libraries.
 
     By default, large tensors are returned to the OS and then faulted back in. That costs at least
     10% of a training step, and half of self-play inference time on a busy machine.
     """
+    _configure_allocator(_MMAP_THRESHOLD_BYTES, _TRIM_THRESHOLD_BYTES)
+
+
+def _configure_allocator(mmap_threshold_bytes: int, trim_threshold_bytes: int) -> None:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:
-        mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD_BYTES)
-        mallopt(_M_TRIM_THRESHOLD, _TRIM_THRESHOLD_BYTES)
+        mallopt(_M_MMAP_THRESHOLD, mmap_threshold_bytes)
+        mallopt(_M_TRIM_THRESHOLD, trim_threshold_bytes)
