@@ -16,24 +16,21 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from ringrift.base.bounded import GIB, KIB
+from ringrift.base.bounded import KIB
 from ringrift.base.errors import UserError
 from ringrift.base.text import read_text
 from ringrift.cli.shared.options import MODEL_HELP, ModelName, flag, number
-from ringrift.cli.shared.output import Console, print_json
+from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.streams import exit_without_cleanup
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_registry
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS
+from ringrift.serve.memory import DEFAULT_MAX_WORKERS, MemoryPlan, plan_memory
 from ringrift.serve.messages import DEFAULT_TIME_LIMIT_S, Limits
 
 TOKEN_VARIABLE = "RINGRIFT_SERVE_TOKEN"
 MIN_TOKEN_LENGTH = 16
 DEFAULT_MAX_SIMULATIONS = 1024
 MAX_TIME_LIMIT_S = 3600.0
-DEFAULT_MAX_WORKERS = 16
-"""The web game has at most this many move requests in flight."""
-WORKER_MEMORY_BYTES = GIB
-"""A worker with all twelve built-in models needs less than this."""
 
 
 def serve(
@@ -122,8 +119,8 @@ def serve(
     from ringrift.serve.follower import ModelFollower
     from ringrift.serve.run import run_server
 
-    raise_open_file_limit()  # It determines the connection limit.
-    workers = workers or choose_worker_count()
+    raise_open_file_limit()  # Each queued request holds a connection.
+    memory = _plan_memory(workers)
     with open_registry(target) as registry:
         follower = ModelFollower(registry, models or ("champion",), config)
         listener = _listen(host, port)
@@ -139,18 +136,26 @@ def serve(
             sys.stdout.flush()
 
         announce_compilation(Console())
-        limits = Limits(simulations, max_simulations, max_queue, time_limit_s=time_limit)
+        limits = Limits(
+            simulations,
+            max_simulations,
+            max_queue,
+            time_limit_s=time_limit,
+            worker_memory_bytes=memory.worker_bytes,
+            max_buffered_bytes=memory.buffered_bytes,
+        )
         with listener, logging_to(None, "info"):
-            trio.run(run_server, listener, follower, limits, workers, token, report_ready)
+            trio.run(run_server, listener, follower, limits, memory.workers, token, report_ready)
         exit_without_cleanup(0)
 
 
-def choose_worker_count() -> int:
-    """Return one worker per core, as far as the memory allows."""
+def _plan_memory(workers: int | None) -> MemoryPlan:
     from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
 
-    affordable = detect_usable_memory().total_bytes // WORKER_MEMORY_BYTES
-    return max(1, min(detect_usable_cores(), affordable, DEFAULT_MAX_WORKERS))
+    plan = plan_memory(detect_usable_memory().total_bytes, detect_usable_cores(), workers)
+    if (shortage := plan.describe_shortage()) is not None:
+        warn(shortage)
+    return plan
 
 
 def read_token(file: Path | None) -> str | None:

@@ -1,9 +1,9 @@
 """The routes and access control of the move server."""
 
 import hmac
+from functools import partial
 
 import structlog
-import trio
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
@@ -14,8 +14,8 @@ from starlette.types import ASGIApp
 from ringrift.node.net.access import RequestError, RequestGuard, error_response
 from ringrift.serve.endpoints import Endpoint, Endpoints
 from ringrift.serve.messages import Limits
-from ringrift.serve.metrics import ServeMetrics
 from ringrift.serve.pool import UnavailableError
+from ringrift.serve.request_log import RequestLog
 from ringrift.serve.webgame.routes import list_webgame_routes
 
 _CLIENT_CLOSED = 499  # never sent, because the connection is closed
@@ -53,16 +53,6 @@ async def _respond(endpoint: Endpoint, request: Request, token: str | None) -> R
         return error_response(500, "Internal error; see the server's log.", "internal")
 
 
-def _guard(path: str, endpoint: Endpoint, token: str | None, metrics: ServeMetrics) -> Endpoint:
-    async def guarded(request: Request) -> Response:
-        started = trio.current_time()
-        response = await _respond(endpoint, request, token)
-        metrics.record_request(path, response.status_code, trio.current_time() - started)
-        return response
-
-    return guarded
-
-
 async def _report_unknown_route(request: Request, error: Exception) -> Response:
     assert isinstance(error, HTTPException)
     response = error_response(
@@ -87,7 +77,7 @@ def build_app(
     app = Starlette(
         routes=[
             *(
-                Route(path, _guard(path, endpoint, token, endpoints.metrics), methods=[method])
+                Route(path, partial(_respond, endpoint, token=token), methods=[method])
                 for method, path, endpoint in guarded
             ),
             Route("/live", endpoints.live, methods=["GET"]),
@@ -97,4 +87,5 @@ def build_app(
         exception_handlers={HTTPException: _report_unknown_route},
     )
     app.router.redirect_slashes = False
-    return RequestGuard(app, limits.max_body_bytes, local=token is None and not is_exposed)
+    guard = RequestGuard(app, limits.max_body_bytes, local=token is None and not is_exposed)
+    return RequestLog(guard, endpoints.metrics, {path for _, path, _ in guarded})

@@ -1,16 +1,20 @@
 """Select a model for each game configuration, and replace it after promotions and rollbacks."""
 
+import math
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
 import structlog
 
+from ringrift.base.backoff import compute_backoff_s
 from ringrift.engine.config import CONFIGS
 from ringrift.registry import (
     ModelError,
     ModelReferenceError,
     ModelRegistry,
+    ModelUnavailableError,
     ResolvedModel,
     parse_reference,
 )
@@ -20,9 +24,26 @@ from ringrift.wire.views import ModelView
 log: structlog.stdlib.BoundLogger = structlog.get_logger("serve")
 
 _MOVING_KINDS = ("champion", "latest")
+MAX_INITIAL_ATTEMPTS = 3
+FIRST_RETRY_DELAY_S = 5.0
+MAX_RETRY_DELAY_S = 600.0
+"""Long, because a model that crashes its worker delays moves until that has restarted."""
 
 Load = Callable[[ResolvedModel], None]
-"""Makes a model the one that answers requests, or raises `ModelError`."""
+"""Makes a model the one that answers requests.
+
+It raises `ModelUnavailableError` if a worker failed, and another `ModelError` for a bad model.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class _LoadFailure:
+    """The consecutive failures of one model. `retry_at` is infinite if the model is unusable."""
+
+    sha256: str
+    error: str
+    count: int
+    retry_at: float
 
 
 @dataclass(slots=True)
@@ -33,14 +54,20 @@ class _Subscription:
         text: The reference that selected `model`.
         follows: The `champion` or `latest` reference that replaces the model, as it was written.
         error: Why the latest update failed.
-        unusable: The hash and error of the last model that failed to load.
+        failure: The last model that failed to load.
+        is_behind: Whether the cluster last listed another model than `model`.
     """
 
     text: str
     model: ResolvedModel
     follows: str | None = None
     error: str | None = None
-    unusable: tuple[str, str] | None = None
+    failure: _LoadFailure | None = None
+    is_behind: bool = False
+
+    @property
+    def is_stale(self) -> bool:
+        return self.is_behind or self.error is not None
 
 
 class ModelFollower:
@@ -55,14 +82,20 @@ class ModelFollower:
         registry: The source of models.
         references: The models to serve. They are resolved and downloaded immediately.
         config: The game configuration of all references, if specified separately.
+        clock: Times the retries.
 
     Raises:
         ModelError: A reference cannot be resolved, or two are for the same configuration.
     """
 
     def __init__(
-        self, registry: ModelRegistry, references: Sequence[str], config: str | None
+        self,
+        registry: ModelRegistry,
+        references: Sequence[str],
+        config: str | None,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
+        self._clock = clock
         self._registry = registry
         self._subscriptions: dict[str, _Subscription] = {}
         self._is_loaded = False
@@ -96,14 +129,19 @@ class ModelFollower:
     def describe(self) -> tuple[ModelStatus, ...]:
         """Return each game configuration's current model and error."""
         return tuple(
-            ModelStatus(each.text, identify(each.model) if self._is_loaded else None, each.error)
+            ModelStatus(
+                each.text,
+                identify(each.model) if self._is_loaded else None,
+                each.error,
+                each.is_stale,
+            )
             for each in self._subscriptions.values()
         )
 
     def load_all(self, load: Load) -> None:
         """Load the initial models. Raises `ModelError`."""
         for subscription in self._subscriptions.values():
-            load(subscription.model)
+            _load_initial_model(subscription.model, load)
             log.info("loaded model", model=subscription.model.label)
         self._is_loaded = True
 
@@ -171,10 +209,14 @@ class ModelFollower:
             return (
                 None if is_waiting else f"The cluster no longer has a model that matches {follows}."
             )
-        if listed.sha256 == current.sha256:
+        subscription.is_behind = listed.sha256 != current.sha256
+        if not subscription.is_behind:
             return None
-        if subscription.unusable is not None and subscription.unusable[0] == listed.sha256:
-            return subscription.unusable[1]
+        failure = subscription.failure
+        if failure is not None and failure.sha256 != listed.sha256:
+            failure = None
+        if failure is not None and self._clock() < failure.retry_at:
+            return failure.error
         try:
             model = self._registry.resolve(listed.sha256, current.config)
         except ModelError as error:
@@ -182,13 +224,34 @@ class ModelFollower:
         try:
             load(model)
         except ModelError as error:
-            # A file that the node deleted in the meantime may be obtained again.
-            subscription.unusable = (model.sha256, str(error)) if model.path.exists() else None
+            subscription.failure = self._record_failure(model, error, failure)
             return str(error)
         log.info("loaded model", model=model.label)
         subscription.text = follows
         subscription.model = model
+        subscription.failure = None
+        subscription.is_behind = False
         return None
+
+    def _record_failure(
+        self, model: ResolvedModel, error: ModelError, previous: _LoadFailure | None
+    ) -> _LoadFailure:
+        count = 1 if previous is None else previous.count + 1
+        # A file that the node deleted in the meantime may be obtained again.
+        may_recover = isinstance(error, ModelUnavailableError) or not model.path.exists()
+        delay_s = compute_backoff_s(count, FIRST_RETRY_DELAY_S, MAX_RETRY_DELAY_S)
+        retry_at = self._clock() + delay_s if may_recover else math.inf
+        return _LoadFailure(model.sha256, str(error), count, retry_at)
+
+
+def _load_initial_model(model: ResolvedModel, load: Load) -> None:
+    """Load a model, and retry if its worker fails. The pool spaces the workers' restarts."""
+    for _ in range(MAX_INITIAL_ATTEMPTS - 1):
+        try:
+            return load(model)
+        except ModelUnavailableError as error:
+            log.warning("cannot load a model; retrying", reason=str(error))
+    return load(model)
 
 
 def identify(model: ResolvedModel) -> ModelIdentity:

@@ -4,6 +4,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from ringrift.serve.memory import BYTES_PER_DEFAULT_WORKER, MIN_BUFFERED_BYTES
+
 MAX_BODY_BYTES = 16 << 20
 """The web game sends its whole history, which takes 1.2 MB after 540 moves."""
 DEFAULT_TIME_LIMIT_S = 3.0
@@ -56,21 +58,35 @@ class MoveResponse(Struct, frozen=True, kw_only=True):
 
 
 class ModelStatus(Struct, frozen=True):
-    """A served model reference. `model` is None while loading; `error` is why updates fail."""
+    """A served model reference.
+
+    Attributes:
+        model: None while loading.
+        error: Why updates fail.
+        stale: Whether the reference may name a newer model than the one that answers.
+    """
 
     reference: str
     model: ModelIdentity | None
     error: str | None
+    stale: bool = False
 
 
 class Limits(Struct, frozen=True):
-    """The default search budget and the bounds on requests."""
+    """The default search budget and the bounds on requests.
+
+    Attributes:
+        worker_memory_bytes: Each worker's share of the memory.
+        max_buffered_bytes: The limit on the bodies of all requests in progress.
+    """
 
     simulations: int
     max_simulations: int
     max_queue: int
     max_body_bytes: int = MAX_BODY_BYTES
     time_limit_s: float = DEFAULT_TIME_LIMIT_S
+    worker_memory_bytes: int = BYTES_PER_DEFAULT_WORKER
+    max_buffered_bytes: int = MIN_BUFFERED_BYTES
 
 
 class ServerStatus(Struct, frozen=True):

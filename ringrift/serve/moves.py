@@ -14,6 +14,9 @@ from ringrift.serve.messages import Limits, ModelIdentity, MoveRequest, MoveResp
 if TYPE_CHECKING:
     from ringrift.player.model import Model
 
+_MAX_UNDO_STEPS = 256
+"""A game keeps up to 6 KB for each move until it is copied."""
+
 
 def select_simulations(request: MoveRequest, limits: Limits) -> int:
     """Return the request's search budget. Raises `RequestError` if it is out of range."""
@@ -35,8 +38,7 @@ def compute_move(
     Raises:
         RequestError: The position or a move is illegal, or no model plays the configuration.
     """
-    game = _start_game(request, models)
-    _play_moves(game, request.moves)
+    game = _play_moves(_start_game(request, models), request.moves)
     model = models[game.config]
     seat = game.seat
     analysis = model.analyzers.analyze(
@@ -95,11 +97,14 @@ def _require_model(config: str, models: Mapping[str, "Model"]) -> None:
         )
 
 
-def _play_moves(game: Game, moves: tuple[str, ...]) -> None:
+def _play_moves(game: Game, moves: tuple[str, ...]) -> Game:
     for index, move in enumerate(moves):
+        if index % _MAX_UNDO_STEPS == 0:
+            game = game.copy()
         try:
             game.play(move)
         except EngineError as error:
             legal = game.legal()
             hint = f" Include the forced move {legal[0]!r} first." if len(legal) == 1 else ""
             raise RequestError(422, f"moves[{index}]: {error}{hint}", "illegal_move") from error
+    return game

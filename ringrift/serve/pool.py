@@ -2,7 +2,7 @@
 
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 
@@ -11,7 +11,7 @@ import trio
 from msgspec.structs import replace
 
 from ringrift.base.backoff import compute_backoff_s
-from ringrift.registry import ModelReferenceError
+from ringrift.registry import ModelReferenceError, ModelUnavailableError
 from ringrift.serve.messages import Limits
 from ringrift.serve.tasks import AnswerRequest, LoadModel, Reply, Task
 from ringrift.serve.worker_process import Worker, WorkerError
@@ -22,6 +22,10 @@ HUNG_AFTER_S = 10.0
 """How long past its time limit a worker may take. With `MAX_WAIT_S`, the game's 30 s are met."""
 LATE_AFTER_S = 2.0
 """How long past its time limit a request may remain unanswered while the server is healthy."""
+LOAD_TIMEOUT_S = 120.0
+"""How long a model may take to load. A new architecture can need kernels to be compiled."""
+FIRST_LOAD_TIMEOUT_S = 900.0
+"""The same for a worker's first model, which may compile the whole engine on a busy machine."""
 _FIRST_RESTART_DELAY_S = 0.1
 _MAX_RESTART_DELAY_S = 30.0
 
@@ -47,7 +51,15 @@ class _Job:
     task: Task
     arrived_at: float
     done: trio.Event = field(default_factory=trio.Event)
-    outcome: Reply | WorkerError | None = None
+    outcome: Reply | WorkerError | UnavailableError | None = None
+
+    @property
+    def is_evaluation(self) -> bool:
+        return isinstance(self.task, AnswerRequest) and self.task.is_evaluation
+
+    @property
+    def is_move(self) -> bool:
+        return isinstance(self.task, AnswerRequest) and not self.task.is_evaluation
 
 
 def share_time_s(limit_s: float, waited_s: float, workers: int, requests: int) -> float:
@@ -61,6 +73,9 @@ def share_time_s(limit_s: float, waited_s: float, workers: int, requests: int) -
 class WorkerPool:
     """Workers that all hold the current models, and take requests in order of arrival.
 
+    Evaluations yield to moves: they start only if no move is waiting, end early when one arrives,
+    and are the first to be dropped from a full queue.
+
     Args:
         size: The number of workers.
         limits: The time limit and the length of the queue.
@@ -68,6 +83,7 @@ class WorkerPool:
 
     Attributes:
         is_loaded: Whether the initial models have been loaded. The owner sets this.
+        restarts: The number of workers that have failed.
     """
 
     def __init__(
@@ -81,10 +97,17 @@ class WorkerPool:
         self._open_worker = open_worker
         self._models: dict[str, LoadModel] = {}
         self._queue: deque[_Job] = deque()
-        self._running: set[_Job] = set()
+        self._evaluations: deque[_Job] = deque()
+        self._running: dict[_Job, Worker] = {}
         self._ready: set[Worker] = set()
         self._changed = trio.Event()
         self.is_loaded = False
+        self.restarts = 0
+
+    @property
+    def capacity(self) -> int:
+        """The number of move requests that may be running or waiting."""
+        return self._size + self._limits.max_queue
 
     @property
     def workers(self) -> int:
@@ -94,7 +117,7 @@ class WorkerPool:
     @property
     def waiting(self) -> int:
         """The number of requests that no worker has started."""
-        return sum(map(_is_request, self._queue))
+        return sum(job.is_move for job in self._queue) + len(self._evaluations)
 
     @property
     def health(self) -> str:
@@ -106,13 +129,15 @@ class WorkerPool:
         if self._is_full:
             return "queue_full"
         late_before = trio.current_time() - self._limits.time_limit_s - LATE_AFTER_S
-        requests = (job for job in (*self._queue, *self._running) if _is_request(job))
-        return "slow" if any(job.arrived_at < late_before for job in requests) else "healthy"
+        moves = self._list_moves()
+        return "slow" if any(job.arrived_at < late_before for job in moves) else "healthy"
 
     @property
     def _is_full(self) -> bool:
-        requests = sum(map(_is_request, (*self._queue, *self._running)))
-        return requests >= self._size + self._limits.max_queue
+        return len(self._list_moves()) >= self.capacity
+
+    def _list_moves(self) -> list[_Job]:
+        return [job for job in (*self._queue, *self._running) if job.is_move]
 
     async def run(self) -> None:
         """Keep the workers running until cancelled."""
@@ -125,20 +150,26 @@ class WorkerPool:
 
         Raises:
             ModelReferenceError: The model is unusable, so the previous one remains in use.
+            ModelUnavailableError: The worker crashed or hung, so another attempt may succeed.
         """
         job = _Job(model, trio.current_time())
         self._queue.appendleft(job)
         self._wake_workers()
         await job.done.wait()
         if not isinstance(job.outcome, Reply):
-            raise ModelReferenceError(f"Cannot load {model.path}. {job.outcome}")
+            raise ModelUnavailableError(f"Cannot load {model.path}. {job.outcome}")
         if job.outcome.status != 200:
             raise ModelReferenceError(job.outcome.body.decode())
 
     async def answer(
-        self, request: AnswerRequest, wait_abandoned: Callable[[], Awaitable[None]]
+        self,
+        request: AnswerRequest,
+        wait_abandoned: Callable[[], Awaitable[None]],
+        waited_s: float = 0.0,
     ) -> Reply | None:
         """Return a worker's reply, or None if `wait_abandoned` returns first.
+
+        `waited_s` is the part of the time limit that the request has already used.
 
         Raises:
             UnavailableError: The models are loading, the queue is full, or the workers have failed.
@@ -146,25 +177,49 @@ class WorkerPool:
         if not self.is_loaded:
             raise UnavailableError("loading", "The models are still loading.")
         if self._is_full:
-            message = f"The queue is full ({self._limits.max_queue} requests are waiting)."
-            raise UnavailableError("queue_full", message, math.ceil(self._limits.time_limit_s))
-        job = _Job(request, trio.current_time())
-        self._queue.append(job)
+            raise self._build_full_error(f"{self._limits.max_queue} requests are waiting")
+        job = _Job(request, trio.current_time() - waited_s)
+        queue = self._evaluations if job.is_evaluation else self._queue
+        queue.append(job)
+        self._displace_evaluations()
         self._wake_workers()
         try:
-            await _wait_for_first(job.done.wait, wait_abandoned, lambda: self._expire(job))
+            await _wait_for_first(job.done.wait, wait_abandoned, lambda: self._expire(job, queue))
         finally:
-            if job in self._queue:
-                self._queue.remove(job)
+            if job in queue:
+                queue.remove(job)
         if isinstance(job.outcome, WorkerError):
             raise UnavailableError("no_worker", str(job.outcome))
+        if isinstance(job.outcome, UnavailableError):
+            raise job.outcome
         return job.outcome
 
-    async def _expire(self, job: _Job) -> None:
-        await trio.sleep(self._limits.time_limit_s + MAX_WAIT_S)
-        if job not in self._queue:
+    def _build_full_error(self, cause: str) -> UnavailableError:
+        retry_after_s = math.ceil(self._limits.time_limit_s)
+        return UnavailableError("queue_full", f"The queue is full ({cause}).", retry_after_s)
+
+    def _displace_evaluations(self) -> None:
+        """Drop the oldest evaluations from a full queue, and end running ones if a move waits."""
+        requests = len(self._queue) + len(self._running) + len(self._evaluations)
+        for _ in range(min(len(self._evaluations), requests - self.capacity)):
+            dropped = self._evaluations.popleft()
+            dropped.outcome = self._build_full_error("newer requests displaced this evaluation")
+            dropped.done.set()
+        if len(self._queue) > self.workers - len(self._running):
+            for job, worker in self._running.items():
+                if job.is_evaluation:
+                    worker.interrupt_evaluation()
+
+    async def _expire(self, job: _Job, queue: deque[_Job]) -> None:
+        """Return if the job is still waiting when its result would no longer be of use."""
+        max_wait_s = self._limits.time_limit_s + (0 if job.is_evaluation else MAX_WAIT_S)
+        await trio.sleep_until(job.arrived_at + max_wait_s)
+        if job not in queue:
             await trio.sleep_forever()
-        job.outcome = WorkerError("No worker process became available in time.")
+        if job.is_evaluation and self._ready:
+            job.outcome = self._build_full_error("moves are answered before evaluations")
+        else:
+            job.outcome = WorkerError("No worker process became available in time.")
 
     def _wake_workers(self) -> None:
         self._changed.set()
@@ -182,6 +237,7 @@ class WorkerPool:
                         self._ready.discard(worker)
             except WorkerError as error:
                 log.error("restarting a worker", reason=str(error))
+                self.restarts += 1
                 if not self.is_loaded:
                     self._fail_loading(error)
             was_stable = trio.current_time() - started > _MAX_RESTART_DELAY_S
@@ -205,13 +261,14 @@ class WorkerPool:
                 each for config, each in self._models.items() if loaded.get(config) is not each
             ]
             if missing:
-                if (reply := await worker.run(missing[0])).status != 200:
+                reply = await _run_task(worker, missing[0], _get_load_timeout_s(loaded))
+                if reply.status != 200:
                     raise WorkerError(reply.body.decode())
                 loaded[missing[0].identity.config] = missing[0]
                 continue
             self._ready.add(worker)
-            if self._queue:
-                await self._run_job(worker, self._queue.popleft(), loaded)
+            if queue := self._queue or self._evaluations:
+                await self._run_job(worker, queue.popleft(), loaded)
             else:
                 await self._wait_for_work(worker)
 
@@ -227,8 +284,8 @@ class WorkerPool:
 
     async def _run_job(self, worker: Worker, job: _Job, loaded: dict[str, LoadModel]) -> None:
         task = job.task
-        timeout_s = math.inf  # Loading the first model may compile the engine.
-        self._running.add(job)
+        timeout_s = _get_load_timeout_s(loaded)
+        self._running[job] = worker
         if isinstance(task, AnswerRequest):
             time_s = share_time_s(
                 self._limits.time_limit_s,
@@ -239,24 +296,28 @@ class WorkerPool:
             task = replace(task, time_limit_s=time_s)
             timeout_s = time_s + HUNG_AFTER_S
         try:
-            with trio.move_on_after(timeout_s):
-                job.outcome = await worker.run(task)
-            if not isinstance(job.outcome, Reply):
-                raise WorkerError(f"The worker process did not respond within {timeout_s:.0f} s.")
+            job.outcome = await _run_task(worker, task, timeout_s)
             if isinstance(task, LoadModel) and job.outcome.status == 200:
-                self._models[task.identity.config] = loaded[task.identity.config] = task
+                config = task.identity.config
+                self._models[config] = loaded[config] = replace(task, is_accepted=True)
                 self._wake_workers()
         except WorkerError as error:
             # The request is not retried, because it may be what stopped this worker.
             job.outcome = error
             raise
         finally:
-            self._running.discard(job)
+            del self._running[job]
             job.done.set()
 
 
-def _is_request(job: _Job) -> bool:
-    return isinstance(job.task, AnswerRequest)
+def _get_load_timeout_s(loaded: Mapping[str, LoadModel]) -> float:
+    return LOAD_TIMEOUT_S if loaded else FIRST_LOAD_TIMEOUT_S
+
+
+async def _run_task(worker: Worker, task: Task, timeout_s: float) -> Reply:
+    with trio.move_on_after(timeout_s):
+        return await worker.run(task)
+    raise WorkerError(f"The worker process did not respond within {timeout_s:.0f} s.")
 
 
 async def _wait_for_first(*waits: Callable[[], Awaitable[object]]) -> None:

@@ -8,7 +8,7 @@ from functools import partial
 import structlog
 import trio
 
-from ringrift.node.net.server import serve
+from ringrift.node.net.server import ConnectionLimiter, serve
 from ringrift.node.runtime.listen import LOOPBACK
 from ringrift.registry import ModelError, ModelReferenceError, ResolvedModel
 from ringrift.serve.app import build_app
@@ -87,7 +87,14 @@ async def run_server(
             is_exposed = listener.getsockname()[0] != LOOPBACK
             app = build_app(endpoints, limits, token, is_exposed=is_exposed)
             await serve(
-                app, listener, KEEP_ALIVE_S, until=stopping.wait, grace_s=SHUTDOWN_TIMEOUT_S
+                app,
+                listener,
+                KEEP_ALIVE_S,
+                until=stopping.wait,
+                grace_s=SHUTDOWN_TIMEOUT_S,
+                limiter=ConnectionLimiter(
+                    endpoints.max_connections, endpoints.report_dropped_connection
+                ),
             )
             nursery.cancel_scope.cancel()
     if failures:

@@ -10,8 +10,8 @@ from contextlib import suppress
 
 from ringrift.node.runtime.reporting import logging_to
 from ringrift.serve.messages import Limits
-from ringrift.serve.tasks import LENGTH_BYTES, TASK_DECODER, encode_frame
-from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
+from ringrift.serve.tasks import INTERRUPT_SIGNAL, LENGTH_BYTES, TASK_DECODER, Task, encode_frame
+from ringrift.train.base.process import limit_cpu_usage, release_freed_memory
 from ringrift.wire.decoding import json_decoder
 
 
@@ -21,17 +21,24 @@ def main(limits: Limits) -> None:
     replies = os.fdopen(os.dup(sys.stdout.fileno()), "wb")
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # A library's output would corrupt a reply.
     limit_cpu_usage(threads=1, niceness=0)  # Search evaluates one position at a time.
-    retain_freed_memory()
+    release_freed_memory()
 
     from ringrift.serve.searcher import Searcher  # PyTorch reads its thread count on import.
 
     searcher = Searcher(limits)
+    signal.signal(INTERRUPT_SIGNAL, lambda _number, _frame: searcher.interrupt_evaluation())
     with logging_to(None, "info"), suppress(BrokenPipeError):
-        while length := int.from_bytes(sys.stdin.buffer.read(LENGTH_BYTES)):
-            if len(content := sys.stdin.buffer.read(length)) < length:
-                break
-            replies.write(encode_frame(searcher.run(TASK_DECODER.decode(content))))
+        while (task := _read_task()) is not None:
+            replies.write(encode_frame(searcher.run(task)))
             replies.flush()
+            del task  # Otherwise its body stays in memory while the next one is read.
+
+
+def _read_task() -> Task | None:
+    """Return the next task, or None once the server has closed the input."""
+    length = int.from_bytes(sys.stdin.buffer.read(LENGTH_BYTES))
+    content = sys.stdin.buffer.read(length)
+    return TASK_DECODER.decode(content) if length and len(content) == length else None
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 """Start a worker process, and exchange tasks and replies with it."""
 
+import signal
 import subprocess
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
@@ -10,7 +11,14 @@ import trio
 
 from ringrift.base.processes import PYTHON
 from ringrift.serve.messages import Limits
-from ringrift.serve.tasks import LENGTH_BYTES, REPLY_DECODER, Reply, Task, encode_frame
+from ringrift.serve.tasks import (
+    INTERRUPT_SIGNAL,
+    LENGTH_BYTES,
+    REPLY_DECODER,
+    Reply,
+    Task,
+    encode_frame,
+)
 
 
 class WorkerError(Exception):
@@ -26,6 +34,10 @@ class Worker(Protocol):
 
     async def wait_for_exit(self) -> WorkerError:
         """Return the reason once the worker has exited."""
+        ...
+
+    def interrupt_evaluation(self) -> None:
+        """Make the running evaluation return its estimate so far."""
         ...
 
 
@@ -44,7 +56,14 @@ class _WorkerProcess:
         return REPLY_DECODER.decode(await self._receive(length))
 
     async def wait_for_exit(self) -> WorkerError:
-        return WorkerError(f"The worker process exited with code {await self._process.wait()}.")
+        code = await self._process.wait()
+        message = f"The worker process exited with code {code}."
+        if code == -signal.SIGKILL:
+            message += " It probably ran out of memory; raise the limit or lower --workers."
+        return WorkerError(message)
+
+    def interrupt_evaluation(self) -> None:
+        self._process.send_signal(INTERRUPT_SIGNAL)
 
     async def _receive(self, length: int) -> bytearray:
         received = bytearray()

@@ -12,7 +12,7 @@ from ringrift.registry import (
     ResolvedModel,
     parse_reference,
 )
-from ringrift.serve.follower import ModelFollower
+from ringrift.serve.follower import FIRST_RETRY_DELAY_S, MAX_INITIAL_ATTEMPTS, ModelFollower
 
 
 class FakeRegistry:
@@ -75,6 +75,7 @@ def test_follower_keeps_the_last_usable_model():
         follower.refresh(load)
         (status,) = follower.describe()
         assert (status.model.sha256, status.error is not None) == (served, has_error)
+        assert status.stale == has_error
     assert loaded == ["b", "damaged", "a"]
 
 
@@ -115,3 +116,35 @@ def test_named_configuration_takes_precedence():
 def test_conflicting_or_missing_models_are_refused(references):
     with pytest.raises(ModelReferenceError):
         start(FakeRegistry({}), *references)
+
+
+def test_model_whose_worker_failed_is_retried_with_backoff():
+    registry, attempts = FakeRegistry({"hex8_2p": "a"}), []
+    now = 0
+    follower = ModelFollower(registry, ["champion"], None, lambda: now)
+    follower.load_all(ignore)
+
+    def load(model):
+        assert follower.describe()[0].stale
+        attempts.append(now / FIRST_RETRY_DELAY_S)
+        if len(attempts) < 4:
+            raise ModelUnavailableError("killed")
+
+    registry.champions = {"hex8_2p": "b"}
+    while now < 100:
+        follower.refresh(load)
+        assert follower.describe()[0].stale == (list_served(follower) != registry.champions)
+        now += 1
+    assert (attempts, list_served(follower)) == ([0, 1, 3, 7], registry.champions)
+
+
+def test_initial_model_is_retried_a_few_times():
+    attempts = []
+
+    def load(model):
+        attempts.append(model)
+        raise ModelUnavailableError("killed")
+
+    with pytest.raises(ModelUnavailableError):
+        ModelFollower(FakeRegistry({"hex8_2p": "a"}), ["champion"], None).load_all(load)
+    assert len(attempts) == MAX_INITIAL_ATTEMPTS

@@ -30,12 +30,15 @@ from ringrift.node.net.access import RequestError
 from ringrift.player.options import Deadline
 from ringrift.serve.messages import MoveRequest
 from ringrift.serve.moves import compute_move
+from ringrift.serve.searcher import Searcher
+from ringrift.serve.tasks import AnswerRequest
 from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.fake_node import fake_node
 from tests.support.player import RECOVERY, get_model, get_start, save_model
 from tests.support.serve import LIMITS, connect
 from tests.support.waiting import wait_until
+from tests.support.webgame import WebGame
 
 TOKEN = "0123456789abcdef"
 
@@ -278,3 +281,22 @@ def check_promotion_and_shutdown(client, pool, process, promote, hashes):
     process.send_signal(signal.SIGTERM)
     assert [future.result() for future in accepted] == [hashes[1]] * 2
     assert process.wait(60) == 0
+
+
+def test_interrupt_ends_only_an_evaluation():
+    searcher = Searcher(LIMITS)
+    searcher.models = {"hex8_3p": (model := get_model("hex8_3p"))}
+    request = WebGame(Game.new("hex8_3p")).build_request(difficulty=7)
+
+    def count_evaluations(operation):
+        model.analyzers._analyzers.clear()
+        reply = searcher.run(AnswerRequest(operation, json.dumps(request).encode(), 600))
+        assert (reply.status, reply.timed_out) == (200, False)
+        (analyzer,) = model.analyzers._analyzers.values()
+        return analyzer._search.evaluations
+
+    searcher.interrupt_evaluation()
+    assert count_evaluations("web_evaluation") == 1
+    searcher.interrupt_evaluation()
+    assert count_evaluations("web_move") > 1
+    assert count_evaluations("web_evaluation") > 1

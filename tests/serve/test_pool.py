@@ -6,9 +6,9 @@ import pytest
 import trio
 import trio.testing
 
-from ringrift.registry import ModelReferenceError
+from ringrift.registry import ModelReferenceError, ModelUnavailableError
 from ringrift.serve.messages import Limits, ModelIdentity
-from ringrift.serve.pool import MAX_WAIT_S, UnavailableError, WorkerPool
+from ringrift.serve.pool import LOAD_TIMEOUT_S, MAX_WAIT_S, UnavailableError, WorkerPool
 from ringrift.serve.tasks import AnswerRequest, LoadModel, Reply
 from ringrift.serve.worker_process import WorkerError
 
@@ -22,18 +22,28 @@ class FakeWorker:
     def __init__(self):
         self.model = None
         self.exited = trio.Event()
+        self.evaluation = trio.CancelScope()
 
     async def run(self, task):
         if isinstance(task, LoadModel):
-            await trio.sleep(0.2)
+            await trio.sleep(1e6 if task.content == b"hang" else 0.2)
+            if task.content == b"crash":
+                raise WorkerError("crashed")
             if task.content == b"damaged":
                 return Reply(422, b"damaged")
             self.model = task.content
             return Reply(200)
         if task.body == b"crash":
             raise WorkerError("crashed")
+        if task.is_evaluation:
+            with trio.CancelScope() as self.evaluation:
+                await trio.sleep(0.5)
+            return Reply(200, task.body)
         await trio.sleep(1e6 if task.body == b"hang" else task.time_limit_s + OVERHEAD_S)
         return Reply(200, b"%s %f" % (self.model, task.time_limit_s))
+
+    def interrupt_evaluation(self):
+        self.evaluation.cancel()
 
     async def wait_for_exit(self):
         await self.exited.wait()
@@ -41,9 +51,11 @@ class FakeWorker:
 
 
 class Harness:
-    def __init__(self, size):
+    def __init__(self, size, max_queue=64):
         self.workers, self.can_start = [], True
-        self.pool = WorkerPool(size, Limits(2, 2, 64, time_limit_s=LIMIT_S), self.open_worker)
+        self.pool = WorkerPool(
+            size, Limits(2, 2, max_queue, time_limit_s=LIMIT_S), self.open_worker
+        )
 
     @asynccontextmanager
     async def open_worker(self):
@@ -60,8 +72,8 @@ class Harness:
         return reply and reply.body.split()
 
 
-async def start(nursery, size=2):
-    harness = Harness(size)
+async def start(nursery, size=2, max_queue=64):
+    harness = Harness(size, max_queue)
     nursery.start_soon(harness.pool.run)
     assert harness.pool.health == "loading"
     await harness.load(b"first")
@@ -148,7 +160,7 @@ async def test_startup_fails_if_no_worker_can_start(nursery, autojump_clock):
     harness = Harness(2)
     harness.can_start = False
     nursery.start_soon(harness.pool.run)
-    with pytest.raises(ModelReferenceError, match="cannot start"):
+    with pytest.raises(ModelUnavailableError, match="cannot start"):
         await harness.load(b"first")
 
 
@@ -159,3 +171,46 @@ async def test_abandoned_request_leaves_the_queue_without_a_search(nursery, auto
     assert await harness.ask(b"crash", lambda: trio.sleep(1)) is None
     await trio.sleep(2 * LIMIT_S)
     assert (harness.pool.waiting, len(harness.workers)) == (0, 1)
+
+
+@pytest.mark.parametrize("fault", [b"crash", b"hang"])
+async def test_load_that_stops_its_worker_may_be_retried(nursery, autojump_clock, fault):
+    harness = await start(nursery, size=1)
+    with trio.fail_after(LOAD_TIMEOUT_S + 1), pytest.raises(ModelUnavailableError):
+        await harness.load(fault)
+    assert (await harness.ask())[0] == b"first"
+    await harness.load(b"second")
+    assert ((await harness.ask())[0], harness.pool.restarts) == (b"second", 1)
+
+
+async def submit(nursery, harness, outcomes, operation, name):
+    async def answer():
+        try:
+            await harness.pool.answer(AnswerRequest(operation, name.encode()), trio.sleep_forever)
+            outcomes.append(name)
+        except UnavailableError as error:
+            outcomes.append(f"{name} {error.code}")
+
+    nursery.start_soon(answer)
+    await trio.testing.wait_all_tasks_blocked()
+
+
+async def test_move_interrupts_and_displaces_evaluations(nursery, autojump_clock):
+    harness, outcomes = await start(nursery, size=1, max_queue=2), []
+    for name in "abcd":
+        await submit(nursery, harness, outcomes, "web_evaluation", name)
+    assert (outcomes, harness.pool.health) == (["b queue_full"], "healthy")
+    started = trio.current_time()
+    assert float((await harness.ask())[1]) == LIMIT_S
+    assert trio.current_time() - started == pytest.approx(LIMIT_S + OVERHEAD_S)
+    assert sorted(outcomes[1:3]) == ["a", "c queue_full"]
+    assert outcomes[3:] == ["d queue_full"]  # It waited for the whole time limit.
+
+
+async def test_evaluation_is_not_interrupted_while_a_worker_is_idle(nursery, autojump_clock):
+    harness, outcomes = await start(nursery), []
+    await submit(nursery, harness, outcomes, "web_evaluation", "evaluation")
+    await submit(nursery, harness, outcomes, "web_move", "move")
+    assert outcomes == []
+    await trio.sleep(2 * LIMIT_S)
+    assert outcomes == ["evaluation", "move"]

@@ -33,12 +33,15 @@ class ThreadWorker:
 
         return await trio.to_thread.run_sync(run)
 
+    def interrupt_evaluation(self):
+        self._searcher.interrupt_evaluation()
+
     async def wait_for_exit(self):
         await trio.sleep_forever()
 
 
 @asynccontextmanager
-async def connect(*configs, token=None, is_exposed=False, gate=None):
+async def connect(*configs, token=None, is_exposed=False, gate=None, statuses=()):
     """Yield a client of a server with one worker. Without `configs`, it is still loading."""
 
     @asynccontextmanager
@@ -47,7 +50,8 @@ async def connect(*configs, token=None, is_exposed=False, gate=None):
 
     pool = WorkerPool(1, LIMITS, open_worker)
     pool.is_loaded = bool(configs)
-    app = build_app(Endpoints(pool, tuple, LIMITS), LIMITS, token, is_exposed=is_exposed)
+    endpoints = Endpoints(pool, lambda: statuses, LIMITS)
+    app = build_app(endpoints, LIMITS, token, is_exposed=is_exposed)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(pool.run)
         while not pool.workers:

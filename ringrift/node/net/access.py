@@ -111,7 +111,7 @@ def json_response(body: object, status: int = 200) -> Response:
     return Response(msgspec.json.encode(body), status, media_type="application/json")
 
 
-def decode_body(decoder: msgspec.json.Decoder[T], body: bytes, expected: str) -> T:
+def decode_body(decoder: msgspec.json.Decoder[T], body: bytes | msgspec.Raw, expected: str) -> T:
     """Decode a JSON body. Raises `RequestError`, naming the `expected` kind of body."""
     try:
         return decoder.decode(body)

@@ -4,13 +4,16 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Raw, Struct
 
+from ringrift.engine.config import BOARDS
 from ringrift.player.levels import MAX_LEVEL, MIN_LEVEL
 
 DEFAULT_DIFFICULTY = 5
 ENGINE_NAME = "ringrift"
+MAX_PLAYERS = 4
+MAX_STACK_HEIGHT = MAX_PLAYERS * max(board.rings for board in BOARDS.values())
 
 Count = Annotated[int, Meta(ge=0, le=9999)]
-Seat = Annotated[int, Meta(ge=1, le=4)]
+Seat = Annotated[int, Meta(ge=1, le=MAX_PLAYERS)]
 Difficulty = Annotated[int, Meta(ge=MIN_LEVEL, le=MAX_LEVEL)]
 
 
@@ -29,7 +32,7 @@ class Cell(_GameObject, frozen=True):
 class Stack(_GameObject, frozen=True):
     """A stack. `rings` lists the owners from the top."""
 
-    rings: tuple[Seat, ...]
+    rings: Annotated[tuple[Seat, ...], Meta(max_length=MAX_STACK_HEIGHT)]
 
 
 class Marker(_GameObject, frozen=True):
@@ -69,7 +72,7 @@ class GameState(_GameObject, frozen=True):
 
     board_type: str
     board: Board
-    players: tuple[Player, ...]
+    players: Annotated[tuple[Player, ...], Meta(min_length=2, max_length=MAX_PLAYERS)]
     current_phase: str
     current_player: int
     move_history: tuple[PlayedMove, ...] = ()
@@ -92,7 +95,7 @@ class MoveRequest(Struct, frozen=True):
     """The body of `POST /ai/move`."""
 
     game_state: GameState
-    player_number: Seat
+    player_number: int
     difficulty: Difficulty = DEFAULT_DIFFICULTY
     seed: int | None = None
 
@@ -174,7 +177,15 @@ class EvaluationRequest(Struct, frozen=True):
 
 
 class SeatEvaluation(_GameObject, frozen=True):
+    """A seat's chances.
+
+    Attributes:
+        total_eval: The percentage points by which `win_probability` exceeds an even share. The
+            game's panel shows it as a signed margin with one decimal.
+    """
+
     total_eval: float
+    win_probability: float
 
 
 class PositionEvaluation(Struct, frozen=True):
@@ -186,7 +197,7 @@ class PositionEvaluation(Struct, frozen=True):
     game_id: str | None
     generated_at: str
     engine_profile: str = ENGINE_NAME
-    evaluation_scale: Literal["win_probability"] = "win_probability"
+    evaluation_scale: Literal["zero_sum_margin"] = "zero_sum_margin"
 
 
 class Score(Struct, frozen=True):

@@ -3,16 +3,16 @@
 import datetime as dt
 import secrets
 import time
-from collections.abc import Mapping
-from dataclasses import replace
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from ringrift.engine import moves
 from ringrift.engine.config import EngineError, quote_truncated
 from ringrift.engine.game import Game
 from ringrift.engine.kernels import fill_region, new_scratch, next_choice_for_move
 from ringrift.engine.kernels.movement import has_move_or_capture
-from ringrift.engine.moves import REGION, SKIP_PLACEMENT
+from ringrift.engine.moves import KIND_MASK
 from ringrift.player.levels import Level, get_level
 from ringrift.player.options import Deadline
 from ringrift.serve.webgame.messages import (
@@ -33,10 +33,17 @@ if TYPE_CHECKING:
 
 EVALUATION_STRENGTH = Level(simulations=64, temperature=1.0)
 _FORCED_STRENGTH = Level(simulations=1, temperature=1.0)
+_LINE_KINDS = (
+    moves.LINE,
+    moves.LINE_WHOLE,
+    moves.LINE_WINDOW,
+    moves.RECOVER_LINE,
+    moves.RECOVER_WINDOW,
+)
 
 
 class UnplayableError(Exception):
-    """A well-formed request that no model can answer. `code` labels the null-move metric."""
+    """A well-formed request that no model can answer. `code` labels the metrics."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -60,9 +67,9 @@ def choose_move(
     playable = referee.list_candidates()
     if not playable and position.game.phase == "movement":
         # The server lists recoveries by the standard line length, even where its lines are longer.
-        position = _apply_standard_line_length(position)
+        position = position.with_line_length(position.required_line_length)
         playable = WebReferee(position).list_playable()
-    game = position.game
+    game = _select_search_game(position, playable)
     if not playable and game.phase != "ring_placement":
         raise UnplayableError(
             "no_move", f"The game offers none of the legal moves in {game.phase}."
@@ -86,10 +93,14 @@ def choose_move(
 def evaluate_position(
     request: EvaluationRequest, models: Mapping[str, "Model"], deadline: Deadline
 ) -> PositionEvaluation:
-    """Return each seat's probability of winning. Raises `UnplayableError`."""
-    wins = _estimate_wins(request.game_state, models, deadline)
-    per_player = {seat: SeatEvaluation(share) for seat, share in enumerate(wins, 1)}
-    return describe_evaluation(request.game_state, per_player)
+    """Return each seat's margin and probability of winning. Raises `UnplayableError`."""
+    state = request.game_state
+    wins = _estimate_wins(state, models, deadline)
+    per_player = {
+        seat: SeatEvaluation(100 * (share - 1 / len(wins)), share)
+        for seat, share in enumerate(wins, 1)
+    }
+    return describe_evaluation(state, per_player)
 
 
 def describe_evaluation(
@@ -122,8 +133,8 @@ def warm_up(model: "Model") -> None:
     model.analyzers.analyze(game, Level(simulations=2, temperature=1.0), 0, Deadline())
     # Only rare positions need these three.
     has_move_or_capture(t, row, 0)
-    next_choice_for_move(t, row, SKIP_PLACEMENT)
-    fill_region(t, row, REGION, new_scratch(t))
+    next_choice_for_move(t, row, moves.SKIP_PLACEMENT)
+    fill_region(t, row, moves.REGION, new_scratch(t))
     game.play(game.legal()[0])
     playable = WebReferee(
         WebPosition(game, is_sandbox=False, follows_payment=False)
@@ -134,12 +145,15 @@ def warm_up(model: "Model") -> None:
 def _estimate_wins(
     state: GameState, models: Mapping[str, "Model"], deadline: Deadline
 ) -> tuple[float, ...]:
-    if state.winner is not None:
-        return tuple(float(seat == state.winner) for seat in range(1, len(state.players) + 1))
+    seats = range(1, len(state.players) + 1)
+    if state.winner in seats:
+        return tuple(float(seat == state.winner) for seat in seats)
     model, position = _prepare(state, models)
-    return model.analyzers.analyze(
-        position.game, EVALUATION_STRENGTH, None, deadline
-    ).win_probabilities
+    # Without reuse, an evaluation would discard the tree that the next move continues.
+    analysis = model.analyzers.analyze(
+        position.to_search_game(), EVALUATION_STRENGTH, None, deadline, reuse_tree=True
+    )
+    return analysis.win_probabilities
 
 
 def _prepare(state: GameState, models: Mapping[str, "Model"]) -> tuple["Model", WebPosition]:
@@ -157,12 +171,7 @@ def _prepare(state: GameState, models: Mapping[str, "Model"]) -> tuple["Model", 
         raise UnplayableError("invalid_position", str(error)) from error
 
 
-def _apply_standard_line_length(position: WebPosition) -> WebPosition:
-    t = position.game.tables
-    game = Game.from_text(
-        position.game.state,
-        victory_threshold=t.threshold,
-        lps_rounds=t.lps_rounds,
-        territory_threshold=t.territory,
-    )
-    return replace(position, game=game)
+def _select_search_game(position: WebPosition, playable: Sequence[int]) -> Game:
+    """Return the game to search. A move that collapses a line is legal only with its length."""
+    collapses_line = any(move & KIND_MASK in _LINE_KINDS for move in playable)
+    return position.game if collapses_line else position.to_search_game()

@@ -4,12 +4,12 @@ The state lacks the fields that describe the turn so far, so they are derived fr
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ringrift.engine.config import BOARDS, Config, EngineError, quote_truncated
 from ringrift.engine.game import Game
 from ringrift.engine.notation import cell_numbers
-from ringrift.engine.state import HAND, MAX_POOL, RINGS
+from ringrift.engine.state import HAND, MAX_LINE_LENGTH, MAX_POOL, RINGS, tables_for
 from ringrift.serve.webgame.messages import Cell, GameState, PlayedMove
 
 _PLACEMENT_MOVES = ("place_ring", "skip_placement", "no_placement_action")
@@ -32,6 +32,38 @@ class WebPosition:
     game: Game
     is_sandbox: bool
     follows_payment: bool
+
+    @property
+    def required_line_length(self) -> int:
+        """The length that the game's rules require. It may detect only longer lines."""
+        config = Config.parse(self.game.config)
+        return config.board_spec.line_length(config.players)
+
+    @property
+    def has_only_overlength_lines(self) -> bool:
+        """Whether no line can be completed, as on hex8 with three or four players."""
+        return self.game.tables.line > self.required_line_length
+
+    def to_search_game(self) -> Game:
+        """Return the position under rules that reward only the lines that the game can complete.
+
+        The engine has no rule without lines, but its longest line is beyond any search on hex8.
+        """
+        if self.has_only_overlength_lines:
+            return self.with_line_length(MAX_LINE_LENGTH).game
+        return self.game
+
+    def with_line_length(self, length: int) -> "WebPosition":
+        t = self.game.tables
+        tables = tables_for(
+            Config.parse(self.game.config),
+            victory_threshold=t.threshold,
+            lps_rounds=t.lps_rounds,
+            rings_in_play=t.pool,
+            line_length=length,
+            territory_threshold=t.territory,
+        )
+        return replace(self, game=Game(tables, self.game.row.copy()))
 
 
 @dataclass(frozen=True, slots=True)

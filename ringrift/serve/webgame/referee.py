@@ -4,7 +4,7 @@ import logging
 from enum import IntEnum, auto
 
 from ringrift.engine import moves
-from ringrift.engine.config import Config
+from ringrift.engine.by_address import pin
 from ringrift.engine.kernels import apply_move, new_scratch
 from ringrift.engine.moves import KIND_MASK
 from ringrift.engine.notation import format_move, parse_move
@@ -41,6 +41,8 @@ _UNLISTED_BY_SERVER = (
 _COUNT_SHIFT = 15  # the ring count is the last field of a placement
 _MAX_FREEZE_CHECKS = 200
 """Positions to examine per move. Chains of captures can branch without a useful bound."""
+_MAX_THOROUGH_CHECKS = 100_000
+"""Positions to examine in all if that finds no safe move. They take about a second."""
 
 _logger = logging.getLogger(__name__)
 
@@ -59,16 +61,13 @@ class WebReferee:
 
     def __init__(self, position: WebPosition) -> None:
         self._position = position
-        self._tables = position.game.tables
+        self._tables = pin(position.game.tables)
         self._row = position.game.row
         self._referee = Referee(self._tables)
-        self._scratch = new_scratch(self._tables)
-        self._checks_left = _MAX_FREEZE_CHECKS
+        self._scratch = pin(new_scratch(self._tables))
+        self._checks_left = 0
         self._overlength_kinds = {moves.LINE_WHOLE}
-        # On hex8 with three or four players, the game requires three markers but detects lines only
-        # from four, so every line is overlength.
-        config = Config.parse(position.game.config)
-        if self._tables.line > config.board_spec.line_length(config.players):
+        if position.has_only_overlength_lines:
             self._overlength_kinds.add(moves.LINE)
 
     def list_accepted(self) -> list[int]:
@@ -86,7 +85,11 @@ class WebReferee:
 
     def list_playable(self) -> list[int]:
         """Return the accepted moves that are safe or, if there are none, the least harmful."""
-        risks = {move: self._assess(move) for move in self.list_accepted()}
+        risks = {move: self._assess(move, _MAX_FREEZE_CHECKS) for move in self.list_accepted()}
+        if min(risks.values(), default=None) == _Risk.POSSIBLE_FREEZE:
+            unclear = [move for move, risk in risks.items() if risk == _Risk.POSSIBLE_FREEZE]
+            checks = max(_MAX_FREEZE_CHECKS, _MAX_THOROUGH_CHECKS // len(unclear))
+            risks |= {move: self._assess(move, checks) for move in unclear}
         lowest = min(risks.values(), default=_Risk.NONE)
         if lowest >= _Risk.POSSIBLE_FREEZE:
             _logger.warning(
@@ -105,12 +108,14 @@ class WebReferee:
         return [
             move
             for move in self.list_accepted()
-            if move & KIND_MASK == moves.PLACE or self._assess(move) == _Risk.NONE
+            if move & KIND_MASK == moves.PLACE
+            or self._assess(move, _MAX_FREEZE_CHECKS) == _Risk.NONE
         ] or self.list_playable()
 
     def is_safe(self, move: str) -> bool:
         """Return whether a legal move, in canonical notation, neither stalls nor freezes."""
-        return self._assess(parse_move(self._tables, self._row, move)) == _Risk.NONE
+        code = parse_move(self._tables, self._row, move)
+        return self._assess(code, _MAX_FREEZE_CHECKS) == _Risk.NONE
 
     def _is_listed_by_sandbox(self, move: int) -> bool:
         match move & KIND_MASK:
@@ -124,8 +129,8 @@ class WebReferee:
             case _:
                 return True
 
-    def _assess(self, move: int) -> _Risk:
-        self._checks_left = _MAX_FREEZE_CHECKS
+    def _assess(self, move: int, max_checks: int) -> _Risk:
+        self._checks_left = max_checks
         if move & KIND_MASK in _MOVES_BEFORE_LINES and self._forces_freeze(self._row, move):
             return _Risk.FREEZE if self._checks_left >= 0 else _Risk.POSSIBLE_FREEZE
         return _Risk.STALL if self._stalls(move) else _Risk.NONE

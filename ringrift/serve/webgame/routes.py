@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from ringrift.node.net.access import RequestError, decode_body, json_response
 from ringrift.player.levels import LEVELS
-from ringrift.serve.endpoints import Endpoint, Endpoints, read_body
+from ringrift.serve.endpoints import Endpoint, Endpoints
 from ringrift.serve.pool import UnavailableError
 from ringrift.serve.webgame.messages import ChoiceReply, ChoiceRequest, MoveReply
 from ringrift.wire.decoding import json_decoder
@@ -23,6 +23,8 @@ CHOICES = (
 )
 MAX_CHOICE_BYTES = 256 << 10
 """Choices are decoded on the event loop, so they have a far lower limit than game states."""
+FAILOVER_HEADER = "ringrift-failover"
+"""Set by a proxy that sends a request to another server if this one responds with status 503."""
 
 _CHOICE_DECODER = json_decoder(ChoiceRequest)
 
@@ -34,6 +36,8 @@ def list_webgame_routes(endpoints: Endpoints) -> list[tuple[str, str, Endpoint]]
         try:
             return await endpoints.call_worker(request, "web_move")
         except UnavailableError as error:
+            if error.code == "loading" and FAILOVER_HEADER in request.headers:
+                raise
             endpoints.report_null_move(error.code, str(error))
             return json_response(MoveReply(None, reason=str(error)))
 
@@ -46,25 +50,28 @@ def list_webgame_routes(endpoints: Endpoints) -> list[tuple[str, str, Endpoint]]
     async def describe_ladder(request: Request) -> Response:
         return json_response({"levels": LEVELS, "models": endpoints.describe_models()})
 
+    async def choose(request: Request) -> Response:
+        async with endpoints.bodies.hold(request) as body:
+            return _choose_first_option(body)
+
+    async def decline_learning(request: Request) -> Response:
+        async with endpoints.bodies.hold(request):
+            message = "This server does not learn from games."
+            return json_response({"success": False, "message": message})
+
     return [
         ("POST", "/ai/move", move),
         ("POST", "/ai/evaluate_position", evaluate_position),
         ("POST", "/ai/evaluate", evaluate),
         ("GET", "/internal/ladder/health", describe_ladder),
-        ("POST", "/api/online-learning/learn_from_game", _decline_learning),
-        *(("POST", f"/ai/choice/{name}", _choose_first_option) for name in CHOICES),
+        ("POST", "/api/online-learning/learn_from_game", decline_learning),
+        *(("POST", f"/ai/choice/{name}", choose) for name in CHOICES),
     ]
 
 
-async def _choose_first_option(request: Request) -> Response:
+def _choose_first_option(body: bytes) -> Response:
     """Return the first option. The request has no position, so a model cannot do better."""
-    body = await read_body(request)
     if len(body) > MAX_CHOICE_BYTES:
         raise RequestError(413, f"A choice request must not exceed {MAX_CHOICE_BYTES} bytes.")
     choice = decode_body(_CHOICE_DECODER, body, "choice request")
     return json_response(ChoiceReply(choice.options[0], choice.difficulty))
-
-
-async def _decline_learning(request: Request) -> Response:
-    await read_body(request)
-    return json_response({"success": False, "message": "This server does not learn from games."})

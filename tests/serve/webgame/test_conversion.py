@@ -1,5 +1,6 @@
 """Positions survive the web game's format, and every reply is legal."""
 
+import random
 import re
 
 import msgspec
@@ -9,6 +10,7 @@ from hypothesis import strategies as st
 
 from ringrift import Game
 from ringrift.engine.config import CONFIGS
+from ringrift.player.analyzer_cache import AnalyzerCache
 from ringrift.player.options import Deadline
 from ringrift.serve.webgame.messages import MoveRequest
 from ringrift.serve.webgame.moves import MoveWriter
@@ -17,6 +19,7 @@ from ringrift.serve.webgame.positions import read_position
 from ringrift.serve.webgame.referee import WebReferee
 from tests.support.player import RECOVERY, get_model
 from tests.support.webgame import WebGame, new_game, play_randomly, read_fields, to_notation
+from tests.support.webgame_freeze import is_fatal, list_offered
 
 MAX_MOVES = 1500
 LARGE_BOARD_STRIDE = 41
@@ -178,6 +181,46 @@ def test_move_that_cannot_be_fully_checked_is_not_assumed_safe(monkeypatch):
     assert "overtaking_capture 0,0 1,0 2,0" in list_playable(web)
     monkeypatch.setattr("ringrift.serve.webgame.referee._MAX_FREEZE_CHECKS", 1)
     assert "overtaking_capture 0,0 1,0 2,0" not in list_playable(web)
+
+
+def test_long_capture_chains_are_checked_further_if_no_move_is_safe(monkeypatch):
+    game = compose_hex(3, S="-4,4,0:2;0,0,0:111;4,-1,-3:1")
+    expected = list_playable(WebGame(game))
+    assert "place_ring 0,0,0 1" not in expected
+    monkeypatch.setattr("ringrift.serve.webgame.referee._MAX_FREEZE_CHECKS", 0)
+    assert list_playable(WebGame(game)) == expected
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("config", ["hex8_3p", "square8_4p"])
+@pytest.mark.parametrize("is_sandbox", [True, False])
+def test_filter_agrees_with_an_exhaustive_search(config, is_sandbox):
+    rng, fatal = random.Random(1), 0
+    while fatal < 5:
+        web = WebGame(new_game(config), is_sandbox)
+        while legal := web.game.legal():
+            offered = list_offered(web.game, is_sandbox)
+            if web.game.phase in ("movement", "capture") and legal[-1] != "skip_recovery":
+                safe = [move for move in offered if not is_fatal(web.game, move, is_sandbox)]
+                assert list_playable(web) == (safe or offered)
+                fatal += len(safe) < len(offered)
+            web.play(rng.choice(offered or legal))
+
+
+@pytest.mark.parametrize("players", [2, 3, 4])
+def test_search_plans_for_a_line_only_where_the_game_can_complete_one(players, monkeypatch):
+    searched = []
+    analyze = AnalyzerCache.analyze
+
+    def record(self, game, *arguments, **options):
+        searched.append(game.copy())
+        return analyze(self, game, *arguments, **options)
+
+    monkeypatch.setattr(AnalyzerCache, "analyze", record)
+    ask(WebGame(compose_hex(players, ph="movement", S="-4,4,0:2;0,0,0:1;4,-1,-3:1")))
+    (game,) = searched
+    game.play("move_stack 0,0,0 0,1,-1")
+    assert game.legal()[0].startswith("process_line" if players == 2 else "no_line_action")
 
 
 def test_unavoidable_freeze_is_logged(caplog):

@@ -4,8 +4,10 @@ import threading
 
 import pytest
 import trio
+from structlog.testing import capture_logs
 
 from ringrift import Game
+from ringrift.serve.messages import ModelIdentity, ModelStatus
 from tests.support.serve import LIMITS, connect
 from tests.support.webgame import WebGame, to_notation
 
@@ -14,6 +16,10 @@ def build_request(config="hex8_2p", **state):
     request = WebGame(Game.new(config)).build_request()
     request["game_state"] |= state
     return request
+
+
+def build_board(**contents):
+    return build_request(board={"stacks": {}, "markers": {}, "collapsedSpaces": {}} | contents)
 
 
 async def read_null_moves(client, reason):
@@ -53,12 +59,21 @@ async def test_move_is_legal_and_repeats_with_its_seed():
             ),
             "invalid_position",
         ),
+        (build_board(collapsedSpaces={"0,0,0": 0}), "invalid_position"),
+        (build_board(markers={"0,0,0": {"player": 5}}), "invalid_position"),
+        (build_board(stacks={"0,0,0": {"rings": [1] * 9000}}), "invalid_position"),
+        (build_request(players=3), "invalid_position"),
+        (build_request(players=[]), "invalid_position"),
+        (build_request(id="x" * 100_000), "invalid_position"),
+        (build_request() | {"player_number": 0}, "invalid_position"),
         (build_request(winner=1), "game_over"),
     ],
 )
 async def test_unplayable_position_gets_a_counted_null_move(request_body, reason):
     async with connect("hex8_2p") as client:
-        response = await client.post("/ai/move", json=request_body)
+        with capture_logs() as logs:
+            response = await client.post("/ai/move", json=request_body)
+        assert [entry["code"] for entry in logs] == [reason]
         assert (response.status_code, response.json()["move"]) == (200, None)
         assert response.json()["reason"]
         assert await read_null_moves(client, reason) == 1
@@ -69,17 +84,23 @@ async def test_unplayable_position_gets_a_counted_null_move(request_body, reason
     [
         ("/ai/move", {}, 400, "game_state"),
         ("/ai/move", build_request() | {"difficulty": 11}, 400, "difficulty"),
-        ("/ai/move", build_request(players=3), 400, "players"),
+        ("/ai/evaluate_position", build_request(players=3), 400, "players"),
         ("/ai/move", build_request(history="x" * LIMITS.max_body_bytes), 413, "bytes"),
         ("/ai/evaluate_position", [], 400, "object"),
         ("/ai/choice/line_order", {"options": []}, 400, "options"),
         ("/ai/choice/unknown", {"options": [1]}, 404, "/ai/move"),
     ],
 )
-async def test_malformed_request_is_named(path, body, status, named):
+async def test_malformed_request_is_named_counted_and_logged(path, body, status, named):
     async with connect("hex8_2p") as client:
-        response = await client.post(path, json=body)
+        with capture_logs() as logs:
+            response = await client.post(path, json=body)
+        metrics = (await client.get("/metrics")).text
     assert response.status_code == status
+    assert [(entry["path"], entry["status"]) for entry in logs] == [(path, status)]
+    assert named in logs[0]["response"]
+    route = "other" if status == 404 else path
+    assert f'ringrift_serve_requests_total{{route="{route}",status="{status}"}} 1.0' in metrics
     assert named in response.json()["error"]
 
 
@@ -89,6 +110,21 @@ async def test_loading_server_is_unhealthy_and_returns_null_moves():
         response = await client.post("/ai/move", json=build_request())
         assert (response.status_code, response.json()["move"]) == (200, None)
         assert await read_null_moves(client, "loading") == 1
+        proxied = await client.post("/ai/move", json={}, headers={"Ringrift-Failover": "1"})
+        assert (proxied.status_code, await read_null_moves(client, "loading")) == (503, 1)
+
+
+async def test_stale_model_is_reported_but_keeps_the_server_healthy():
+    statuses = tuple(
+        ModelStatus("champion", ModelIdentity(config, "", None), None, stale=config == "hex8_3p")
+        for config in ("hex8_2p", "hex8_3p")
+    )
+    async with connect("hex8_2p", statuses=statuses) as client:
+        health, metrics = await client.get("/health"), (await client.get("/metrics")).text
+    assert health.status_code == 200
+    assert health.json() == {"status": "healthy", "stale_models": ["hex8_3p"]}
+    assert 'ringrift_serve_model_stale{config="hex8_2p"} 0.0' in metrics
+    assert 'ringrift_serve_model_stale{config="hex8_3p"} 1.0' in metrics
 
 
 async def test_full_queue_returns_a_null_move_and_no_error():
@@ -116,13 +152,18 @@ async def test_other_routes_answer_as_the_game_expects():
             return response.json()
 
         evaluation = await post("/ai/evaluate_position", build_request())
-        shares = [evaluation["per_player"][seat]["totalEval"] for seat in "12"]
+        shares = [evaluation["per_player"][seat]["winProbability"] for seat in "12"]
+        margins = [evaluation["per_player"][seat]["totalEval"] for seat in "12"]
         assert sum(shares) == pytest.approx(1)
+        assert margins == pytest.approx([100 * share - 50 for share in shares])
+        assert evaluation["evaluation_scale"] == "zero_sum_margin"
         assert (evaluation["move_number"], evaluation["board_type"]) == (0, "hex8")
-        assert (await post("/ai/evaluate", build_request()))["score"] == shares[0]
+        score = (await post("/ai/evaluate", build_request()))["score"]
+        assert score == pytest.approx(shares[0], abs=0.05)
         assert (await post("/ai/evaluate_position", build_request("hex8_3p")))["per_player"] == {}
         finished = await post("/ai/evaluate_position", build_request(winner=2))
-        assert finished["per_player"]["2"]["totalEval"] == 1
+        assert finished["per_player"]["2"] == {"totalEval": 50, "winProbability": 1}
+        assert "empty_evaluations_total 1.0" in (await client.get("/metrics")).text
         choice = await post("/ai/choice/region_order", {"options": [{"regionId": "0"}, {}]})
         assert choice["selectedOption"] == {"regionId": "0"}
         assert (await post("/api/online-learning/learn_from_game", {}))["success"] is False

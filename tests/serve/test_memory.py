@@ -1,0 +1,97 @@
+"""The server, its workers and their search trees stay within the memory limit."""
+
+import json
+import tracemalloc
+
+import pytest
+
+from ringrift import Game, Model
+from ringrift.base.bounded import GIB, KIB, MIB
+from ringrift.node.net.access import RequestError
+from ringrift.player.memory import SearchMemory
+from ringrift.serve.decoding import decode_move_request, decode_web_request
+from ringrift.serve.memory import SERVER_BYTES, plan_memory
+from ringrift.serve.messages import Limits, ModelIdentity
+from ringrift.serve.searcher import Searcher
+from ringrift.serve.tasks import LoadModel
+from ringrift.serve.webgame.messages import MoveRequest
+from tests.support.player import build_network, save_model
+from tests.support.webgame import WebGame
+
+
+@pytest.mark.parametrize(
+    ("total_bytes", "cores", "workers"),
+    [(512 * MIB, 8, 1), (2 * GIB, 8, 2), (8 * GIB, 2, 2), (256 * GIB, 64, 16)],
+)
+def test_default_workers_fit_the_limit(total_bytes, cores, workers):
+    plan = plan_memory(total_bytes, cores)
+    assert (plan.workers, plan.describe_shortage()) == (workers, None)
+    assert SERVER_BYTES + plan.buffered_bytes + workers * plan.worker_bytes <= total_bytes
+
+
+def test_limit_that_is_too_small_is_explained():
+    assert "1 worker needs 512 MiB" in plan_memory(400 * MIB, 2).describe_shortage()
+    assert "lower --workers" in plan_memory(GIB, 8, workers=4).describe_shortage()
+
+
+def build_model(config, memory):
+    model = Model(build_network(config), config, "ab" * 32)
+    model.analyzers.memory = memory
+    return model
+
+
+def test_least_recently_used_trees_are_evicted():
+    memory = SearchMemory(GIB)
+    first, second, third = (build_model("hex8_2p", memory) for _ in range(3))
+    first.analyze(first.new_game(), simulations=256, time_limit_s=0)
+    memory.max_bytes = 5 * memory.used_bytes // 2
+    for model in (second, first, third):
+        model.analyze(model.new_game(), simulations=256, time_limit_s=0)
+        assert memory.used_bytes <= memory.max_bytes
+    assert [len(model.analyzers._analyzers) for model in (first, second, third)] == [1, 0, 1]
+    assert second.best_move(second.new_game(), simulations=2) in second.new_game().legal()
+    assert memory.refusals == 0
+
+
+@pytest.mark.parametrize(("simulations", "spare_bytes"), [(8192, MIB), (64, 200 * KIB)])
+def test_search_that_does_not_fit_is_shortened(simulations, spare_bytes):
+    memory = SearchMemory(GIB)
+    model = build_model("square19_3p", memory)
+    game = model.new_game()
+    model.analyze(game, simulations=1)
+    memory.max_bytes = memory.used_bytes + spare_bytes
+    analysis = model.analyze(game, simulations=simulations)
+    assert 1 < sum(move.visits for move in analysis.moves) < simulations
+    assert memory.refusals > 0
+    assert memory.used_bytes <= memory.max_bytes
+
+
+def test_model_that_does_not_fit_is_refused_unless_another_worker_has_it(tmp_path, monkeypatch):
+    monkeypatch.setattr("ringrift.serve.worker_memory._LOAD_COPIES", 10_000)
+    searcher = Searcher(Limits(2, 2, 1, worker_memory_bytes=0))
+    model = (ModelIdentity("hex8_2p", "", None), "file", save_model(tmp_path).read_bytes())
+    reply = searcher.run(LoadModel(*model))
+    assert (reply.status, searcher.models) == (422, {})
+    assert b"Raise the memory limit" in reply.body
+    assert searcher.run(LoadModel(*model, is_accepted=True)).status == 200
+
+
+def test_oversized_fields_are_not_expanded():
+    numbers = "[" + "1," * 2_000_000 + "1]"
+    request = json.dumps(WebGame(Game.new("hex8_2p")).build_request())
+    board = f'"board": {{"stacks": {{"0,0,0": {{"rings": {numbers}}}}}}}'
+    repeated = request.replace('"board":', f'{board}, "board":').encode()
+    tall = request.replace('"players":', f'{board}, "players":').encode()
+    moves = b'{"moves": [%s"ab"]}' % (b'"ab",' * 800_000)
+    decode_web_request(request.encode(), MoveRequest, "request")
+    tracemalloc.start()
+    try:
+        assert decode_web_request(repeated, MoveRequest, "request").game_state.board.stacks == {}
+        with pytest.raises(RequestError, match="`board` exceeds 1 MiB"):
+            decode_web_request(tall, MoveRequest, "request")
+        with pytest.raises(RequestError, match="`moves` exceeds 1 MiB"):
+            decode_move_request(moves)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < MIB
