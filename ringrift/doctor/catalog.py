@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from ringrift.doctor import (
+    answers,
     cluster,
     credentials,
     discovery,
@@ -69,6 +70,13 @@ CHECKS = (
         "gpu",
         "Inference, CUDA graphs and training on each GPU match the CPU. Also measures its speed.",
         gpu.check_self_test,
+    ),
+    CheckSpec(
+        "answers",
+        "torch",
+        "answers",
+        "Small real jobs of each kind reproduce the stored answers, as in a worker's own check.",
+        answers.check_known_answers,
     ),
     CheckSpec(
         "shared-memory",

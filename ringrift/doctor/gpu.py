@@ -11,7 +11,7 @@ from ringrift.doctor.context import Context
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.gpu_features import FALLBACKS, GpuCheckReport, list_disabled_features
 from ringrift.node.runtime.settings import SettingsError
-from ringrift.wire.gpu_check import Stage
+from ringrift.wire.check import Stage
 from ringrift.wire.presets import PARAMETERS
 from ringrift.wire.problems.kinds import GPU_MISSING
 
@@ -42,7 +42,7 @@ def check_self_test(context: Context) -> Finding:
         return _describe_missing_gpu(context)
     import trio  # Most machines have no GPU, and doctor should start quickly.
 
-    from ringrift.node.runtime.gpu_check import check_gpus
+    from ringrift.node.worker.gpu_check import check_gpus
 
     disabled = list_disabled_features(context.require_settings().gpu)
     return describe_report(gpus, trio.run(partial(check_gpus, gpus, disabled, diagnose=True)))

@@ -34,6 +34,13 @@ POLL_INTERVAL_S = 1.0
 MAX_OPEN_FILES = 1024
 MAX_REQUEST_BYTES = 1024
 READY = b"ready\n"
+PRELOADED_MODULES = (
+    "games.evaluation",
+    "inference.evaluator",
+    "training.trainer",
+    "games.selfplay",
+    "check.stages",
+)
 
 
 def main(path: str) -> int:
@@ -60,7 +67,7 @@ def _preload() -> None:
     from ringrift.train.runner import precompile
 
     torch.set_num_threads(1)
-    for name in ("games.evaluation", "inference.evaluator", "training.trainer", "games.selfplay"):
+    for name in PRELOADED_MODULES:
         import_module(f"ringrift.train.{name}")
     while not precompile.is_compiled(precompile.ALL):
         if _is_closed(0):

@@ -38,6 +38,7 @@ from ringrift.train.training.multi_gpu import (
 )
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import (
+    CheckJob,
     EvaluationJob,
     Failed,
     Finished,
@@ -103,7 +104,7 @@ class JobLineWriter:
         return self._clock() - self._last
 
 
-def read_spec(fd: int) -> JobSpec:
+def read_spec(fd: int) -> JobSpec | CheckJob:
     """Decode the first line from `fd`. Raise SpecError if it is not a valid job spec."""
     line, ended = bytearray(), False
     while not ended:
@@ -116,7 +117,7 @@ def read_spec(fd: int) -> JobSpec:
     if not line.strip():
         raise SpecError("Invalid job spec: no input. Write one JSON line to stdin.")
     try:
-        return json_decoder(JobSpec).decode(line)
+        return json_decoder(JobSpec | CheckJob).decode(line)
     except UnicodeDecodeError:
         raise SpecError("Invalid job spec: expected UTF-8 encoded JSON.") from None
     except RecursionError:
@@ -189,12 +190,20 @@ def main() -> int:
     threading.Thread(target=requests.read, args=(0, on_parent_exit), daemon=True).start()
     threading.Thread(target=_send_heartbeats, args=(lines,), daemon=True).start()
     try:
-        outcome = _dispatch(spec, context)
+        outcome = _check(spec, context) if isinstance(spec, CheckJob) else _dispatch(spec, context)
     except Exception as error:  # noqa: BLE001  # every failure must be reported to the parent
         traceback.print_exc()
         outcome = _build_failure(spec, error)
     lines.send(outcome)
     return int(isinstance(outcome, Failed))
+
+
+def _check(spec: CheckJob, context: JobContext) -> Finished:
+    from ringrift.train.check.stages import run_check
+    from ringrift.train.runner.precompile import compile_kernels, list_check_kernels
+
+    compile_kernels(context, time.sleep, list_check_kernels(spec))
+    return run_check(spec, context, run_job)
 
 
 def _dispatch(spec: JobSpec, context: JobContext) -> Finished | Failed:
@@ -282,12 +291,13 @@ def _tune_parallel_games(
     return replace(spec, parallel_games=games)
 
 
-def _build_failure(spec: JobSpec, error: Exception) -> Failed:
+def _build_failure(spec: JobSpec | CheckJob, error: Exception) -> Failed:
     message = " ".join(str(error).split()) or "no error message"
     kind = type(spec).__name__.removesuffix("Job").lower()
     if not isinstance(error, ValueError):  # unexpected errors need their type for context
         message = f"{type(error).__name__}: {message}"
-    reason = f"{kind} of {spec.config} failed: {message}"
+    subject = kind if isinstance(spec, CheckJob) else f"{kind} of {spec.config}"
+    reason = f"{subject} failed: {message}"
     if isinstance(error, GpuUnavailableError):
         return Failed(reason, code="gpu_unavailable", gpu=error.gpu)
     if isinstance(error, GpuOutOfMemoryError):

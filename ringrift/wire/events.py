@@ -462,6 +462,23 @@ class AuditFailed(Event, frozen=True, tag="AUDIT_FAILED"):
     finding: str
 
 
+class CheckFailed(Event, frozen=True, tag="CHECK_FAILED"):
+    """A node gave a wrong answer in the known-answer check."""
+
+    says: ClassVar = "node {node} failed the known-answer check: {error}"
+    node: str
+    error: str
+
+
+class CandidateReopened(Event, frozen=True, tag="CANDIDATE_REOPENED"):
+    """A rejection was withdrawn, because one of its evaluators failed the known-answer check."""
+
+    says: ClassVar = "{config} model {model} will be tested again without {node}"
+    config: str
+    model: str
+    node: str
+
+
 class NodeQuarantined(Event, frozen=True, tag="NODE_QUARANTINED"):
     """A node was quarantined, so it gets no work."""
 
@@ -470,7 +487,7 @@ class NodeQuarantined(Event, frozen=True, tag="NODE_QUARANTINED"):
 
 
 class NodeReleased(Event, frozen=True, tag="NODE_RELEASED"):
-    """An operator released a node from quarantine."""
+    """A node was released from quarantine by an operator, or by passing its check again."""
 
     says: ClassVar = "node {node} was released from quarantine"
     node: str
@@ -660,6 +677,8 @@ AnyEvent = (
     | GossipAncestryInvalid
     | PeerEquivocationDetected
     | AuditFailed
+    | CheckFailed
+    | CandidateReopened
     | NodeQuarantined
     | NodeReleased
 )
@@ -684,7 +703,14 @@ _EVENTS_BY_LEVEL: Final[dict[LogLevel, tuple[type[Event], ...]]] = {
         GossipAncestryInvalid,
         AuditFailed,
     ),
-    "error": (WorkFailed, GamesLost, LoopFailed, PeerEquivocationDetected, NodeQuarantined),
+    "error": (
+        WorkFailed,
+        GamesLost,
+        LoopFailed,
+        PeerEquivocationDetected,
+        CheckFailed,
+        NodeQuarantined,
+    ),
 }
 _LEVELS: Final[dict[object, LogLevel]] = {
     kind.__struct_config__.tag: level for level, kinds in _EVENTS_BY_LEVEL.items() for kind in kinds

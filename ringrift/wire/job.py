@@ -10,6 +10,8 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from ringrift.wire.check import Stage, StageResult
+
 Sha256 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 RunId = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 ENDLESS_GAMES = 10_000_000
@@ -221,6 +223,16 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
 
 
 JobSpec = SelfplayJob | TrainingJob | TransferJob | EvaluationJob
+"""The jobs of work items."""
+
+
+class CheckJob(
+    msgspec.Struct, frozen=True, tag="check", tag_field="kind", forbid_unknown_fields=True
+):
+    """Run stages of the known-answer check until one fails, and report each as a `StageResult`."""
+
+    stages: tuple[Stage, ...]
+    threads: Threads = 1
 
 
 class Progress(msgspec.Struct, frozen=True, tag="progress", tag_field="line"):
@@ -418,4 +430,13 @@ class Failed(msgspec.Struct, frozen=True, tag="failed", tag_field="line", omit_d
     gpu: str | None = None
 
 
-JobLine = Progress | Heartbeat | ShardWritten | ModelLoaded | GpuFallback | Finished | Failed
+JobLine = (
+    Progress
+    | Heartbeat
+    | ShardWritten
+    | ModelLoaded
+    | GpuFallback
+    | StageResult
+    | Finished
+    | Failed
+)

@@ -13,15 +13,18 @@ from ringrift.engine.kernels import apply_move, new_scratch, write_planes
 from ringrift.engine.state import new_state, tables_for
 from ringrift.engine.verify import verify_file
 from ringrift.node.state.formats import NEWEST
+from ringrift.train.check.stages import run_stage
 from ringrift.train.data.batches import BatchBuilder
 from ringrift.train.data.dataset import build_dataset
 from ringrift.train.data.replay import Referee
 from ringrift.train.games.match import play_match
 from ringrift.train.games.player import Player, baseline, match_player
 from ringrift.train.inference.evaluator import load_evaluator
+from ringrift.train.job import run_job
 from ringrift.train.network.weights import load_weights
 from ringrift.train.training.distributed import single_process_group
 from ringrift.train.training.learner import Learner
+from ringrift.wire.check import STORED_STAGES
 from tests.arm.comparison import Result
 from tests.support.paths import ROOT
 from tests.support.released.scenarios import FIRST_FORMAT
@@ -45,6 +48,7 @@ def compute_results() -> Results:
             yield from _run_inference(config)
         yield from _run_search()
         yield from _run_training_step()
+        yield from _run_known_answers()
     yield "state digests", "".join(render(scenario, NEWEST, NEWEST) for scenario in FIRST_FORMAT)
 
 
@@ -101,3 +105,10 @@ def _run_training_step() -> Results:
     yield "gradients", learner.optimiser.grad.numpy().copy()
     assert learner.step(1e-3, BATCH_SIZE)
     yield "losses after a step", np.array(learner.forward_backward([batch], learning=True).sums)
+
+
+def _run_known_answers() -> Results:
+    for stage in STORED_STAGES:
+        error = run_stage(stage, run_job).error
+        assert not error, error
+        yield f"known answers: {stage}", error

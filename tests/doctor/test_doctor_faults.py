@@ -16,8 +16,9 @@ from msgspec.structs import replace
 from ringrift.client import transport
 from ringrift.doctor import context, discovery, engine, gpu, machine, network
 from ringrift.doctor.catalog import CHECKS
-from ringrift.node.runtime import gpu_check, hardware
+from ringrift.node.runtime import hardware
 from ringrift.node.runtime.gpu_features import GpuCheckReport
+from ringrift.node.worker import answer_check, gpu_check
 from ringrift.wire import certificates, views
 from ringrift.wire.problems.kinds import KINDS
 from tests.support.doctor_site import (
@@ -87,6 +88,24 @@ def cuda_graphs_are_wrong(site: Site) -> None:
     site.patch.setattr(
         gpu_check, "check_gpus", report_gpus(GpuCheckReport(fallbacks={"graphs": "x"}))
     )
+
+
+def report_answers(site: Site, failure: answer_check.CheckFailure) -> None:
+    async def check_without_node(*_: object) -> answer_check.CheckFailure:
+        return failure
+
+    site.patch.setattr(answer_check, "check_without_node", check_without_node)
+
+
+@fault("answers", "failed", "differs from the stored answer")
+def model_computes_noise(site: Site) -> None:
+    error = "the output differs from the stored answer"
+    report_answers(site, answer_check.CheckFailure(error, "wrong_answer"))
+
+
+@fault("answers", "warning", "out of memory")
+def gpu_is_full(site: Site) -> None:
+    report_answers(site, answer_check.CheckFailure("CUDA out of memory", "gpu_busy"))
 
 
 @fault("gpu", "warning", "nvidia-smi")

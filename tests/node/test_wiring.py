@@ -52,7 +52,7 @@ LOOPS = [
     ("autopilot", {"voter"}),
     ("standing autonomy backstop format-hold membership", ALL),
     ("consensus", MEMBERS),
-    ("worker leases copies retention", ALL),
+    ("worker answer-check leases copies retention", ALL),
     ("evidence-files", {"standalone", "voter"}),
     ("endorsements", {"voter"}),
     ("builtin-models", ALL - {"non-voter"}),

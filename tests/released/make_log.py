@@ -36,6 +36,7 @@ from tests.support.node.state.cluster import (
 from tests.support.released.scenarios import (
     dropped_games,
     endorsements_and_evidence_files,
+    known_answer_checks,
     panels_and_quarantine,
     refills_fallback_and_frozen_matches,
     reusable_tokens_and_departures,
@@ -267,6 +268,14 @@ def build_format_15_evidence() -> list[Entry]:
     return log.entries
 
 
+def build_format_16() -> list[Entry]:
+    """Format 16: passed and failed checks, withdrawn results and the tallies behind a verdict."""
+    log = Transcript(16)
+    log.set_voters("n")
+    known_answer_checks(log)
+    return log.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
@@ -322,5 +331,6 @@ if __name__ == "__main__":
         "format-14": build_format_14,
         "format-15": build_format_15,
         "format-15-evidence": build_format_15_evidence,
+        "format-16": build_format_16,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

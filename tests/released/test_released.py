@@ -280,6 +280,19 @@ def test_format_15_log_keeps_archived_evidence(tmp_path: Path) -> None:
     assert state.digest() == "db1409d5938c6cad0a966e650180aac6a7c6908bf6c699e15ca39194567f6797"
 
 
+def test_format_16_log_keeps_checks_and_withdrawn_results(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-16", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    assert [row.id for row in state.members.nodes() if row.failed_check] == ["m"]
+    assert list(state.passed_checks.rows) == ["n"] and len(state.shards.dropped(CONFIG)) == 1
+    champion = state.models.rows[state.configs.rows[CONFIG].champion]
+    assert [tally.nodes for tally in state.list_tallies(champion)] == [("m",)]
+    assert state.digest() == "bac70d0ba8270357733b59abedfb5c03479a89e6130e58f894eb92c547dac15d"
+
+
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
     recovered = recover_fixture("log", tmp_path)
     assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(
@@ -300,7 +313,7 @@ def test_saved_snapshot_loads_with_the_same_contents() -> None:
         "charter": 1, "members": 5, "tokens": 6, "sessions": 3, "models": 8, "totals": 1,
         "shards": 25, "configs": 1, "work": 46, "audit": 37, "retired": 0,
         "settings": 0, "panels": 0, "abandonments": 0, "tallies": 0, "failures": 0,
-        "evidence_files": 0,
+        "evidence_files": 0, "passed_checks": 0, "decided_tallies": 0,
     }  # fmt: skip
     assert state.shards.totals_for(CONFIG).games == 483
     assert sum(len(model.matches) for model in state.models.rows.values()) == 5

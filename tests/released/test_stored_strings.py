@@ -37,6 +37,8 @@ UNSTORED_SCOPES = {
     "_SHA256_DIGITS",
 }
 UNSTORED_STRINGS = {
+    # Only an event carries it.
+    "played on {} since it last passed the known-answer check",
     # Encoding options.
     "big",
     "deterministic",

@@ -38,6 +38,7 @@ from ringrift.node.membership import tailscale
 from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state.formats import NEWEST
+from ringrift.node.worker import answer_check
 from ringrift.wire import certificates, views
 from tests.support.node.process import free_offset
 from tests.support.systemd import FakeSystemd
@@ -239,6 +240,7 @@ class Site:
         patch.setenv("CUDA_VISIBLE_DEVICES", "")
         self.set_free_memory(8)
         patch.setattr(machine, "run_script", lambda *_, **__: TORCH_RESULT)
+        patch.setattr(answer_check, "check_without_node", _pass_check)
         patch.setattr(context, "probe_engine", lambda _: ENGINE_REPORT)
         # Loading the public root certificates would take most of each test's time.
         patch.setattr(httpx, "HTTPTransport", partial(httpx.HTTPTransport, verify=False))
@@ -381,3 +383,7 @@ def open_site(patch: pytest.MonkeyPatch) -> Iterator[Site]:
     # pytest's own temporary paths are too long for Unix sockets.
     with tempfile.TemporaryDirectory(prefix="rr-") as directory, ExitStack() as stack:
         yield Site(Path(directory), patch, stack)
+
+
+async def _pass_check(*_: object) -> None:
+    return None

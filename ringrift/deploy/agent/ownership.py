@@ -55,6 +55,7 @@ _NODE_FILES: Rules = {
     "blobs": {**_BLOB_FOLDERS, r"replaced-\d+": _BLOB_FOLDERS},
     "work": {
         r"\d+-\d+": Owned.CLAIM,
+        "check": {r"ringrift-\w+": Owned.TREE},
         "kept": {r"[a-z0-9]+_[234]p|recent-games": Owned.TREE},
         r"(template|gpu-[0-9a-f]{8})\.sock": Owned.FILE,
     },

@@ -398,7 +398,7 @@ def authorize_proposal(
             allowed = owner == peer
         case (
             c.JoinMember(node=node) | c.ClaimWork(node=node) | c.ReportFiles(node=node)
-            | c.ConfirmStage(node=node)
+            | c.ConfirmStage(node=node) | c.PassCheck(node=node) | c.FailCheck(node=node)
         ):  # fmt: skip
             allowed = node == peer
         case c.CastVote() | c.ReportFork():

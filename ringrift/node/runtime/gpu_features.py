@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final, get_args
 
 from ringrift.node.runtime.settings import GpuSettings
-from ringrift.wire.gpu_check import DIAGNOSTIC_STAGES, REQUIRED_STAGES, Stage, StageResult
+from ringrift.wire.check import DIAGNOSTIC_STAGES, REQUIRED_STAGES, Stage, StageResult
 from ringrift.wire.job import GpuFeature
 
 FEATURES: Final[tuple[GpuFeature, ...]] = get_args(GpuFeature)

@@ -21,6 +21,7 @@ from ringrift.node.services.membership import MembershipService
 from ringrift.node.services.panels import PanelService
 from ringrift.node.services.transfers import Transfers
 from ringrift.node.worker.admission import Admission, decide_admission, find_blocked_kinds
+from ringrift.node.worker.check_monitor import CheckMonitor
 from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND, ForkServerLauncher
 from ringrift.node.worker.gpu_monitor import GpuMonitor
 from ringrift.node.worker.inference_server import InferenceServerLauncher
@@ -51,6 +52,11 @@ class WorkService(Service):
         # macOS cannot fork a process that has loaded PyTorch.
         is_forked = sys.platform == "linux" and not settings.command
         fork_server = ForkServerLauncher(node.paths.work)
+
+        def on_job_exit() -> None:
+            fork_server.start_requested.set()
+            self._checks.record_work()
+
         self.workspace = customize_workspace(
             Workspace(
                 node_id=node.me,
@@ -62,7 +68,7 @@ class WorkService(Service):
                     node.identity.incarnation, partial(secrets.token_hex, 16)
                 ),
                 publish=transfers.publish,
-                on_job_exit=fork_server.start_requested.set,
+                on_job_exit=on_job_exit,
                 devices=node.devices,
                 check_environment=environment.check_work,
             )
@@ -83,6 +89,16 @@ class WorkService(Service):
             publish=node.events.publish,
             on_outcome=None if panels is None else panels.record_outcome,
         )
+        self._checks = CheckMonitor(
+            self.workspace,
+            node.replica,
+            node.propose,
+            settings,
+            self.worker.slots,
+            node.clock,
+            node.blocking,
+            node.activity.create_timer(),
+        )
         loops = [
             Loop(
                 "worker",
@@ -91,6 +107,8 @@ class WorkService(Service):
                 max(settings.claim_interval_s, IDLE_INTERVAL_S),
             )
         ]
+        if settings.kinds:
+            loops.append(Loop("answer-check", "known-answer check", self._checks.run))
         if is_forked:
             loops.append(Loop("template", "fork server", fork_server.run))
         # The loops are named by index, because some GPU UUIDs are too long for gossip.
@@ -110,6 +128,8 @@ class WorkService(Service):
             return Admission((), node.exit.reason, draining=True)
         if (blocker := self._environment.work_blocker) is not None:
             return Admission((), blocker, draining=True)
+        if self._checks.wrong_answer is not None:
+            return Admission((), "it failed the known-answer check", draining=True)
         if node.devices.awaits_self_test:
             return Admission((), BlockReason(BlockCode.SELF_TEST, "testing the GPUs").encode())
         return decide_admission(

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state.capacity import MissingCapability, find_missing_capability
+from ringrift.node.state.formats import EXCUSED_ABSENCES
 from ringrift.node.state.members import Member
 from ringrift.node.state.results import Claimed, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
@@ -141,6 +142,23 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
     if not tables.configs.is_active(item.config):
         return "paused"
     return "waiting" if item.waits_for else None
+
+
+def is_excused(tables: Tables, member: Member, item: Item) -> bool:
+    """Return whether a pause or other work keeps a node from claiming an item assigned to it.
+
+    Self-play is no excuse, because a worker preempts it. Always false before format 16.
+    """
+    if tables.parameters.current.format < EXCUSED_ABSENCES:
+        return False
+    assert member.boot_record is not None, member
+    held = [other for other in tables.work.claimed_by(member.id) if other.kind != "selfplay"]
+    return (
+        not tables.configs.is_active(item.config)
+        or len(held) >= member.boot_record.abilities.slots
+        # Training takes several slots, and the state does not record how many.
+        or any(other.kind == "training" or other.config == item.config for other in held)
+    )
 
 
 def _find_missing_capability(member: Member, item: Item) -> MissingCapability | None:

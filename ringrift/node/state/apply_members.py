@@ -134,6 +134,7 @@ def revoke_member(tables: Tables, command: c.RevokeMember, position: LogPosition
         return Effect(refused)
     effect = tables.members.revoke(member, position.index)
     tables.sessions.close_all(member)
+    tables.passed_checks.discard(member)
     apply_panels.exclude_node(tables, member)
     released = release_all_work(tables, member, f"{member} was revoked", position)
     return Effect(effect.result, (*effect.events, *released))
@@ -147,6 +148,7 @@ def leave_cluster(tables: Tables, command: c.LeaveCluster, position: LogPosition
     if row.boot != command.boot:
         return Effect(Refused.of("node_restarted_since", node=node, boot=command.boot))
     tables.members.leave(node, position.index)
+    tables.passed_checks.discard(node)
     done = Done.of("node_left", node=node)
     event = MemberLeft(member=node) if command.by == node else MemberExpired(member=node)
     return Effect(done, (event, *release_all_work(tables, node, done.text, position)))

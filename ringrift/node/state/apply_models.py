@@ -4,7 +4,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
-from ringrift.node.state.apply_panels import remove_obsolete_tests, validate_certificate
+from ringrift.node.state.apply_panels import (
+    keep_tallies,
+    remove_obsolete_tests,
+    validate_certificate,
+)
 from ringrift.node.state.files import FORMER_CHAMPIONS
 from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS, SMALL_GAINS
 from ringrift.node.state.messages import Message
@@ -57,6 +61,7 @@ def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect
     if (refused := validate_certificate(tables, command.model, verdict)) is not None:
         return Effect(refused)
     model = tables.models.set_verdict(command.model, verdict)
+    keep_tallies(tables, command.model, verdict, position)
     _replace_champion(tables, command.config, command.model)
     cancelled = remove_obsolete_tests(tables, command.config, position)
     restarts = _needs_lineage_restart(tables, model)
@@ -102,6 +107,7 @@ def reject(tables: Tables, command: c.Reject, position: LogPosition) -> Effect:
     if command.verdict.decision == "promoted":
         return Effect(Refused.of("verdict_not_a_rejection", model=command.model[:12]))
     tables.models.set_verdict(command.model, command.verdict)
+    keep_tallies(tables, command.model, command.verdict, position)
     is_skipped = (
         command.verdict.decision == "undecided"
         and not command.verdict.checks
@@ -161,31 +167,20 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
     )
     stored, reason = c.truncate_reason(stored) if isinstance(stored, str) else stored, str(stored)
     rejected = _find_models_to_reject(tables, tables.models.rows[champion], previous)
-    for sha256 in sorted(rejected):
-        tables.models.set_verdict(
-            sha256, Verdict("rejected", restored, (), stored, rolled_back=True)
-        )
-
     former = [sha256 for sha256 in row.former_champions or () if sha256 not in rejected]
     while former and former.pop() != restored:
         pass
     tables.configs.rows[config] = replace(
         row,
         champion=restored,
-        generator=None if row.generator in rejected else row.generator,
-        cpu_generator=UNSET if row.cpu_generator in rejected else row.cpu_generator,
         former_champions=tuple(former),
         rolled_back=(*(row.rolled_back or ()), champion)[-FORMER_CHAMPIONS:],
-        training_reset=position.index,
     )
-    live = (*tables.work.pending(), *tables.work.claimed())
+    verdict = Verdict("rejected", restored, (), stored, rolled_back=True)
     events: list[AnyEvent] = [
         ChampionRolledBack(config=config, model=champion, rejected=len(rejected)),
-        *tables.work.cancel_all(
-            (item for item in live if _uses_any_model(item, rejected)), position.at_ms
-        ),
+        *withdraw_models(tables, config, rejected, verdict, position),
     ]
-    events += remove_obsolete_tests(tables, config, position)
     details = {"model": champion[:12], "rejected": len(rejected), "config": config}
     if previous is None:
         done = Done.of("first_promotion_rolled_back", **details)
@@ -195,6 +190,25 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
         events.append(ModelPromoted(config=config, model=previous.sha256, reason=reason))
         events += _restart_lineage(tables, previous, position)
     return Effect(done, tuple(events))
+
+
+def withdraw_models(
+    tables: Tables, config: str, rejected: set[str], verdict: Verdict, position: LogPosition
+) -> tuple[AnyEvent, ...]:
+    """Give models a rolled-back verdict, and stop all work that uses them."""
+    for sha256 in sorted(rejected):
+        tables.models.set_verdict(sha256, verdict)
+    row = tables.configs.rows[config]
+    tables.configs.rows[config] = replace(
+        row,
+        generator=None if row.generator in rejected else row.generator,
+        cpu_generator=UNSET if row.cpu_generator in rejected else row.cpu_generator,
+        training_reset=position.index,
+    )
+    live = (*tables.work.pending(), *tables.work.claimed())
+    dependent = (item for item in live if _uses_any_model(item, rejected))
+    cancelled = tables.work.cancel_all(dependent, position.at_ms)
+    return (*cancelled, *remove_obsolete_tests(tables, config, position))
 
 
 def _find_models_to_reject(tables: Tables, champion: Model, previous: Model | None) -> set[str]:

@@ -8,12 +8,14 @@ from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
+from ringrift.node.state.apply_claims import is_excused
+from ringrift.node.state.members import Member
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.panels import Abandonments, OpenStage, Panel
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model
-from ringrift.node.state.tallies import Tally, UncertifiedTest
+from ringrift.node.state.tallies import DecidedTest, Tally, UncertifiedTest
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork, Item
 from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
 from ringrift.train.stats.scores import build_histogram
@@ -29,6 +31,7 @@ from ringrift.wire.panels import (
     MAX_PREDECESSORS,
     MAX_STAGES,
     Certificate,
+    Evidence,
     PanelMember,
     Results,
     Stage,
@@ -220,6 +223,8 @@ def _record_deliveries(
         row = tables.members.rows.get(terms.members[member].node)
         if row is None or not row.is_schedulable or row.boot != stage.boots[member]:
             continue
+        if member in missed and _was_kept_from_tasks(tables, terms, stage, row):
+            continue
         if member in missed:
             # A job's own error explains more than the missing result does.
             streak = tables.failures.find(row.id, "evaluation")
@@ -227,6 +232,15 @@ def _record_deliveries(
             tables.failures.record(row.id, "evaluation", error, position.index, position.at_ms)
         else:
             tables.failures.clear(row.id, "evaluation")
+
+
+def _was_kept_from_tasks(tables: Tables, terms: Terms, stage: OpenStage, row: Member) -> bool:
+    """Return whether a member missed a stage only because it could not claim its tasks."""
+    items = tables.work.find_panel_tasks(terms.config, stage.id).values()
+    unfinished = [item for item in items if item.target == row.id and item.state != "completed"]
+    return bool(unfinished) and all(
+        not item.attempts and is_excused(tables, row, item) for item in unfinished
+    )
 
 
 def save_panel(tables: Tables, panel: Panel) -> None:
@@ -326,11 +340,7 @@ def _record_abandonment(
 def _fall_back(tables: Tables, panel: Panel) -> None:
     """Replace a panel with an uncertified test that has one tally for each seat."""
     terms = panel.terms
-    evidence = collect_evidence(terms, panel.stages, panel.excluded)
-    tallies = tuple(
-        Tally(terms.members[totals.member].holders, totals.histogram)
-        for totals in list_counted(evidence, terms.champion)
-    )
+    tallies = collect_tallies(tables, terms.candidate)
     del tables.panels.rows[terms.candidate]
     tables.tallies.rows[terms.candidate] = UncertifiedTest(terms.champion, tallies, True)
     # A baseline match cannot be continued outside the panel, so an incomplete one starts again.
@@ -343,6 +353,31 @@ def _fall_back(tables: Tables, panel: Panel) -> None:
         or sum(match.histogram) >= terms.openings
     }
     tables.models.rows[terms.candidate] = replace(model, matches=matches)
+
+
+def collect_tallies(tables: Tables, candidate: str) -> tuple[Tally, ...]:
+    """Return each evaluator's results against the champion, with or without a panel."""
+    panel = tables.panels.find_open(candidate)
+    if panel is None:
+        return tables.tallies.list_tallies(candidate)
+    return tally_evidence(collect_evidence(panel.terms, panel.stages, panel.excluded))
+
+
+def tally_evidence(evidence: Evidence) -> tuple[Tally, ...]:
+    """Return one tally for each seat whose results against the champion count."""
+    terms = evidence.terms
+    return tuple(
+        Tally(terms.members[totals.member].holders, totals.histogram)
+        for totals in list_counted(evidence, terms.champion)
+    )
+
+
+def keep_tallies(tables: Tables, candidate: str, verdict: Verdict, position: LogPosition) -> None:
+    """Keep the tallies behind a verdict, before `remove_obsolete_tests` removes the test."""
+    if tables.parameters.current.format < formats.DECIDED_TALLIES:
+        return
+    if tallies := collect_tallies(tables, candidate):
+        tables.tallies.keep(candidate, DecidedTest(position.index, verdict.against, tallies))
 
 
 def exclude_member(tables: Tables, panel: Panel, member: int) -> None:

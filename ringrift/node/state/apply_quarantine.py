@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from ringrift.node.state import apply_panels
 from ringrift.node.state import commands as c
 from ringrift.node.state.apply_members import release_all_work
+from ringrift.node.state.formats import KNOWN_ANSWERS
 from ringrift.node.state.members import Conduct, Member
 from ringrift.node.state.messages import Message
 from ringrift.node.state.results import Done, Effect, Refused
@@ -39,7 +40,7 @@ def report_fork(tables: Tables, command: c.ReportFork, position: LogPosition) ->
         return Effect(Refused.of("fork_proof_invalid", node=command.node))
     conduct = Conduct(at_ms=position.at_ms, model=command.candidate, fork=command.proof)
     detected = PeerEquivocationDetected(node=row.id, model=command.candidate)
-    events = _quarantine(tables, row, conduct, position)
+    events = quarantine(tables, row, conduct, position)
     return Effect(Done.of("node_quarantined", node=row.id), (detected, *events))
 
 
@@ -51,7 +52,7 @@ def fail_audit(tables: Tables, command: c.FailAudit, position: LogPosition) -> E
     conduct = Conduct(at_ms=position.at_ms, model=command.candidate, audit=command.finding)
     failed = AuditFailed(node=row.id, model=command.candidate, finding=command.finding)
     if command.quarantine:
-        events = _quarantine(tables, row, conduct, position)
+        events = quarantine(tables, row, conduct, position)
         return Effect(Done.of("node_quarantined", node=row.id), (failed, *events))
     tables.members.rows[row.id] = replace(row, conduct=conduct)
     apply_panels.exclude_member(tables, panel, member)
@@ -66,38 +67,45 @@ def release_node(tables: Tables, command: c.ReleaseNode, position: LogPosition) 
     return Effect(Done.of("node_released", node=row.id), (NodeReleased(node=row.id),))
 
 
-def _quarantine(
-    tables: Tables, row: Member, conduct: Conduct, position: LogPosition
+def quarantine(
+    tables: Tables, row: Member, conduct: Conduct, position: LogPosition, oldest_claim: int = 0
 ) -> tuple[AnyEvent, ...]:
+    """Quarantine a node, and discard its matches from the claim `oldest_claim` on."""
     tables.members.rows[row.id] = replace(row, conduct=replace(conduct, is_quarantined=True))
     apply_panels.exclude_node(tables, row.id)
     return (
         NodeQuarantined(node=row.id),
         *release_all_work(tables, row.id, Message.of("node_quarantined", node=row.id), position),
-        *_discard_unconfirmed_matches(tables, row.id, position),
+        *_discard_unconfirmed_matches(tables, row.id, oldest_claim, position),
     )
 
 
+def list_played_matches(tables: Tables, node: str, oldest_claim: int) -> list[EvaluationWork]:
+    """Return the evaluation work that a node has completed from the claim `oldest_claim` on."""
+    return [
+        item.payload
+        for item in tables.work.rows.values()
+        if item.state == "completed"
+        and item.claim is not None
+        and item.claim.node == node
+        and item.claim.index >= oldest_claim
+        and isinstance(item.payload, EvaluationWork)
+    ]
+
+
 def _discard_unconfirmed_matches(
-    tables: Tables, node: str, position: LogPosition
+    tables: Tables, node: str, oldest_claim: int, position: LogPosition
 ) -> list[AnyEvent]:
     """Remove the matches that a node played without a panel, unless a verdict rests on them.
 
     A match is attributed to the node by its tally, or by a work item that is still in the state.
     """
     played = {
-        (item.payload.candidate, item.payload.match_key)
-        for item in tables.work.rows.values()
-        if item.state == "completed"
-        and item.claim is not None
-        and item.claim.node == node
-        and isinstance(item.payload, EvaluationWork)
-        and item.payload.task is UNSET
-        and (model := tables.models.rows.get(item.payload.candidate)) is not None
-        and (
-            item.payload.rating
-            or (model.verdict is None and model.sha256 not in tables.panels.rows)
-        )
+        (work.candidate, work.match_key)
+        for work in list_played_matches(tables, node, oldest_claim)
+        if work.task is UNSET
+        and (model := tables.models.rows.get(work.candidate)) is not None
+        and (work.rating or (model.verdict is None and model.sha256 not in tables.panels.rows))
     }
     played |= {
         (candidate, test.champion)
@@ -111,10 +119,26 @@ def _discard_unconfirmed_matches(
         test = tables.tallies.rows.get(candidate)
         if test is not None and test.champion == key:
             tables.tallies.rows[candidate] = replace(test, tallies=())
-    return [
+    events = [
         event
         for config in sorted(tables.configs.rows)
         for event in apply_panels.cancel_matches(
             tables, config, lambda work: (work.candidate, work.match_key) in played, position
         )
     ]
+    if tables.parameters.current.format >= KNOWN_ANSWERS:
+        evict_cancelled_matches(tables, {candidate for candidate, _ in played})
+    return events
+
+
+def evict_cancelled_matches(tables: Tables, candidates: set[str]) -> None:
+    """Remove the cancelled matches of tests that start again, or they would end as undecided."""
+    cancelled = sorted(
+        item.id
+        for item in tables.work.rows.values()
+        if item.state == "cancelled"
+        and isinstance(item.payload, EvaluationWork)
+        and item.payload.candidate in candidates
+        and item.payload.task is UNSET
+    )
+    tables.work.evict(tuple(cancelled))

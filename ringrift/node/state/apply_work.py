@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state import apply_panels, reports
 from ringrift.node.state import commands as c
+from ringrift.node.state.apply_claims import is_excused
 from ringrift.node.state.formats import (
     CHECKED_REPORTS,
     FROZEN_MATCHES,
@@ -249,7 +250,7 @@ def reap_claim(tables: Tables, command: c.ReapClaim, position: LogPosition) -> E
 
 def release_work(tables: Tables, command: c.ReleaseWork, position: LogPosition) -> Effect:
     item = tables.work.rows.get(command.item)
-    if item is not None and item.target is not None and _is_unclaimed_test(tables, item):
+    if item and item.target and not command.excused and _is_unclaimed_test(tables, item):
         # Otherwise a node that never claims would be awaited for every confirmation.
         reason = Message.of("match_unclaimed")
         tables.failures.record(item.target, item.kind, reason, position.index, position.at_ms)
@@ -257,11 +258,14 @@ def release_work(tables: Tables, command: c.ReleaseWork, position: LogPosition) 
 
 
 def _is_unclaimed_test(tables: Tables, item: Item) -> bool:
-    """Return whether an item is a promotion match that its active target has never claimed."""
+    """Return whether an item is a promotion match that its target could claim, but never has."""
     work = item.payload
     is_test = isinstance(work, EvaluationWork) and not work.rating and not work.task
     is_untried = item.state == "pending" and not item.attempts
-    return is_test and is_untried and tables.members.rows[item.target or ""].is_schedulable
+    if not is_test or not is_untried:
+        return False
+    target = tables.members.rows[item.target or ""]
+    return target.is_schedulable and not is_excused(tables, target, item)
 
 
 def evict_work(tables: Tables, command: c.EvictWork, position: LogPosition) -> Effect:

@@ -438,11 +438,13 @@ class ReapClaim(CommandBase, frozen=True, tag="reap_claim"):
 class ReleaseWork(CommandBase, frozen=True, tag="release_work"):
     """Drop a pending item's target and exclusions because no preferred node has claimed it.
 
-    `card` also drops its GPU requirement.
+    `card` also drops its GPU requirement. `excused` means that the target is known to be
+    unavailable, so it is not recorded as failing (format 16).
     """
 
     item: Index
     card: bool | UnsetType = UNSET
+    excused: bool | UnsetType = UNSET
 
 
 class EvictWork(CommandBase, frozen=True, tag="evict_work"):
@@ -667,6 +669,28 @@ class ReleaseNode(Operation, frozen=True, tag="release_node"):
     node: NodeId
 
 
+class PassCheck(CommandBase, frozen=True, tag="pass_check"):
+    """Record that `node` passed the known-answer check.
+
+    This releases a node that failed the check in an earlier boot.
+    """
+
+    node: NodeId
+    boot: Index
+
+
+class FailCheck(CommandBase, frozen=True, tag="fail_check"):
+    """Quarantine `node` for a wrong answer, and withdraw its results since its last pass.
+
+    If it has never passed, they are withdrawn from `started_at_index`, when its worker started.
+    """
+
+    node: NodeId
+    boot: Index
+    started_at_index: Count
+    error: Reason
+
+
 Command = (
     NoOp
     | ChangeVoters
@@ -727,6 +751,8 @@ Command = (
     | ReportFork
     | ReleaseNode
     | RecordAction
+    | PassCheck
+    | FailCheck
 )
 
 _decoder: msgspec.msgpack.Decoder[Command] = msgpack_decoder(Command)

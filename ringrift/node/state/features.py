@@ -75,6 +75,10 @@ class Features:
     rating_anchors = Feature(f.RATING_ANCHORS)
     recorded_actions = Feature(f.RECORDED_ACTIONS)
 
+    # Format 16, not released yet.
+    known_answers = Feature(f.KNOWN_ANSWERS)
+    excused_absences = Feature(f.EXCUSED_ABSENCES)
+
     is_newest = Feature(f.NEWEST)
 
     def __init__(self, state_format: int = 1) -> None:

@@ -138,7 +138,16 @@ RATING_ANCHORS = 15
 RECORDED_ACTIONS = 15
 """The audit log accepts actions that were taken outside the cluster."""
 
-NEWEST = 15
+KNOWN_ANSWERS = 16
+"""Nodes report their known-answer checks. A failure withdraws the results since the last pass."""
+
+DECIDED_TALLIES = 16
+"""Each evaluator's results outlast the verdict, for the most recent tests."""
+
+EXCUSED_ABSENCES = 16
+"""A match that its node had no chance to claim does not count as that node's failure."""
+
+NEWEST = 16
 """The newest format that this version supports."""
 
 RELEASED = (1, 9, 14, 15)
@@ -233,6 +242,11 @@ SINCE: dict[str, int] = {
     "TrainingWork.fine_tune": FINE_TUNING,
     "OpenPanel.baseline_simulations": SMALL_GAINS,
     "RecordAction": RECORDED_ACTIONS,
+    "FailCheck": KNOWN_ANSWERS,
+    "PassCheck": KNOWN_ANSWERS,
+    "passed_checks": KNOWN_ANSWERS,
+    "decided_tallies": DECIDED_TALLIES,
+    "ReleaseWork.excused": EXCUSED_ABSENCES,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

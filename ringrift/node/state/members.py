@@ -114,20 +114,30 @@ class Boot(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     panel_key: PublicKey | UnsetType = UNSET
 
 
+class FailedCheck(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
+    """A wrong answer in the known-answer check, during boot number `boot`."""
+
+    boot: int
+    at_ms: int
+    error: str
+
+
 class Conduct(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
-    """A node's latest offence in an evaluation panel.
+    """A node's latest offence in an evaluation panel, and its failed known-answer check.
 
     Attributes:
-        model: The candidate that the panel was evaluating.
+        model: The candidate that the panel was evaluating, or None without an offence (format 16).
         audit: The finding, if it failed an audit.
         fork: The proof, if it equivocated.
+        check: The failed check, if that is the reason for the quarantine (format 16).
     """
 
     at_ms: int
-    model: Sha256
+    model: Sha256 | None
     audit: str | None = None
     fork: ForkProof | None = None
     is_quarantined: bool = False
+    check: FailedCheck | UnsetType = UNSET
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -166,6 +176,11 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=F
     @property
     def is_quarantined(self) -> bool:
         return self.conduct is not UNSET and self.conduct.is_quarantined
+
+    @property
+    def failed_check(self) -> FailedCheck | None:
+        """The known-answer check for which it is quarantined, if any."""
+        return None if self.conduct is UNSET else self.conduct.check or None
 
     @property
     def panel_key(self) -> str | None:

@@ -425,7 +425,13 @@ class Models:
             ),
         )
 
-    def set_verdict(self, sha256: str, verdict: Verdict) -> Model:
+    def reopen(self, sha256: str) -> None:
+        """Make a model a candidate again, without its verdict and its promotion matches."""
+        model = self.set_verdict(sha256, None)
+        ratings = {key: it for key, it in model.matches.items() if key.startswith(RATING_PREFIX)}
+        self.rows[sha256] = replace(model, matches=ratings)
+
+    def set_verdict(self, sha256: str, verdict: Verdict | None) -> Model:
         """Record a model's verdict, replacing any earlier verdict."""
         model = self.rows[sha256]
         self._indexes_for(model)[1].remove((model.generation, sha256))

@@ -82,8 +82,8 @@ class Abandonments(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_li
         at_ms, reason: When and why the latest was abandoned.
         nodes: The members that kept the latest from finishing.
         champion: The champion that the latest was testing against.
-        spent_tests: The tests against `champion` that ended in a fallback. They count towards the
-            error budget, but no verdict records them.
+        spent_tests: The tests against `champion` that ended in a fallback, or were withdrawn
+            (format 16). They count towards the error budget, but no verdict records them.
     """
 
     count: int
@@ -102,9 +102,17 @@ class Panels:
         self.abandonments: Table[str, Abandonments] = Table("abandonments")
 
     def count_spent_tests(self, config: str, champion: str | None) -> int:
-        """Return the number of panel tests against a champion that ended in a fallback."""
+        """Return the number of tests against a champion that no verdict records."""
         row = self.abandonments.get(config)
         return row.spent_tests if row is not None and row.champion == champion else 0
+
+    def spend_test(self, config: str, champion: str | None) -> None:
+        """Count a test that starts again because its results were withdrawn (format 16)."""
+        row = self.abandonments.get(config) or Abandonments(
+            count=0, at_ms=0, reason="", nodes=(), champion=champion, spent_tests=0
+        )
+        spent_tests = self.count_spent_tests(config, champion) + 1
+        self.abandonments[config] = replace(row, champion=champion, spent_tests=spent_tests)
 
     def find_open(self, candidate: str) -> Panel | None:
         panel = self.rows.get(candidate)

@@ -25,12 +25,13 @@ from ringrift.node.state.models import ConfigRow, EvidenceFile, Model
 from ringrift.node.state.oversized_rows import decode_oversized_row
 from ringrift.node.state.panels import Abandonments, Panel
 from ringrift.node.state.parameters import ClusterParameters
+from ringrift.node.state.passed_checks import PassedCheck
 from ringrift.node.state.sessions import Session
 from ringrift.node.state.shards import Retired, Shard, Totals
 from ringrift.node.state.shared_settings import SharedSetting
 from ringrift.node.state.table import Table, encode_row, fingerprint_row
 from ringrift.node.state.tables import Tables
-from ringrift.node.state.tallies import UncertifiedTest
+from ringrift.node.state.tallies import DecidedTest, UncertifiedTest
 from ringrift.node.state.tokens import Token
 from ringrift.node.state.work import Item, Kind
 from ringrift.wire.decoding import msgpack_decoder
@@ -58,6 +59,8 @@ _ROW_TYPES: dict[str, Any] = {
     "tallies": tuple[str, UncertifiedTest],
     "failures": tuple[str, dict[Kind, FailureStreak]],
     "evidence_files": tuple[str, EvidenceFile],
+    "passed_checks": tuple[str, PassedCheck],
+    "decided_tallies": tuple[str, DecidedTest],
 }
 """Row types in snapshot order. A table precedes the tables that refer to it."""
 
@@ -133,6 +136,8 @@ def tables_by_name(tables: Tables) -> dict[str, Table[Any, Any]]:
         tables.tallies.rows,
         tables.failures.rows,
         tables.models.evidence_files,
+        tables.passed_checks.rows,
+        tables.tallies.decided,
     )
     return {table.name: table for table in ordered}
 

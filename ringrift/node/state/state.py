@@ -15,6 +15,7 @@ Rows are immutable, but tables can change at any `await`. Commonly read attribut
     state.panels.rows[sha256]         Panel: the members, stages and votes for a candidate
     state.tallies.rows[sha256]        UncertifiedTest: each node's results for a candidate
     state.failures.rows[id]           A node's consecutive job failures, by kind
+    state.passed_checks.rows[id]      A node's latest pass of the known-answer check
     state.shards.rows[sha256]         Shard
     state.shards.totals_for(config)   Totals: shards, games, decisions, samples, moves, bytes
     state.sessions.rows[session]      Session
@@ -30,6 +31,7 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from ringrift.node.state import (
+    apply_checks,
     apply_claims,
     apply_evidence,
     apply_files,
@@ -70,6 +72,7 @@ from ringrift.node.state.snapshot import (
 )
 from ringrift.node.state.table import Table
 from ringrift.node.state.tables import LogPosition, Tables
+from ringrift.node.state.tallies import Tally
 from ringrift.node.state.work import Item, Kind, live_item_limit
 from ringrift.wire.raft import NO_SESSION, Entry, Voters
 from ringrift.wire.work_kinds import WORK_KINDS
@@ -134,6 +137,8 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.ReportFork: apply_quarantine.report_fork,
     c.RecordAction: apply_members.record_action,
     c.ReleaseNode: apply_quarantine.release_node,
+    c.PassCheck: apply_checks.pass_check,
+    c.FailCheck: apply_checks.fail_check,
 }
 
 
@@ -169,6 +174,7 @@ class ClusterState:
         self.settings, self.panels = t.settings, t.panels
         self.tallies = t.tallies
         self.failures = t.failures
+        self.passed_checks = t.passed_checks
         # Cached per log index, because several controllers need it in each round.
         self._available_models: tuple[int, dict[frozenset[str], AbstractSet[str]]] = (-1, {})
 
@@ -400,6 +406,15 @@ class ClusterState:
             return True
         rows = self.members.rows
         return any(h not in unreachable and h in rows and rows[h].is_node for h in holders)
+
+    def list_tallies(self, model: Model) -> tuple[Tally, ...]:
+        """Return each evaluator's results in a model's test against the champion, if known."""
+        if model.verdict is None:
+            return apply_panels.collect_tallies(self._tables, model.sha256)
+        if (test := self.tallies.decided.get(model.sha256)) is not None:
+            return test.tallies
+        evidence = model.verdict.evidence
+        return apply_panels.tally_evidence(evidence) if evidence else ()
 
     def model_status(self, model: Model) -> Status:
         """Return a model's status. "champion" takes precedence over "generator".

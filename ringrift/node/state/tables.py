@@ -15,12 +15,13 @@ from ringrift.node.state.messages import Message
 from ringrift.node.state.models import MAX_MATCHES, MAX_MODELS, ConfigRow, Configs, Model, Models
 from ringrift.node.state.panels import Panels
 from ringrift.node.state.parameters import ParameterTable
+from ringrift.node.state.passed_checks import PassedChecks
 from ringrift.node.state.queue import WorkQueue
 from ringrift.node.state.results import Refused
 from ringrift.node.state.sessions import MAX_SESSIONS, Sessions, check_session
 from ringrift.node.state.shards import Shard, Shards
 from ringrift.node.state.shared_settings import SharedSettings
-from ringrift.node.state.tallies import Tallies
+from ringrift.node.state.tallies import MAX_DECIDED_TESTS, Tallies
 from ringrift.node.state.tokens import MAX_TOKENS, Tokens
 from ringrift.node.state.work import Item
 from ringrift.wire.raft import Voters
@@ -42,6 +43,7 @@ class Tables(NamedTuple):
     panels: Panels
     tallies: Tallies
     failures: Failures
+    passed_checks: PassedChecks
 
     @staticmethod
     def empty() -> "Tables":
@@ -49,7 +51,7 @@ class Tables(NamedTuple):
         return Tables(
             parameters, Members(), Tokens(), Sessions(), Models(), Shards(), Configs(),
             WorkQueue(parameters.store), Audit(), SharedSettings(parameters), Panels(), Tallies(),
-            Failures(parameters),
+            Failures(parameters), PassedChecks(),
         )  # fmt: skip
 
 
@@ -134,6 +136,8 @@ def check_tables(tables: Tables, index: int) -> None:
         model = tables.models.rows.get(candidate)
         assert model is not None and model.verdict is None, candidate
     assert tables.failures.rows.keys() <= tables.members.rows.keys()
+    assert tables.passed_checks.rows.keys() <= tables.members.rows.keys()
+    assert len(tables.tallies.decided) <= MAX_DECIDED_TESTS
 
 
 def _check_config(tables: Tables, row: ConfigRow) -> None:

@@ -1,7 +1,8 @@
 """Each node's share of a candidate's uncertified match against the champion (format 15).
 
 `Model.matches` holds only the sum. The tallies show whether the result depends on a single node,
-and are removed once the candidate has a verdict or the champion is replaced.
+and are removed once the candidate has a verdict or the champion is replaced. From format 16, the
+tallies behind the most recent verdicts are kept, including those of panels.
 """
 
 from operator import add
@@ -10,6 +11,9 @@ import msgspec
 from msgspec.structs import replace
 
 from ringrift.node.state.table import Table
+
+MAX_DECIDED_TESTS = 100
+"""The number of verdicts whose tallies are kept."""
 
 
 class Tally(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -32,11 +36,20 @@ class UncertifiedTest(msgspec.Struct, frozen=True, gc=False, array_like=True):
     is_fallback: bool = False
 
 
+class DecidedTest(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """The tallies against `champion` behind the verdict at log index `index` (format 16)."""
+
+    index: int
+    champion: str | None
+    tallies: tuple[Tally, ...]
+
+
 class Tallies:
-    """The table of uncertified tests, keyed by the candidate's hash."""
+    """The tables of uncertified and of decided tests, keyed by the candidate's hash."""
 
     def __init__(self) -> None:
         self.rows: Table[str, UncertifiedTest] = Table("tallies")
+        self.decided: Table[str, DecidedTest] = Table("decided_tallies")
 
     def list_tallies(self, candidate: str) -> tuple[Tally, ...]:
         test = self.rows.get(candidate)
@@ -56,3 +69,10 @@ class Tallies:
     def discard(self, candidate: str) -> None:
         if candidate in self.rows:
             del self.rows[candidate]
+
+    def keep(self, candidate: str, test: DecidedTest) -> None:
+        """Keep a decided test, and forget the oldest if the table is full."""
+        self.decided[candidate] = test
+        if len(self.decided) > MAX_DECIDED_TESTS:
+            _, oldest = min((row.index, key) for key, row in self.decided.items())
+            del self.decided[oldest]

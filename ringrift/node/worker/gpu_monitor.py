@@ -4,10 +4,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.node.runtime.clock import Clock
-from ringrift.node.runtime.gpu_check import COMMAND, check_gpus
 from ringrift.node.runtime.gpu_features import FALLBACKS
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.worker.devices import GpuAllocator
+from ringrift.node.worker.forkserver import SPAWN_COMMAND
+from ringrift.node.worker.gpu_check import check_gpus
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import FixStep, ProblemView
 
@@ -18,7 +19,7 @@ class GpuMonitor:
     """The background loop that applies the self-test's result to a `GpuAllocator`."""
 
     def __init__(
-        self, devices: GpuAllocator, clock: Clock, command: Sequence[str] = COMMAND
+        self, devices: GpuAllocator, clock: Clock, command: Sequence[str] = SPAWN_COMMAND
     ) -> None:
         self._devices, self._clock, self._command = devices, clock, command
 

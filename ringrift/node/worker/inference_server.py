@@ -5,7 +5,7 @@ starts or restarts. The server exits after an idle period.
 """
 
 import signal
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -33,7 +33,10 @@ class InferenceServerExitError(RuntimeError):
 
 
 class InferenceServerLauncher:
-    """The launcher of one GPU's inference server, which serves the jobs under `directory`."""
+    """The launcher of one GPU's inference server, which serves the jobs under `directory`.
+
+    The server's output goes to `on_output`, or else to the node's log.
+    """
 
     def __init__(
         self,
@@ -41,9 +44,11 @@ class InferenceServerLauncher:
         gpu: str,
         command: Sequence[str] = COMMAND,
         devices: GpuAllocator | None = None,
+        on_output: Callable[[str], object] | None = None,
     ) -> None:
         self._directory, self._gpu, self._command = directory, gpu, command
         self._devices = devices or GpuAllocator(())
+        self._on_output = on_output or self._log_line
 
     async def run(self, reporter: LoopReporter) -> None:
         """Start the server whenever a client connects, until cancelled."""
@@ -80,7 +85,7 @@ class InferenceServerLauncher:
             variables={VISIBLE_DEVICES_VARIABLE: self._gpu},
         ) as process:
             reporter.report({"pid": process.pid}, "serving inference for self-play")
-            reason = await wait_for_exit(process, self._log_line)
+            reason = await wait_for_exit(process, self._on_output)
         if process.returncode:
             if -process.returncode not in (signal.SIGKILL, signal.SIGTERM):
                 self._devices.record_fallback("graphs", f"the inference server crashed: {reason}")

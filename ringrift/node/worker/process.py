@@ -26,7 +26,7 @@ from ringrift.node.runtime.reporting import signal_name
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
 from ringrift.node.worker.stall import StallDetector, measure_cpu_usage
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.job import Failed, Finished, JobLine, JobSpec, Progress, Weights
+from ringrift.wire.job import CheckJob, Failed, Finished, JobLine, JobSpec, Progress, Weights
 from ringrift.wire.redaction import REDACTOR
 
 MAX_LINE_BYTES = 2 << 20
@@ -97,7 +97,7 @@ class JobProcess:
     def __init__(
         self,
         command: Sequence[str],
-        spec: JobSpec,
+        spec: JobSpec | CheckJob,
         directory: Path,
         limits: ProcessLimits,
         clock: Clock,

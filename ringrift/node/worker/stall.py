@@ -1,6 +1,7 @@
 """Detect a job that still sends heartbeats but makes no progress."""
 
 import os
+import sys
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -11,15 +12,20 @@ from ringrift.wire.job import COMPILING, Progress, format_unit
 
 COMPILE_TIMEOUT_FACTOR = 6
 """Compilation gets a longer timeout, because a job may be waiting for another job's compiler."""
+MIN_RUNNABLE_SHARE = 0.01
+"""A job that gets less CPU time counts as blocked. Its heartbeats alone use a hundredth of this."""
 RATE_SUFFIX = "_per_s"
 """The suffix of figures that change with time alone, and so are no evidence of progress."""
 
 
 class CpuUsage(NamedTuple):
-    """The CPU time of a process group, and whether any member is running or waiting for a CPU."""
+    """The CPU time of a process group, and whether any member is running or waiting for a CPU.
+
+    `is_runnable` is None on macOS, where psutil reports blocked processes as running.
+    """
 
     seconds: float
-    is_runnable: bool
+    is_runnable: bool | None
 
 
 def measure_cpu_usage(group: int) -> CpuUsage:
@@ -32,7 +38,7 @@ def measure_cpu_usage(group: int) -> CpuUsage:
                 times = process.cpu_times()
                 seconds += times.user + times.system
                 is_runnable |= process.status() == psutil.STATUS_RUNNING
-    return CpuUsage(seconds, is_runnable)
+    return CpuUsage(seconds, None if sys.platform == "darwin" else is_runnable)
 
 
 class StallDetector:
@@ -61,7 +67,10 @@ class StallDetector:
         """Account for `elapsed_s` without progress. Return the reason if the job has stalled."""
         cpu_s = 0.0 if self._cpu_s is None else max(0.0, usage.seconds - self._cpu_s)
         self._cpu_s = usage.seconds
-        self._stalled_s += min(elapsed_s, cpu_s) if usage.is_runnable else elapsed_s
+        is_runnable = usage.is_runnable
+        if is_runnable is None:
+            is_runnable = cpu_s >= MIN_RUNNABLE_SHARE * elapsed_s
+        self._stalled_s += min(elapsed_s, cpu_s) if is_runnable else elapsed_s
         progress, timeout_s = self._progress, self._timeout_s
         if progress is not None and progress.unit == COMPILING:
             timeout_s *= COMPILE_TIMEOUT_FACTOR

@@ -8,7 +8,7 @@ still use (pytorch/pytorch#193402), so the pool must never be returned to the dr
 safe because graphs replay one at a time and their outputs are copied immediately. The pool cannot
 merge its blocks, so each model captures its largest graph first, and the others reuse that memory.
 
-This module has run only on a simulated CUDA device. `train.gpu_check` tests it on real hardware.
+This module has run only on a simulated CUDA device. `train.check.gpu` tests it on real hardware.
 """
 
 import gc

@@ -64,7 +64,16 @@ from ringrift.train.search.search import Budget
 from ringrift.train.search.tree import WIN_SHARE, new_forest, new_search_scratch
 from ringrift.train.training.fused_losses import compute_fused_losses
 from ringrift.train.training.learner import WEIGHTS
-from ringrift.wire.job import COMPILING, EvaluationJob, JobSpec, Progress, SelfplayJob, TrainingJob
+from ringrift.wire.check import STORED_STAGES
+from ringrift.wire.job import (
+    COMPILING,
+    CheckJob,
+    EvaluationJob,
+    JobSpec,
+    Progress,
+    SelfplayJob,
+    TrainingJob,
+)
 
 # Only the lookahead kernels depend on the board, so the smallest game compiles all others. The
 # `tiny` and `scout` presets cover the defaults; other network widths may need an extra tile kernel.
@@ -412,6 +421,13 @@ def required_kernels(spec: JobSpec) -> tuple[str, ...]:
             return (*_TRAINING, *large)
         case _:
             return ALL
+
+
+def list_check_kernels(spec: CheckJob) -> tuple[str, ...]:
+    """Return the kernel groups that the stages of a check need."""
+    plays = any(stage in (*STORED_STAGES, "server") for stage in spec.stages)
+    trains = "training_job" in spec.stages
+    return tuple(dict.fromkeys((*(MATCHES if plays else ()), *(_TRAINING if trains else ()))))
 
 
 def upcoming_kernels(spec: JobSpec) -> tuple[str, ...]:

@@ -298,6 +298,15 @@ GPU_SELF_TEST_FAILED = _local(
     fix=(_REPEAT_SELF_TEST, FixStep("Fix the driver or replace the GPU"), _RESTART),
     check="gpu",
 )
+CHECK_FAILS = _notice(
+    "check_fails",
+    "problem",
+    "the known-answer check fails",
+    "The node gave a wrong answer that the cluster state does not record yet. It is a warning if "
+    "the check only keeps crashing.",
+    effect="its results are not verified",
+    fix=(FixStep("Repeat the check", ("doctor", "answers")), _RESTART),
+)
 GPU_FALLBACK = _notice(
     "gpu_fallback",
     "warning",
@@ -532,6 +541,14 @@ NO_GAMES = _config(
 
 # Evaluation and learning
 
+WRONG_ANSWERS = _node(
+    "wrong_answers",
+    "problem",
+    "{name} computes wrong answers",
+    "A node failed the known-answer check, and is quarantined until it restarts and passes it.",
+    effect="it gets no work, and its games, models and matches since its last pass were withdrawn",
+    blocks_work=True,
+)
 NODE_QUARANTINED = _node(
     "node_quarantined",
     "problem",

@@ -1,5 +1,6 @@
 """A job is stopped if it makes no progress, but not if it is merely slow or starved."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -45,6 +46,21 @@ def report_games(decisions: float, now: float) -> Progress:
 )
 def test_stall_time_counts_only_opportunities_to_run(report, cpu_share, stall_s) -> None:
     assert find_stall_time(report, cpu_share) == stall_s
+
+
+@pytest.mark.parametrize(("cpu_share", "is_stalled"), [(0.0001, True), (0.25, False)])
+def test_cpu_time_shows_a_blocked_job_if_its_status_is_unknown(cpu_share, is_stalled) -> None:
+    detector = StallDetector(TIMEOUT_S)
+    reasons = [
+        detector.charge(INTERVAL_S, CpuUsage(now * cpu_share, None))
+        for now in range(0, TIMEOUT_S, INTERVAL_S)
+    ]
+    assert (reasons[-1] is not None) == is_stalled
+
+
+def test_process_status_is_not_trusted_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "platform", "darwin")
+    assert measure_cpu_usage(os.getpgrp()).is_runnable is None
 
 
 @pytest.mark.parametrize(("code", "runnable"), [("input()", False), ("while 1: pass", True)])

@@ -171,10 +171,23 @@ def emit_decisions(spec: dict, decisions: int) -> None:
     emit(line="progress", done=0, total=total, unit="games", rate=None, figures=figures)
 
 
+def run_check(spec: dict) -> None:
+    """Pass every stage, unless the file that `FAKE_WRONG_ANSWERS` names exists."""
+    if Path(os.environ.get("FAKE_WRONG_ANSWERS") or "/nonexistent").exists():
+        emit(line="stage", stage=spec["stages"][0], error="simulated noise", cause="wrong_answer")
+    else:
+        for stage in spec["stages"]:
+            emit(line="stage", stage=stage)
+    emit(line="finished", result=None)
+
+
 def main() -> None:
     behavior, pace_s = sys.argv[1], float(sys.argv[2]) if len(sys.argv) > 2 else 0.05
     signal.signal(signal.SIGTERM, signal.SIG_IGN if behavior == "ignore-sigterm" else on_term)
     spec = json.loads(sys.stdin.readline())
+    if spec["kind"] == "check":
+        run_check(spec)
+        return
     word, _, kind = behavior.partition(" ")
     if kind in ("selfplay", "training", "evaluation"):
         behavior = word if kind == spec["kind"] else "good"

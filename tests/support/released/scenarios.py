@@ -762,6 +762,34 @@ def recorded_actions(log: Transcript) -> None:
     log.do(c.RecordAction(text="fleet watch: gpu-1: restarted", by="n"))
 
 
+@since(16)
+def known_answer_checks(log: Transcript) -> None:
+    def play(node: str, work: EvaluationWork) -> None:
+        item = log.add(work, target=node)
+        log.do(c.CompleteWork(item=item, claim=log.claim(node=node).claim, outcome=match(8, 8, 4)))
+
+    log.join("m")
+    publish(log, A)
+    log.do(promote(A, against=None))
+    publish(log, B)
+    log.do(c.PassCheck(node="n", boot=1))
+    log.do(c.PassCheck(node="n", boot=2))
+    log.register(2)
+    publish(log, C, parent=B)
+    play("n", EvaluationWork(B, A, 20, 32, first_opening=0))
+    log.do(c.Reject(config=CONFIG, model=B, verdict=Verdict("rejected", A, (), "R")))
+    log.twice(c.FailCheck(node="n", boot=1, started_at_index=0, error="E"))
+    log.do(c.PassCheck(node="n", boot=1))
+    log.join("n", boot=2)
+    log.do(c.PassCheck(node="n", boot=2))
+    item = log.add(EvaluationWork(B, A, 20, 32, first_opening=0), target="m")
+    log.do(c.ReleaseWork(item=item, excused=True))
+    log.do(c.CancelWork(item=item, by="n"))
+    play("m", EvaluationWork(B, A, 20, 32, first_opening=0))
+    log.do(promote(B, against=A))
+    log.do(c.FailCheck(node="m", boot=1, started_at_index=0, error="E"))
+
+
 def record() -> None:
     """Record new scenarios and new formats. Refuse to change anything already recorded."""
     for scenario, first_format in FIRST_FORMAT.items():

@@ -7,11 +7,14 @@ import pytest
 import torch
 
 from ringrift.engine.config import Config
-from ringrift.node.runtime.gpu_check import COMMAND, _run_stages
-from ringrift.train import gpu_check
+from ringrift.node.worker.check_job import run_stages, with_variables
+from ringrift.node.worker.forkserver import SPAWN_COMMAND
 from ringrift.train.base import cuda
+from ringrift.train.check import gpu as gpu_check
+from ringrift.train.check.stages import run_stage
 from ringrift.train.inference import evaluator
 from ringrift.train.inference.evaluator import Evaluator
+from ringrift.train.job import run_job
 from ringrift.train.network import initial_network
 from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.learner import Learner
@@ -147,10 +150,10 @@ def check_precision_on_noise(monkeypatch):
 def test_doctor_stage_detects_a_broken_rule(stage, plant_fault, error, monkeypatch):
     monkeypatch.setattr(gpu_check, "_MODEL_SWAPS", -1)  # Skips the models, which are slow.
     with simulate_cuda(capability=(8, 0)):
-        assert gpu_check.run_stage(stage).error == ""
+        assert run_stage(stage, run_job).error == ""
     plant_fault(monkeypatch)
     with simulate_cuda(capability=(8, 0)):
-        assert error in gpu_check.run_stage(stage).error
+        assert error in run_stage(stage, run_job).error
 
 
 @pytest.mark.extended
@@ -159,5 +162,7 @@ async def test_doctor_stage_detects_exclusive_process_mode(faults, tmp_path):
     variables = build_environment(faults=faults)
     variables["PYTHONPATH"] += f":{ROOT}"
     variables |= {"CUDA_VISIBLE_DEVICES": "0", "SIMULATED_GPU_LOCKS": str(tmp_path)}
-    [result] = await _run_stages(COMMAND, ["sharing"], variables)
+    [result] = await run_stages(
+        with_variables(SPAWN_COMMAND, variables), ["sharing"], tmp_path, "0"
+    )
     assert ("second process cannot" in result.error) if faults else not result.error

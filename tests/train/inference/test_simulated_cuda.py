@@ -13,8 +13,9 @@ import pytest
 import torch
 
 from ringrift.engine.config import Config
-from ringrift.train import gpu_check
 from ringrift.train.base import cuda
+from ringrift.train.check import gpu as gpu_check
+from ringrift.train.check.stages import run_stage
 from ringrift.train.data.batches import PolicyTargets
 from ringrift.train.inference import evaluator
 from ringrift.train.inference.evaluator import Evaluator
@@ -22,6 +23,7 @@ from ringrift.train.inference.serving.batching import BatchingPolicy
 from ringrift.train.inference.serving.client import SharedEvaluator
 from ringrift.train.inference.serving.memory import Hello
 from ringrift.train.inference.serving.server import InferenceServer
+from ringrift.train.job import run_job
 from ringrift.train.network import initial_network
 from ringrift.train.network.lookahead import Lookahead
 from ringrift.train.network.weights import WeightsInfo, save_weights
@@ -237,6 +239,6 @@ def test_simulation_detects_a_missing_wait():
 def test_self_test_stage_detects_its_fault(fault, stage, monkeypatch):
     monkeypatch.setattr(gpu_check, "_SAMPLES", 6)
     with simulate_cuda():
-        assert gpu_check.run_stage(stage).error == ""
+        assert run_stage(stage, run_job).error == ""
     with simulate_cuda([fault]):
-        assert "differ from the CPU" in gpu_check.run_stage(stage).error
+        assert "differ from the CPU" in run_stage(stage, run_job).error

@@ -34,7 +34,7 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
     state = scan.state
     observed = scan.observed
     for row in state.members.nodes():
-        if row.conduct is not UNSET and row.conduct.is_quarantined:
+        if row.conduct is not UNSET and row.is_quarantined and row.failed_check is None:
             yield _describe_quarantine(observed, row, row.conduct, scan.names[row.id])
     settings = observed.settings
     if settings is None or settings.promotion.consensus == "off":
@@ -137,7 +137,7 @@ def _describe_abandonments(
 def _describe_quarantine(
     observed: Observation, row: Member, conduct: Conduct, name: str
 ) -> ProblemView:
-    model = conduct.model[:8]
+    model = (conduct.model or "")[:8]
     if conduct.fork is None:
         because = f"it failed two audits; for model {model}, {conduct.audit}"
     else:

@@ -174,7 +174,12 @@ class LeaseTable:
         # A panel has its own timeout, and its tasks cannot move to another node.
         ready = [it for it in state.work.pending() if not it.waits_for and not it.panel_task]
         unclaimed_s = self.timeouts.unclaimed_s
-        constrained = {item.id: unclaimed_s for item in ready if item.target or item.excluded}
+        constrained = {
+            item.id: unclaimed_s
+            for item in ready
+            # No node can claim paused work, so its target must not be blamed for the wait.
+            if (item.target or item.excluded) and state.configs.is_active(item.config)
+        }
         without_gpu_node = {
             kind: unclaimed_s for kind in WORK_KINDS if not has_gpu_node(state, kind, unreachable)
         }

@@ -372,6 +372,11 @@ class PanelSource:
             for auditor, wins in zip(auditors, finding.replayed_wins, strict=True)
         )
         earlier = rows[node].conduct if node in rows else UNSET
+        is_repeated = (
+            earlier is not UNSET
+            and earlier.model is not None
+            and self._now_ms - earlier.at_ms < AUDIT_MEMORY_MS
+        )
         return c.FailAudit(
             candidate=terms.candidate,
             node=node,
@@ -379,7 +384,7 @@ class PanelSource:
                 f"it reported {finding.claimed_wins} wins in {finding.games} games, but replays "
                 f"gave {replays}"
             ),
-            quarantine=earlier is not UNSET and self._now_ms - earlier.at_ms < AUDIT_MEMORY_MS,
+            quarantine=is_repeated,
         )
 
 

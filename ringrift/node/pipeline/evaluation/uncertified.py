@@ -288,8 +288,9 @@ class UncertifiedSource:
     def _release_stranded_matches(self) -> list[Command]:
         """Offer the pending matches that their node cannot play to all nodes."""
         available = {row.id for row in self._nodes}
+        excused = True if self._features.excused_absences else UNSET
         return [
-            ReleaseWork(item=item.id)
+            ReleaseWork(item=item.id, excused=excused)
             for item, _ in self._live
             if item.state == "pending" and item.target is not None and item.target not in available
         ]

@@ -208,6 +208,8 @@ def retry(worker: Worker) -> c.Command:
 
 
 TEMPLATES: dict[str, Callable[[Worker], c.Command]] = {
+    "pass check": lambda _: c.PassCheck(node=WORKER, boot=1),
+    "fail check": lambda _: c.FailCheck(node=WORKER, boot=1, started_at_index=0, error="noise"),
     "self-play report": lambda it: it.complete(SELFPLAY, SELFPLAY_DONE),
     "training report": report_training,
     "transfer report": lambda it: it.complete(

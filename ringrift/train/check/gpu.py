@@ -1,37 +1,40 @@
-"""Compare a GPU's results with the CPU's: `python -m ringrift.train.gpu_check STAGE...`.
+"""The stages that compare a GPU's results with the CPU's.
 
-The process prints one `StageResult` per stage. It exits after the first failure, because a CUDA
-error can leave the device unusable for the rest of the process, and when its stdin closes. Inputs
-are random, so no game kernel has to be compiled, except for the diagnostic stage `precision`.
+Except in the stage `server`, inputs are random, so no game kernel has to be compiled.
 """
 
 import copy
 import gc
-import os
-import sys
-import threading
 import time
-import traceback
-from collections.abc import Callable, Sequence
-from typing import Final, cast
+from collections.abc import Callable
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
 
-import msgspec
 import torch
+from msgspec.structs import replace
 from torch import Tensor
 
+from ringrift.builtin import ladder
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
-from ringrift.train import gpu_diagnostics
 from ringrift.train.base.cuda import capture_graph
-from ringrift.train.base.process import limit_cpu_usage
+from ringrift.train.check import gpu_diagnostics
+from ringrift.train.check.answers import MismatchError, compare_answers, measure_error, read_answers
+from ringrift.train.check.workloads import describe_outputs
 from ringrift.train.data.batches import Batch, PolicyTargets
+from ringrift.train.data.positions import generate_positions
+from ringrift.train.inference.backend import open_inference_backend
 from ringrift.train.inference.evaluator import Evaluator, has_native_bfloat16
+from ringrift.train.inference.serving.client import SharedEvaluator
 from ringrift.train.network import Network, initial_network
 from ringrift.train.network.inputs import packed_size
+from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.learner import Learner, Precision
 from ringrift.train.training.multi_gpu import open_process_group
-from ringrift.wire.gpu_check import Stage, StageResult
+from ringrift.wire.check import Stage
+from ringrift.wire.job import Weights
 from ringrift.wire.presets import PARAMETERS
 
 _CONFIGS: Final = (Config("hex8", 2), Config("square8", 3))
@@ -40,15 +43,14 @@ _MAX_OUTPUT_ERROR: Final[dict[Precision, float]] = {"float32": 0.02, "bfloat16":
 _MAX_GRADIENT_ERROR: Final[dict[Precision, float]] = {"float32": 0.1, "bfloat16": 0.5}
 """Relative errors. The float32 limits allow for TF32, which has a 10-bit mantissa."""
 _SAMPLES, _CHOICES = 16, 8
+_GPU_PRESET = "v3"
+_SERVER_POSITIONS = 4
+"""The CPU computes them too, at 0.8 GFLOP each."""
 _MODEL_SWAPS = 2
 _STREAM_POOL_SIZE = 32
 _SPEED_BATCH_SIZES: Final = (8, 64, 512, 2048)
 _MAX_SPEED_BATCH_S = 0.05
 _CPU: Final = ProcessGroup(0, 1, torch.device("cpu"))
-
-
-class MismatchError(ValueError):
-    """The GPU's result differs from the CPU's by more than rounding can explain."""
 
 
 def _build_network(config: Config, seed: int = 0) -> Network:
@@ -91,7 +93,7 @@ def _build_batch(config: Config, size: int = _SAMPLES, rank: int = 0, ranks: int
 
 
 def _compare(what: str, actual: Tensor, expected: Tensor, limit: float) -> None:
-    error = float((actual - expected).square().sum().sqrt() / expected.square().sum().sqrt())
+    error = measure_error(actual.numpy(), expected.numpy())
     if not error <= limit:
         raise MismatchError(f"{what} differ from the CPU's by {error:.0%} (limit {limit:.0%})")
 
@@ -113,6 +115,51 @@ def _check_inference(precision: Precision = "float32") -> None:
         network = _build_network(config)
         evaluator = Evaluator(network, precision, "cuda", graphs=False)
         _compare_outputs(evaluator, network, config, precision, _SAMPLES)
+
+
+def _check_server() -> None:
+    """Check a trained model on the GPU, and the GPU preset through the inference server."""
+    config = Config.parse(ladder.MODEL_CONFIG)
+    _, anchor = load_weights(ladder.MODEL_PATH, config, ladder.MODEL_SHA256)
+    outputs = describe_outputs(Evaluator(anchor, "float32", "cuda", graphs=False), config.name)
+    limit = _MAX_OUTPUT_ERROR["float32"]
+    stored = [replace(answer, tolerance=limit) for answer in read_answers()["network"]]
+    compare_answers(list(outputs), stored)
+
+    network = _build_preset(config)
+    planes = generate_positions(config, _SERVER_POSITIONS).numpy()
+    expected = Evaluator(network, "float32", "cpu").evaluate(planes)
+    info = WeightsInfo(
+        config=config.name,
+        architecture=network.architecture,
+        parent=None,
+        run_id="0" * 32,
+        budget="",
+    )
+    with (
+        TemporaryDirectory(prefix="ringrift-", dir=Path.cwd()) as directory,
+        open_inference_backend(config.name) as make_evaluator,
+    ):
+        file = save_weights(Path(directory), network, info)
+        evaluator = make_evaluator(Weights(file.sha256, str(file.path)), 0, _SERVER_POSITIONS)
+        if not isinstance(evaluator, SharedEvaluator):
+            raise ValueError("the inference server is unavailable")
+        served = evaluator.evaluate(planes)
+    for name, *pair in zip(("logits", "values"), served, expected, strict=True):
+        actual, wanted = map(torch.as_tensor, pair)
+        # The server chooses the precision.
+        _compare(f"the server's {name}", actual, wanted, _MAX_OUTPUT_ERROR["bfloat16"])
+
+
+def _build_preset(config: Config) -> Network:
+    """Return the network that GPUs train, with small values where its weights start at 0."""
+    network = initial_network(config, 0, _GPU_PRESET, outlook=True)
+    generator = torch.Generator().manual_seed(0)
+    with torch.no_grad():
+        for parameter in network.parameters():
+            if not parameter.any():
+                parameter.add_(0.02 * torch.randn(parameter.shape, generator=generator))
+    return network
 
 
 def _train_step(
@@ -187,9 +234,11 @@ def _check_multi_gpu() -> None:
     _compare("the combined gradients", actual, expected, _MAX_GRADIENT_ERROR["float32"])
 
 
-def _measure_flops(precision: Precision) -> float:
+def measure_flops(*, bfloat16: bool) -> float:
     """Return the best inference speed of `v3` in eager mode, including transfers."""
     config = _CONFIGS[0]
+    rounds = bfloat16 and has_native_bfloat16(torch.device("cuda"))
+    precision: Precision = "bfloat16" if rounds else "float32"
     evaluator = Evaluator(
         initial_network(config, 0, "v3", outlook=True), precision, "cuda", graphs=False
     )
@@ -206,9 +255,10 @@ def _measure_flops(precision: Precision) -> float:
     return best * 2 * PARAMETERS["v3"] * tables_for(config).cells
 
 
-_CHECKS: Final[dict[Stage, Callable[[], None]]] = {
+CHECKS: Final[dict[Stage, Callable[[], None]]] = {
     "inference": _check_inference,
     "training": _check_training,
+    "server": _check_server,
     "bfloat16": _check_bfloat16,
     "graphs": _check_graphs,
     "multi_gpu": _check_multi_gpu,
@@ -216,43 +266,3 @@ _CHECKS: Final[dict[Stage, Callable[[], None]]] = {
     "graph_memory": gpu_diagnostics.check_graph_memory,
     "sharing": gpu_diagnostics.check_sharing,
 }
-
-
-def run_stage(stage: Stage, *, bfloat16: bool = False) -> StageResult:
-    """Run one stage. `bfloat16` is whether the `speed` stage may use that precision."""
-    try:
-        if stage == "speed":
-            rounds = bfloat16 and has_native_bfloat16(torch.device("cuda"))
-            return StageResult(stage, flops=_measure_flops("bfloat16" if rounds else "float32"))
-        _CHECKS[stage]()
-    except Exception as error:  # noqa: BLE001  # any failure disables the feature
-        traceback.print_exc()
-        message = next(iter(str(error).strip().splitlines()), "")
-        is_expected = isinstance(error, ValueError) and message
-        return StageResult(stage, message if is_expected else f"{type(error).__name__}: {message}")
-    return StageResult(stage)
-
-
-def _exit_with_parent() -> None:
-    while os.read(0, 4096):
-        pass
-    os._exit(1)
-
-
-def main(stages: Sequence[Stage]) -> int:
-    """Run the stages until one fails, and return the exit status."""
-    limit_cpu_usage(threads=1)
-    torch.set_num_threads(1)
-    threading.Thread(target=_exit_with_parent, daemon=True).start()
-    output = os.dup(1)
-    os.dup2(2, 1)  # NCCL logs to stdout.
-    for stage in stages:
-        result = run_stage(stage, bfloat16="bfloat16" in stages)
-        os.write(output, msgspec.json.encode(result) + b"\n")
-        if result.error:
-            return 1
-    return 0
-
-
-if __name__ == "__main__":
-    os._exit(main(cast(list[Stage], sys.argv[1:])))

@@ -1,0 +1,45 @@
+"""Run the known-answer check that workers repeat, with every stage."""
+
+import os
+import time
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from ringrift.base.format import plural
+from ringrift.doctor.check import Finding, failed, not_applicable, ok, skipped, warning
+from ringrift.doctor.context import Context
+from ringrift.doctor.gpu import list_visible_gpus
+from ringrift.engine.caches import CacheError, build_cache_environment
+from ringrift.node.runtime.directory import NodePaths
+
+_WRONG_FIX = "do not train with this machine: reinstall ringrift, or test its memory and GPUs"
+_INCOMPLETE_FIX = "fix the cause, which would also fail the node's jobs"
+
+
+def check_known_answers(context: Context) -> Finding:
+    """Run small real jobs, and compare their results with the stored answers."""
+    settings = context.require_settings()
+    if not settings.worker.kinds or context.holds_user_credentials:
+        return not_applicable("this machine runs no jobs")
+    import trio  # Doctor should start quickly.
+
+    from ringrift.node.worker.answer_check import check_without_node
+
+    try:
+        environment = build_cache_environment(os.environ, NodePaths(context.data).cache)
+    except CacheError:
+        return skipped("no cache directory is writable")
+    variables = {name: it for name, it in environment.items() if os.environ.get(name) != it}
+    gpus = list_visible_gpus()
+    started = time.monotonic()
+    with TemporaryDirectory(prefix="ringrift-check-") as work:
+        failure = trio.run(check_without_node, settings, variables, Path(work), gpus)
+    if failure is None:
+        devices = f"the CPU and {plural(len(gpus), 'GPU')}" if gpus else "the CPU"
+        return ok(f"correct on {devices}, in {time.monotonic() - started:.1f} s")
+    if failure.cause == "gpu_busy":
+        fix = "repeat the check when the GPU is free"
+        return warning("correct on the CPU, but a GPU is busy", cause=failure.error, fix=fix)
+    if failure.cause == "wrong_answer":
+        return failed("wrong answers", cause=failure.error, fix=_WRONG_FIX)
+    return failed("the check did not finish", cause=failure.error, fix=_INCOMPLETE_FIX)

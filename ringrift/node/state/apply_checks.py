@@ -1,0 +1,142 @@
+"""Apply the results of a node's known-answer check (format 16).
+
+A node that fails is quarantined, and its results since its last pass are withdrawn. Nothing is
+deleted: `games undrop` restores its games, a manual promotion restores a model, and matches are
+played again. A repeated test uses part of the error budget, or a node could get a weak candidate
+promoted by failing on purpose.
+"""
+
+from collections.abc import Iterator
+from itertools import takewhile
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from ringrift.node.state import apply_files, apply_models, apply_quarantine
+from ringrift.node.state import commands as c
+from ringrift.node.state.members import Conduct, FailedCheck, Member
+from ringrift.node.state.messages import Message
+from ringrift.node.state.models import Model, Verdict
+from ringrift.node.state.passed_checks import PassedCheck
+from ringrift.node.state.results import Done, Effect, Refused
+from ringrift.node.state.tables import LogPosition, Tables
+from ringrift.wire.events import AnyEvent, CandidateReopened, CheckFailed, NodeReleased
+
+
+def pass_check(tables: Tables, command: c.PassCheck, position: LogPosition) -> Effect:
+    row = _find_current_boot(tables, command.node, command.boot)
+    if isinstance(row, Refused):
+        return Effect(row)
+    failed = row.failed_check
+    if failed is not None and failed.boot == command.boot:
+        # An intermittent fault passes most checks, so a pass counts only after a restart.
+        return Effect(Refused.of("node_in_quarantine", node=row.id))
+    claims = (item.claim.index for item in tables.work.claimed_by(row.id) if item.claim)
+    tables.passed_checks.rows[row.id] = PassedCheck(
+        index=position.index, oldest_claim=min(claims, default=position.index), at_ms=position.at_ms
+    )
+    if failed is None:
+        return Effect(Done.of("check_passed", node=row.id))
+    assert row.conduct is not UNSET
+    # The node's audit record outlasts the failed check.
+    conduct = replace(row.conduct, is_quarantined=False, check=UNSET)
+    tables.members.rows[row.id] = replace(row, conduct=conduct if conduct.model else UNSET)
+    return Effect(Done.of("node_released", node=row.id), (NodeReleased(node=row.id),))
+
+
+def fail_check(tables: Tables, command: c.FailCheck, position: LogPosition) -> Effect:
+    row = _find_current_boot(tables, command.node, command.boot)
+    if isinstance(row, Refused):
+        return Effect(row)
+    passed = tables.passed_checks.rows.get(row.id)
+    since = command.started_at_index if passed is None else passed.index
+    oldest_claim = since if passed is None else passed.oldest_claim
+    events: list[AnyEvent] = [CheckFailed(node=row.id, error=command.error)]
+    for candidate, test in sorted(tables.tallies.rows.items()):
+        if any(row.id in tally.nodes for tally in test.tallies):
+            tables.panels.spend_test(tables.models.rows[candidate].config, test.champion)
+    # A pass lifts the quarantine for a failed check, so that must not replace one for an offence.
+    if not row.is_quarantined or row.failed_check is not None:
+        earlier = row.conduct or Conduct(at_ms=position.at_ms, model=None)
+        failed = FailedCheck(boot=command.boot, at_ms=position.at_ms, error=command.error)
+        conduct = replace(earlier, check=failed)
+        events += apply_quarantine.quarantine(tables, row, conduct, position, oldest_claim)
+    for config in sorted(tables.configs.rows):
+        events += _drop_games(tables, config, row.id, since, position)
+        events += _reject_models(tables, config, row.id, since, position)
+    events += _reopen_rejections(tables, row.id, since, oldest_claim)
+    return Effect(Done.of("node_quarantined", node=row.id), tuple(events))
+
+
+def _find_current_boot(tables: Tables, node: str, boot: int) -> Member | Refused:
+    row = tables.members.rows.get(node)
+    if row is None or not row.is_node or row.boot != boot:
+        return Refused.of("boot_not_current", node=node, boot=boot)
+    return row
+
+
+def _drop_games(
+    tables: Tables, config: str, node: str, since: int, position: LogPosition
+) -> tuple[AnyEvent, ...]:
+    recent = takewhile(lambda it: it.index > since, tables.shards.newest_first(config))
+    played = tuple(it.facts.sha256 for it in recent if it.maker == node and not it.imported_from)
+    selection = f"played on {node} since it last passed the known-answer check"
+    drop = c.DropGames(config=config, selection=selection, shards=played, by=node)
+    return apply_files.drop_games(tables, drop, position).events
+
+
+def _reject_models(
+    tables: Tables, config: str, node: str, since: int, position: LogPosition
+) -> tuple[AnyEvent, ...]:
+    """Reject the models that a node trained and their descendants, unless they were promoted."""
+    row = tables.configs.rows[config]
+    champions = {row.champion, *(row.former_champions or ())}
+    recent = takewhile(lambda model: model.index > since, tables.models.newest_first(config))
+    rejected: set[str] = set()
+    for model in reversed(list(recent)):
+        is_suspect = (model.maker == node and model.item != 0) or model.parent in rejected
+        if is_suspect and not model.promoted and model.sha256 not in champions:
+            rejected.add(model.sha256)
+    if not rejected:
+        return ()
+    reason = Message.of("trainer_failed_check", node=node)
+    verdict = Verdict("rejected", row.champion, (), reason, rolled_back=True)
+    return apply_models.withdraw_models(tables, config, rejected, verdict, position)
+
+
+def _reopen_rejections(
+    tables: Tables, node: str, since: int, oldest_claim: int
+) -> Iterator[AnyEvent]:
+    """Test the candidates again whose rejection rests on a node's games.
+
+    A promotion stands, because with a second evaluator it was confirmed without any one node.
+    """
+    decided = tables.tallies.decided
+    matches = apply_quarantine.list_played_matches(tables, node, oldest_claim)
+    candidates = {work.candidate for work in matches if not work.rating}
+    candidates |= {
+        candidate
+        for candidate, test in decided.items()
+        if test.index > since and any(node in tally.nodes for tally in test.tallies)
+    }
+    for candidate in sorted(candidates):
+        model = tables.models.rows.get(candidate)
+        if model is not None and _can_reopen(tables, model):
+            tables.models.reopen(candidate)
+            tables.panels.spend_test(model.config, tables.configs.rows[model.config].champion)
+            apply_quarantine.evict_cancelled_matches(tables, {candidate})
+            if candidate in decided:
+                del decided[candidate]
+            yield CandidateReopened(config=model.config, model=candidate, node=node)
+
+
+def _can_reopen(tables: Tables, model: Model) -> bool:
+    verdict = model.verdict
+    return (
+        verdict is not None
+        and verdict.decision == "rejected"
+        and verdict.against == tables.configs.rows[model.config].champion
+        and not model.rolled_back
+        and not verdict.archived
+        and bool(model.holders)
+    )

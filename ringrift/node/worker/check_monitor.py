@@ -1,0 +1,176 @@
+"""Repeat the known-answer check while the node works, and report its results to the cluster."""
+
+import shutil
+from typing import Final
+
+from ringrift.node.raft.replica import Replica
+from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.loops import LoopReporter, Wakeup
+from ringrift.node.runtime.settings import WorkerSettings
+from ringrift.node.state.commands import FailCheck, PassCheck
+from ringrift.node.state.results import Refused
+from ringrift.node.worker.admission import Slots
+from ringrift.node.worker.answer_check import DIRECTORY, CheckFailure, check_answers, list_stages
+from ringrift.node.worker.attempt import Propose
+from ringrift.node.worker.workspace import Workspace
+from ringrift.wire.problems import kinds
+from ringrift.wire.views import MetricValue
+
+CHECK_INTERVAL_S = 300.0
+"""A check takes about a CPU second, so this costs under 1% even on a node with one slot."""
+FIRST_CHECK_S = 120.0
+"""The first check waits this long, so that it does not compete with the compilation of kernels."""
+RETRY_INTERVAL_S = 60.0
+POLL_INTERVAL_S: Final = 2.0
+PROPOSAL_TIMEOUT_S: Final = 10.0
+"""A pass vouches for all results before its log entry, so it must not be committed much later."""
+MIN_REPORTED_INCOMPLETE: Final = 3
+"""One check that cannot finish is routine, as when a training job fills the GPU."""
+
+
+class CheckMonitor:
+    """The background loop that runs the check. An idle node is not checked.
+
+    Args:
+        slots: Shows whether jobs are running.
+        timer: Paces the loop.
+
+    Attributes:
+        wrong_answer: The error that stops this node from working, until it restarts or an operator
+            releases it.
+    """
+
+    def __init__(
+        self,
+        workspace: Workspace,
+        replica: Replica,
+        propose: Propose,
+        settings: WorkerSettings,
+        slots: Slots,
+        clock: Clock,
+        blocking: BlockingRunner,
+        timer: Wakeup,
+    ) -> None:
+        self._workspace = workspace
+        self._replica = replica
+        self._propose = propose
+        self._stages = list_stages(settings.kinds)
+        self._slots = slots
+        self._clock = clock
+        self._blocking = blocking
+        self._timer = timer
+        self._started_at_index: int | None = None
+        self._due_at: float | None = None
+        self._is_recorded = False
+        self._incomplete: list[CheckFailure] = []
+        self._passes = 0
+        self._has_checked = False
+        self.wrong_answer: str | None = None
+
+    def record_work(self) -> None:
+        """Schedule a check, because the node has results that no pass vouches for."""
+        if self._due_at is None:
+            delay_s = CHECK_INTERVAL_S if self._has_checked else FIRST_CHECK_S
+            self._due_at = self._clock.now() + delay_s
+
+    async def run(self, reporter: LoopReporter) -> None:
+        """Check the node whenever a check is due, until cancelled."""
+        if self._started_at_index is None:
+            self._started_at_index = self._replica.state.index
+        while True:
+            if self.wrong_answer is not None:
+                await self._record_failure(self.wrong_answer)
+            elif self._is_due():
+                reporter.report(self._collect_metrics(), "running the known-answer check")
+                await self._check()
+            self._report(reporter)
+            await self._timer.wait(POLL_INTERVAL_S)
+
+    def _is_due(self) -> bool:
+        if self._workspace.devices.awaits_self_test:
+            return False
+        if self._is_quarantined() and self._due_at is None:
+            # Only a pass lets a node that failed in an earlier boot work again.
+            self._due_at = self._clock.now() + (RETRY_INTERVAL_S if self._has_checked else 0)
+        if self._slots.busy:
+            self.record_work()
+        return self._due_at is not None and self._clock.now() >= self._due_at
+
+    def _is_quarantined(self) -> bool:
+        row = self._replica.state.members.rows.get(self._workspace.node_id)
+        return row is not None and row.failed_check is not None
+
+    async def _check(self) -> None:
+        workspace = self._workspace
+        self._due_at = None
+        self._has_checked = True
+        failure = None
+        if await workspace.check_environment() is None:
+            await self._blocking(self._prepare_directory)
+            failure = await check_answers(
+                workspace.command, self._stages, workspace.directory, workspace.devices.available
+            )
+        # Code that is replaced during the check can give any result.
+        if await workspace.check_environment() is not None:
+            self._due_at = self._clock.now() + RETRY_INTERVAL_S
+        elif failure is None:
+            self._passes += 1
+            self._incomplete.clear()
+            await self._submit(PassCheck(node=workspace.node_id, boot=workspace.boot))
+        elif failure.cause == "wrong_answer":
+            self.wrong_answer = failure.error
+            await self._record_failure(failure.error)
+        else:
+            self._incomplete = [*self._incomplete, failure][-MIN_REPORTED_INCOMPLETE:]
+            is_persistent = len(self._incomplete) >= MIN_REPORTED_INCOMPLETE
+            self._due_at = self._clock.now() + (
+                CHECK_INTERVAL_S if is_persistent else RETRY_INTERVAL_S
+            )
+
+    def _prepare_directory(self) -> None:
+        directory = self._workspace.directory / DIRECTORY
+        directory.mkdir(parents=True, exist_ok=True)
+        for leftover in directory.glob("ringrift-*"):  # from a check that was killed
+            shutil.rmtree(leftover, ignore_errors=True)
+
+    async def _record_failure(self, error: str) -> None:
+        """Record the failure in the cluster state, and notice when an operator clears it."""
+        if not self._is_recorded:
+            command = FailCheck(
+                node=self._workspace.node_id,
+                boot=self._workspace.boot,
+                started_at_index=self._started_at_index or 0,
+                error=error,
+            )
+            self._is_recorded = await self._submit(command)
+            return
+        row = self._replica.state.members.rows.get(self._workspace.node_id)
+        if row is not None and not row.is_quarantined:
+            self.wrong_answer = None
+            self._is_recorded = False
+            self._due_at = self._clock.now()
+
+    async def _submit(self, command: PassCheck | FailCheck) -> bool:
+        """Propose a result if the state format allows it. Return whether it was applied."""
+        if self._replica.state.features.known_answers:
+            with self._clock.move_on_after(PROPOSAL_TIMEOUT_S):
+                return not isinstance((await self._propose(command)).result, Refused)
+        return False
+
+    def _collect_metrics(self) -> dict[str, MetricValue]:
+        return {"passed": self._passes}
+
+    def _report(self, reporter: LoopReporter) -> None:
+        metrics = self._collect_metrics()
+        if self.wrong_answer is not None and self._is_recorded:
+            reporter.report(metrics, self.wrong_answer)  # Every node reports it from the state.
+        elif self.wrong_answer is not None:
+            so = "it gets no work, but its recent results have not been withdrawn"
+            reporter.report(metrics, problem=kinds.CHECK_FAILS.build(self.wrong_answer, so=so))
+        elif len(self._incomplete) >= MIN_REPORTED_INCOMPLETE:
+            problem = kinds.CHECK_FAILS.build(self._incomplete[-1].error, severity="warning")
+            reporter.report(metrics, problem=problem)
+        elif self._incomplete:
+            reporter.report(metrics, f"will be repeated: {self._incomplete[-1].error}")
+        else:
+            reporter.report(metrics, "passed" if self._passes else "runs once the node has worked")

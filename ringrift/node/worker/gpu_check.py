@@ -1,0 +1,70 @@
+"""Run the GPU self-test: the stages of the check that decide which GPUs and features to use."""
+
+from collections.abc import Collection, Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import trio
+
+from ringrift.node.runtime.gpu_features import GpuCheckReport, summarize_results
+from ringrift.node.worker.check_job import run_stages, with_variables
+from ringrift.node.worker.forkserver import SPAWN_COMMAND
+from ringrift.train.base.gpus import build_rank_environment
+from ringrift.wire.check import DIAGNOSTIC_STAGES, REQUIRED_STAGES, Stage, StageResult
+from ringrift.wire.job import GpuFeature
+
+
+async def check_gpus(
+    gpus: Sequence[str],
+    disabled: Collection[GpuFeature] = (),
+    command: Sequence[str] = SPAWN_COMMAND,
+    *,
+    diagnose: bool = False,
+) -> GpuCheckReport:
+    """Test each GPU, and then all usable GPUs together.
+
+    `disabled` features are not tested. `diagnose` adds the diagnostic stages.
+    """
+    optional: tuple[Stage, ...] = ("bfloat16", "graphs", "speed")
+    stages: list[Stage] = [
+        *REQUIRED_STAGES,
+        *(stage for stage in optional if stage not in disabled),
+    ]
+    if diagnose:
+        stages += DIAGNOSTIC_STAGES
+        if "graphs" in disabled:
+            stages.remove("graph_memory")
+    results: dict[str, list[StageResult]] = {gpu: [] for gpu in gpus}
+
+    async def check(gpu: str, folder: Path) -> None:
+        done = results[gpu]
+        while len(done) < len(stages) and gpu not in summarize_results(results).unusable:
+            done += await run_stages(command, stages[len(done) :], folder, gpu)
+
+    with TemporaryDirectory(prefix="ringrift-gpu-check-") as folder:
+        async with trio.open_nursery() as nursery:
+            for gpu in gpus:
+                nursery.start_soon(check, gpu, Path(folder))
+    unusable = summarize_results(results).unusable
+    group = [gpu for gpu in gpus if gpu not in unusable and not gpu.startswith("MIG-")]
+    if len(group) > 1 and "multi_gpu" not in disabled:
+        results[group[0]].append(await _check_group(command, group))
+    return summarize_results(results)
+
+
+async def _check_group(command: Sequence[str], gpus: Sequence[str]) -> StageResult:
+    """Run one rank per GPU. The first failure stops the others, which would wait for it."""
+    failures: list[StageResult] = []
+
+    async def run_rank(rank: int, folder: Path, scope: trio.CancelScope) -> None:
+        ranked = with_variables(command, build_rank_environment(gpus, rank, folder))
+        [result] = await run_stages(ranked, ["multi_gpu"], folder, None)
+        if result.error:
+            failures.append(result)
+            scope.cancel()
+
+    with TemporaryDirectory(prefix="ringrift-gpu-check-") as folder:
+        async with trio.open_nursery() as nursery:
+            for rank in range(len(gpus)):
+                nursery.start_soon(run_rank, rank, Path(folder), nursery.cancel_scope)
+    return failures[0] if failures else StageResult("multi_gpu")

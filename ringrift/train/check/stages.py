@@ -1,0 +1,57 @@
+"""Run the stages of a `CheckJob`, and report one `StageResult` for each."""
+
+import traceback
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import torch
+
+from ringrift.train.base.context import JobContext
+from ringrift.train.base.cuda import is_out_of_memory
+from ringrift.train.check import gpu
+from ringrift.train.check.answers import MismatchError, compare_answers, read_answers
+from ringrift.train.check.workloads import RunJob, Workloads
+from ringrift.wire.check import STORED_STAGES, Cause, Stage, StageResult
+from ringrift.wire.job import CheckJob, Finished, Progress
+
+
+def run_check(job: CheckJob, context: JobContext, run_job: RunJob) -> Finished:
+    """Run stages until one fails, because a CUDA error can leave the device unusable."""
+    torch.set_num_threads(job.threads)
+    for done, stage in enumerate(job.stages):
+        if context.stopping():
+            return Finished(result=None, partial=True)
+        context.emit(Progress(done, len(job.stages), "stages", None))
+        result = run_stage(stage, run_job, bfloat16="bfloat16" in job.stages)
+        context.emit(result)
+        if result.error:
+            break
+    return Finished(result=None)
+
+
+def run_stage(stage: Stage, run_job: RunJob, *, bfloat16: bool = False) -> StageResult:
+    """Run one stage. `bfloat16` is whether the `speed` stage may use that precision."""
+    try:
+        if stage == "speed":
+            return StageResult(stage, flops=gpu.measure_flops(bfloat16=bfloat16))
+        if stage in STORED_STAGES:
+            with TemporaryDirectory(prefix="ringrift-", dir=Path.cwd()) as directory:
+                answers = Workloads(run_job, Path(directory)).compute(stage)
+            compare_answers(answers, read_answers()[stage])
+        else:
+            gpu.CHECKS[stage]()
+    except Exception as error:  # noqa: BLE001  # any failure is the stage's result
+        traceback.print_exc()
+        message = next(iter(str(error).strip().splitlines()), "")
+        if not isinstance(error, ValueError) or not message:
+            message = f"{type(error).__name__}: {message}"
+        return StageResult(stage, message, cause=_classify(error))
+    return StageResult(stage)
+
+
+def _classify(error: Exception) -> Cause:
+    if isinstance(error, MismatchError):
+        return "wrong_answer"
+    is_full = isinstance(error, RuntimeError) and is_out_of_memory(error)
+    # PyTorch has no exception type for a GPU that another process holds exclusively.
+    return "gpu_busy" if is_full or "busy or unavailable" in str(error) else "crash"

@@ -1,0 +1,55 @@
+"""The stages of the known-answer check, which runs as a job (`wire.job.CheckJob`)."""
+
+from typing import Final, Literal
+
+import msgspec
+
+Stage = Literal[
+    "rules",
+    "network",
+    "selfplay",
+    "match",
+    "training_job",
+    "variants",
+    "inference",
+    "training",
+    "server",
+    "bfloat16",
+    "graphs",
+    "speed",
+    "multi_gpu",
+    "precision",
+    "graph_memory",
+    "sharing",
+]
+Cause = Literal["wrong_answer", "gpu_busy", "crash"]
+"""Why a stage failed. Only a wrong answer proves that the machine's results are unreliable."""
+STORED_STAGES: Final[tuple[Stage, ...]] = (
+    "rules",
+    "network",
+    "selfplay",
+    "match",
+    "training_job",
+    "variants",
+)
+"""The stages that run on the CPU and compare with stored answers. The others test a GPU."""
+REQUIRED_STAGES: Final[tuple[Stage, ...]] = ("inference", "training")
+"""A GPU that fails one of these stages when the node starts is not used."""
+DIAGNOSTIC_STAGES: Final[tuple[Stage, ...]] = ("precision", "graph_memory", "sharing")
+"""Only `ringrift doctor` runs these stages, and their failure disables nothing."""
+
+
+class StageResult(msgspec.Struct, frozen=True, tag="stage", tag_field="line"):
+    """The result of one stage.
+
+    Attributes:
+        stage: The stage.
+        error: Why it failed, or an empty string if it passed.
+        flops: The floating-point operations per second that the `speed` stage measured.
+        cause: The kind of failure, if `error` is set.
+    """
+
+    stage: Stage
+    error: str = ""
+    flops: float | None = None
+    cause: Cause = "crash"

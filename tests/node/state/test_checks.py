@@ -1,0 +1,141 @@
+"""A failed known-answer check withdraws a node's results since its last pass."""
+
+import pytest
+from msgspec import UNSET
+
+from ringrift.node.net.access import authorize_proposal
+from ringrift.node.state import commands as c
+from ringrift.node.state import tallies
+from ringrift.node.state.models import Verdict
+from ringrift.node.state.results import Done
+from tests.support.node.pipeline.panels import PanelCluster
+from tests.support.node.state.cluster import CONFIG, Ledger, join_command, sha, shard
+
+
+def fail(node: str = "n", boot: int = 1, started_at_index: int = 0) -> c.FailCheck:
+    return c.FailCheck(node=node, boot=boot, started_at_index=started_at_index, error="noise")
+
+
+def list_dropped(ledger: Ledger) -> list[str]:
+    return [row.facts.sha256 for row in ledger.state.shards.dropped(CONFIG)]
+
+
+def test_only_the_nodes_own_games_since_its_last_pass_are_dropped() -> None:
+    ledger = Ledger.bootstrap()
+    ledger.do(join_command("m"))
+    session = ledger.submit(0, 0, c.OpenSession(owner="m", boot=1)).session
+    ledger.register(1)
+    ledger.do(c.PassCheck(node="n", boot=1))
+    ledger.register(2)
+    ledger.do(c.RegisterShard(item=0, claim=0, shard=shard(3)), session)
+    ledger.do(c.ImportGames(shard=shard(4), written_ms=7, source="archive", by="n"))
+    ledger.do(fail())
+    assert list_dropped(ledger) == [sha(2)]
+    assert ledger.register(5).code == "node_in_quarantine"
+    ledger.do(c.UndropGames(config=CONFIG, selection="node n", shards=(sha(2),), by="n"))
+    assert list_dropped(ledger) == []
+    ledger.state.check()
+
+
+def test_node_that_never_passed_loses_the_games_since_its_worker_started() -> None:
+    ledger = Ledger.bootstrap()
+    ledger.register(1)
+    started = ledger.state.index
+    ledger.register(2)
+    ledger.do(fail(started_at_index=started))
+    assert list_dropped(ledger) == [sha(2)]
+
+
+def test_pass_releases_a_node_only_after_a_restart() -> None:
+    ledger = Ledger.bootstrap()
+    ledger.do(fail())
+    assert ledger.do(c.PassCheck(node="n", boot=1)).code == "node_in_quarantine"
+    ledger.do(join_command("n", 2))
+    assert ledger.state.members.rows["n"].is_quarantined
+    assert ledger.do(c.PassCheck(node="n", boot=1)).code == "boot_not_current"
+    assert isinstance(ledger.do(c.PassCheck(node="n", boot=2)), Done)
+    assert ledger.state.members.rows["n"].conduct is UNSET
+
+
+@pytest.mark.parametrize("quarantine", [False, True])
+def test_failing_and_passing_the_check_does_not_erase_a_failed_audit(quarantine: bool) -> None:
+    cluster = PanelCluster()
+    cluster.crown()
+    model = cluster.publish(0.6)
+    cluster.lead()
+    cluster.do(c.FailAudit(candidate=model, node="n1", finding="lied", quarantine=quarantine))
+    before = cluster.state.members.rows["n1"].conduct
+    cluster.do(fail("n1"))
+    cluster.boot("n1", 2)
+    cluster.do(c.PassCheck(node="n1", boot=2))
+    assert cluster.state.members.rows["n1"].conduct == before
+
+
+def test_models_trained_since_the_last_pass_are_withdrawn_unless_promoted() -> None:
+    ledger = Ledger.bootstrap()
+    earlier = ledger.publish(5)
+    ledger.do(c.PassCheck(node="n", boot=1))
+    promoted = ledger.publish(6, parent=earlier)
+    ledger.do(c.Promote(config=CONFIG, model=promoted, verdict=Verdict("promoted", None, (), "")))
+    suspect = ledger.publish(7, parent=promoted)
+    ledger.do(c.SetGenerator(config=CONFIG, model=suspect, reason=""))
+    ledger.do(fail())
+    rows = ledger.state.models.rows
+    assert [model for model in rows if rows[model].rolled_back] == [suspect]
+    assert ledger.state.configs.rows[CONFIG].generator is None
+    ledger.do(c.SetChampion(config=CONFIG, model=suspect, reason="it was sound", by="n"))
+    assert rows[suspect].promoted
+    ledger.state.check()
+
+
+@pytest.mark.parametrize("size", [2, 3, 4])
+def test_candidate_is_promoted_without_the_evaluator_that_failed(size: int) -> None:
+    cluster = PanelCluster(size)
+    cluster.crown()
+    model = cluster.publish(0.64)
+    cluster.run(model, seconds=10)
+    assert any("n1" in tally.nodes for tally in list_tallies(cluster, model))
+    cluster.do(fail("n1"))
+    assert cluster.run(model).decision == "promoted"
+    assert all("n1" not in tally.nodes for tally in list_tallies(cluster, model))
+
+
+def list_tallies(cluster: PanelCluster, model: str) -> tuple[tallies.Tally, ...]:
+    return cluster.state.list_tallies(cluster.state.models.rows[model])
+
+
+@pytest.mark.parametrize("size", [2, 4])
+@pytest.mark.parametrize("has_passed_since", [False, True])
+def test_rejection_since_the_last_pass_is_tested_again(size: int, has_passed_since: bool) -> None:
+    cluster = PanelCluster(size)
+    cluster.crown()
+    model = cluster.publish(0.3)
+    assert cluster.run(model).decision == "rejected"
+    if has_passed_since:
+        cluster.do(c.PassCheck(node="n1", boot=1))
+    cluster.strengths[model] = 0.7
+    cluster.do(fail("n1"))
+    champion = cluster.state.configs.rows[CONFIG].champion
+    assert cluster.state.panels.count_spent_tests(CONFIG, champion) == (not has_passed_since)
+    assert cluster.run(model).decision == ("rejected" if has_passed_since else "promoted")
+
+
+def test_tallies_outlast_the_latest_verdicts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tallies, "MAX_DECIDED_TESTS", 1)
+    cluster = PanelCluster(2)
+    champion = cluster.crown()
+    first = cluster.publish(0.3)
+    cluster.run(first)
+    second = cluster.publish(0.3)
+    cluster.run(second)
+    played = cluster.state.models.rows[second].matches[champion].histogram
+    kept = [tally.histogram for tally in list_tallies(cluster, second)]
+    assert len(kept) == 2 and tuple(map(sum, zip(*kept, strict=True))) == played
+    assert list_tallies(cluster, first) == ()
+
+
+def test_worker_reports_only_its_own_checks() -> None:
+    state = PanelCluster().state
+    for command in (fail("n1"), c.PassCheck(node="n1", boot=1)):
+        assert authorize_proposal(state, "n1", 0, command) is None
+        assert "another member" in authorize_proposal(state, "n2", 0, command)

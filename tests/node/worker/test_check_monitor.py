@@ -1,0 +1,140 @@
+"""When a worker runs the known-answer check, and what it does with the result."""
+
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from ringrift.node.runtime.loops import LoopRecord, LoopReporter, Wakeup
+from ringrift.node.runtime.settings import WorkerSettings
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import KNOWN_ANSWERS, NEWEST
+from ringrift.node.worker import answer_check, check_monitor
+from ringrift.node.worker.admission import Slots
+from ringrift.node.worker.answer_check import CheckFailure, check_answers
+from ringrift.node.worker.check_monitor import CHECK_INTERVAL_S, FIRST_CHECK_S, CheckMonitor
+from ringrift.node.worker.workspace import Workspace
+from ringrift.wire.check import StageResult
+from tests.support.blocking import run_inline
+from tests.support.node.state.cluster import CONFIG, Ledger, join_command
+from tests.support.node.virtual_clock import VirtualClock
+
+NOISE = CheckFailure("noise", "wrong_answer")
+CRASH = CheckFailure("killed", "crash")
+
+
+class Node:
+    """Node "n" with a check that returns `failure`."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.ledger = Ledger.bootstrap()
+        self.slots = Slots(1, 1, busy=1)
+        self.failure: CheckFailure | None = None
+        self.checks = 0
+        self.record = LoopRecord()
+
+    async def check(self, *_: object) -> CheckFailure | None:
+        self.checks += 1
+        return self.failure
+
+    @property
+    def is_quarantined(self) -> bool:
+        return self.ledger.state.members.rows["n"].is_quarantined
+
+    @asynccontextmanager
+    async def run(self, boot: int = 1):
+        async def propose(command: c.Command):
+            return self.ledger.apply(command)
+
+        clock = VirtualClock()
+        workspace = Workspace(
+            node_id="n", boot=boot, directory=self.directory, command=(), blobs=None, run_id=None
+        )
+        replica = SimpleNamespace(state=self.ledger.state)
+        monitor = CheckMonitor(
+            workspace, replica, propose, WorkerSettings(), self.slots, clock, run_inline, Wakeup()
+        )
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(monitor.run, LoopReporter(self.record, clock, lambda: None))
+            yield monitor
+            nursery.cancel_scope.cancel()
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
+    node = Node(tmp_path)
+    monkeypatch.setattr(check_monitor, "check_answers", node.check)
+    return node
+
+
+async def test_checks_repeat_only_while_the_node_works(node: Node, autojump_clock) -> None:
+    async with node.run():
+        await trio.sleep(FIRST_CHECK_S + CHECK_INTERVAL_S + 10)
+        assert node.checks == 2 and "n" in node.ledger.state.passed_checks.rows
+        node.slots.busy = 0
+        await trio.sleep(5 * CHECK_INTERVAL_S)
+        assert node.checks == 3
+
+
+async def test_wrong_answer_stops_the_node_until_it_is_released(node: Node, autojump_clock) -> None:
+    async with node.run() as monitor:
+        node.ledger.register(1)
+        await trio.sleep(FIRST_CHECK_S + 10)
+        node.ledger.register(2)
+        node.failure = NOISE
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert monitor.wrong_answer == "noise" and node.is_quarantined
+        assert len(node.ledger.state.shards.dropped(CONFIG)) == 1
+        node.failure = None
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert node.checks == 2
+        node.ledger.do(c.ReleaseNode(node="n", by="n"))
+        await trio.sleep(10)
+        assert monitor.wrong_answer is None and node.checks == 3
+
+
+async def test_restarted_node_is_checked_immediately(node: Node, autojump_clock) -> None:
+    node.ledger.do(c.FailCheck(node="n", boot=1, started_at_index=0, error="noise"))
+    node.ledger.do(join_command("n", 2))
+    node.slots.busy = 0
+    async with node.run(boot=2):
+        await trio.sleep(1)
+        assert not node.is_quarantined
+
+
+async def test_crashing_check_warns_but_accuses_nobody(node: Node, autojump_clock) -> None:
+    node.failure = CRASH
+    async with node.run() as monitor:
+        await trio.sleep(FIRST_CHECK_S + 10)
+        assert node.record.problem is None
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert (node.record.problem.kind, node.record.problem.severity) == (
+            "check_fails",
+            "warning",
+        )
+        assert monitor.wrong_answer is None and not node.is_quarantined
+
+
+async def test_failure_is_recorded_once_the_format_allows_it(node: Node, autojump_clock) -> None:
+    node.ledger = Ledger.bootstrap(KNOWN_ANSWERS - 1)
+    node.failure = NOISE
+    async with node.run() as monitor:
+        await trio.sleep(FIRST_CHECK_S + 10)
+        assert monitor.wrong_answer and node.record.problem.severity == "problem"
+        node.ledger.do(join_command("n"))
+        node.ledger.do(c.RaiseFormat(format=NEWEST, by="n"))
+        await trio.sleep(10)
+        assert node.is_quarantined and node.record.problem is None
+
+
+async def test_busy_gpu_does_not_hide_a_wrong_one(tmp_path: Path, monkeypatch) -> None:
+    async def run_stages(_command, stages, _directory, gpu: str) -> list[StageResult]:
+        cause = {"a": "gpu_busy", "b": "wrong_answer"}.get(gpu)
+        return [StageResult(stages[-1], "bad" if cause else "", cause=cause or "crash")]
+
+    monkeypatch.setattr(answer_check, "run_stages", run_stages)
+    failure = await check_answers((), ["rules"], tmp_path, ["a", "b"])
+    assert failure == CheckFailure("on GPU b, stage server failed: bad", "wrong_answer")
