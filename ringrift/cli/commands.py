@@ -40,7 +40,7 @@ COMMAND_GROUPS: Final = {
         Command(
             "service",
             "service:app",
-            "Run the node under systemd or launchd, so that it starts at boot.",
+            "Run the node or the move server under systemd or launchd.",
         ),
         Command(
             "remote",

@@ -1,7 +1,8 @@
-"""`ringrift service`: run a node under systemd or launchd.
+"""`ringrift service`: run a node or the move server under systemd or launchd.
 
 ringrift service install
 ringrift service install --account ringrift --data /srv/ringrift --join-file /etc/ringrift/token
+ringrift service install -- serve builtin --port 8001
 ringrift service print --manager launchd
 ringrift service status
 ringrift service uninstall
@@ -35,6 +36,7 @@ from ringrift.deploy import service
 from ringrift.deploy.env_file import check_env_file
 from ringrift.deploy.service_spec import (
     DEFAULT_NAME,
+    DEFAULT_SERVE_NAME,
     ManagerName,
     Scope,
     ServiceSpec,
@@ -47,6 +49,8 @@ from ringrift.ops.service import (
     check_membership,
     check_startable,
     find_installed,
+    get_task_directory,
+    is_task_directory,
     require_manager,
     require_permission,
     use_home_of,
@@ -66,7 +70,13 @@ def _path_option(description: str) -> Parameter:
 class ServiceOptions:
     """The options that define a service."""
 
-    name: Name = DEFAULT_NAME
+    name: Annotated[
+        str | None,
+        Parameter(
+            help="Name of the service. Each node on a machine needs its own. Default: "
+            f"{DEFAULT_NAME}, or {DEFAULT_SERVE_NAME} for the move server."
+        ),
+    ] = None
     scope: Annotated[
         Scope | None,
         Parameter(help="Run as a system or user service. Default: system for root, else user."),
@@ -85,14 +95,19 @@ class ServiceOptions:
     join_file: Annotated[
         Path | None, _path_option("File with a join token, which the service reads to join.")
     ] = None
-    env_file: Annotated[Path | None, _path_option("File with NAME=VALUE lines for the node.")] = (
-        None
-    )
+    env_file: Annotated[
+        Path | None, _path_option("File with NAME=VALUE lines for the service.")
+    ] = None
 
 
 DEFAULT_OPTIONS = ServiceOptions()
 
-app = App(name="service", help="Run the node under systemd or launchd, so that it starts at boot.")
+app = App(name="service", help="Run the node or the move server under systemd or launchd.")
+
+ServeCommand = Annotated[
+    str,
+    Parameter(help="After --, a serve command with its options, to run instead of a node."),
+]
 
 InstalledScope = Annotated[
     Scope | None, Parameter(help="Scope of the service. Default: wherever it is installed.")
@@ -101,18 +116,18 @@ InstalledScope = Annotated[
 
 @app.command
 def install(
-    *,
+    *command: ServeCommand,
     options: ServiceOptions = DEFAULT_OPTIONS,
     start: Annotated[bool, Parameter(help="Start the service if it is stopped.")] = True,
     as_json: AsJson = False,
 ) -> None:
-    """Install, enable and start the service. Never restarts a running node."""
+    """Install, enable and start the service. Never restarts a running service."""
     with _explain_file_errors():
-        spec = build_spec(options)
+        spec = build_spec(options, command)
         manager = service.build_manager(require_manager(), spec.scope)
         require_permission(manager)
         check_startable(spec, warn)
-        if start:
+        if start and not command:
             check_membership(spec)
         was_running = any(find_node_processes(spec.data))
         result = service.install(manager, spec, start=start and not was_running)
@@ -124,7 +139,8 @@ def install(
         print(_format_status(result.service))
     if result.restart_needed:
         restart = manager.format_restart_command(spec.name)
-        warn(f"the node still runs with the previous definition. To apply it, run {restart}")
+        program = "move server" if command else "node"
+        warn(f"the {program} still runs with the previous definition. To apply it, run {restart}")
     if start and was_running and not result.service.running:
         warn(
             "the service was not started, because the node is already running outside it. Stop "
@@ -134,7 +150,7 @@ def install(
 
 @app.command(name="print")
 def print_definition(
-    *,
+    *command: ServeCommand,
     options: ServiceOptions = DEFAULT_OPTIONS,
     manager: Annotated[
         ManagerName | None,
@@ -144,7 +160,7 @@ def print_definition(
 ) -> None:
     """Print the unit file or property list that `install` would write."""
     with _explain_file_errors():
-        spec = build_spec(options)
+        spec = build_spec(options, command)
         driver = service.build_manager(manager or service.detect_manager() or "systemd", spec.scope)
         definition = driver.render(spec)
     # The definition may be meant for another machine, so the file need not be readable here.
@@ -193,13 +209,15 @@ def uninstall(
             require_permission(manager)
             current = service.query_status(manager, name)
             data = current.data
-            if current.running and data is not None:
+            if current.running and data is not None and not is_task_directory(Path(data)):
                 confirm_stop(Path(data), yes=yes)
             service.uninstall(manager, name)
     if as_json:
         print_json({"changed": manager is not None, "data": data})
     elif manager is None:
         print(f"The service {name} is not installed; nothing changed.")
+    elif data is not None and is_task_directory(Path(data)):
+        print(f"Removed the service {name}.")
     else:
         print(printable(f"Removed the service {name}. The node's data remains in {data}."))
 
@@ -233,10 +251,25 @@ def _explain_file_errors() -> Generator[None]:
         ) from error
 
 
-def build_spec(options: ServiceOptions) -> ServiceSpec:
+def _check_task(options: ServiceOptions, command: tuple[str, ...]) -> None:
+    from ringrift.cli.service_serve import check_serve_command
+
+    check_serve_command(command, has_env_file=options.env_file is not None)
+    if options.profile or options.data or options.port_offset or options.join_file:
+        raise UserError(
+            "--profile, --data, --port-offset and --join-file define a node's service. To select "
+            "the move server's node, pass --data or --url after `serve`"
+        )
+
+
+def build_spec(options: ServiceOptions, command: tuple[str, ...] = ()) -> ServiceSpec:
     """Apply the defaults and make all paths absolute."""
     from ringrift.node.runtime.profile import absolute_profile
 
+    if command:
+        _check_task(options, command)
+    default_name = DEFAULT_SERVE_NAME if command else DEFAULT_NAME
+    name = validate_name(default_name if options.name is None else options.name)
     scope = options.scope or ("system" if os.geteuid() == 0 else "user")
     if scope == "user" and options.account is not None:
         raise UserError(
@@ -255,10 +288,13 @@ def build_spec(options: ServiceOptions) -> ServiceSpec:
         raise UserError("--account is empty: expected the name of an account")
     try:
         with use_home_of(account if scope == "system" and options.data is None else None):
-            data = locate_directory(options.profile or DEFAULT_PROFILE, options.data, warn)
+            if command:
+                data = get_task_directory(name)
+            else:
+                data = locate_directory(options.profile or DEFAULT_PROFILE, options.data, warn)
         executable = options.executable
         return ServiceSpec(
-            name=validate_name(options.name),
+            name=name,
             scope=scope,
             command=(str(absolute_path(executable)),) if executable else service.find_own_command(),
             account=account,
@@ -267,6 +303,7 @@ def build_spec(options: ServiceOptions) -> ServiceSpec:
             port_offset=options.port_offset,
             join_file=join_file and absolute_path(join_file),
             env_file=options.env_file and absolute_path(options.env_file),
+            task=command,
         )
     except (OSError, RuntimeError) as error:
         raise UserError(f"Cannot resolve a relative path ({error}). Pass absolute paths") from error

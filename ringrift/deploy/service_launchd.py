@@ -26,6 +26,8 @@ RESTART_INTERVAL_S = 30
 """launchd cannot exempt exit code 2 from restarts, so restarts are spaced widely."""
 SEARCH_PATH = "/opt/homebrew/bin:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"
 """launchd's default path lacks the directories in which `tailscale` is installed."""
+_TASK_DIRECTORY_VARIABLE = "X_RINGRIFT_DATA"
+"""Marks a definition whose arguments name no data directory. launchd allows no custom keys."""
 
 
 class Launchd:
@@ -43,6 +45,8 @@ class Launchd:
 
     def render(self, spec: ServiceSpec) -> str:
         variables = {"PATH": SEARCH_PATH}
+        if spec.task:
+            variables[_TASK_DIRECTORY_VARIABLE] = str(spec.data)
         if spec.env_file is not None:  # Other users can read the definition, so pass only the path.
             variables[ENV_FILE_VARIABLE] = str(spec.env_file)
         for text in (*spec.arguments, spec.account, *variables.values()):
@@ -68,7 +72,10 @@ class Launchd:
 
     def read_data_directory(self, definition: str) -> Path | None:
         try:
-            arguments: list[str] = plistlib.loads(definition.encode())["ProgramArguments"]
+            properties = plistlib.loads(definition.encode())
+            if path := properties.get("EnvironmentVariables", {}).get(_TASK_DIRECTORY_VARIABLE):
+                return Path(path)
+            arguments: list[str] = properties["ProgramArguments"]
             start = arguments.index("--no-create")
             is_node = arguments[start - 1 : start + 2] == ["node", "--no-create", "--data"]
             return Path(arguments[start + 2]) if is_node else None

@@ -17,6 +17,7 @@ Scope = Literal["system", "user"]
 ManagerName = Literal["systemd", "launchd"]
 
 DEFAULT_NAME = "ringrift"
+DEFAULT_SERVE_NAME = "ringrift-serve"
 START_TIMEOUT_S = 300
 STOP_TIMEOUT_S = 90
 """Longer than the 60 s after which the sentinel kills a node with default settings."""

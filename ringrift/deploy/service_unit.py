@@ -1,6 +1,7 @@
 """Render a node's systemd unit. Each directive has its own quoting rules (systemd.syntax(7))."""
 
 import re
+from itertools import takewhile
 from pathlib import Path
 from urllib.parse import quote, unquote
 
@@ -19,7 +20,7 @@ def render_unit(spec: ServiceSpec) -> str:
     lines = [
         "# Written by `ringrift service install`. Use `systemctl edit` to override settings.",
         "[Unit]",
-        f"Description=RingRift {' '.join(spec.task[:2]) or 'node'}",
+        f"Description=RingRift {_describe_task(spec.task) or 'node'}",
         f"{_DATA_KEY}={quote(str(spec.data))}",
         "StartLimitIntervalSec=0",
     ]
@@ -59,6 +60,11 @@ def read_data_directory(unit: str) -> Path | None:
     """Return the data directory of a unit from `render_unit`, or None for any other unit."""
     match = re.search(rf"^{_DATA_KEY}=(\S+)", unit, re.MULTILINE)
     return None if match is None else Path(unquote(match[1]))
+
+
+def _describe_task(task: tuple[str, ...]) -> str:
+    """Return the first words of a command, as far as they need no escaping."""
+    return " ".join(takewhile(re.compile("[a-z]+").fullmatch, task[:2]))
 
 
 def _format_command(arguments: list[str]) -> str:

@@ -24,6 +24,18 @@ from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.variables import PUBLIC
 from ringrift.ops.join_token import TokenSource
 
+_TASK_DIRECTORIES = Path(".local/state/ringrift")
+
+
+def get_task_directory(name: str) -> Path:
+    """Return the log directory of a service that runs another command than a node."""
+    return Path.home() / _TASK_DIRECTORIES / name
+
+
+def is_task_directory(path: Path) -> bool:
+    """Return whether `get_task_directory` returned a path, for any account."""
+    return path.parent.match(str(_TASK_DIRECTORIES))
+
 
 def check_startable(spec: ServiceSpec, warn: Warn) -> None:
     """Raise `UserError` if the service could not start, and warn about what it would miss."""

@@ -9,7 +9,12 @@ from ringrift.base.errors import UserError
 from ringrift.deploy import service
 from ringrift.deploy.env_file import check_env_file
 from ringrift.deploy.service_spec import ServiceSpec, get_own_account
-from ringrift.ops.service import find_installed, require_manager, require_permission
+from ringrift.ops.service import (
+    find_installed,
+    get_task_directory,
+    require_manager,
+    require_permission,
+)
 
 
 def install_watch(
@@ -35,7 +40,7 @@ def install_watch(
         scope=scope,
         command=service.find_own_command(),
         account=get_own_account(),
-        data=Path.home() / ".local" / "state" / "ringrift" / name,
+        data=get_task_directory(name),
         env_file=env_file,
         task=("fleet", "watch", *arguments),
     )

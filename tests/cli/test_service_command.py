@@ -181,3 +181,43 @@ def test_launch_agent_warns_about_local_network_privacy(
     warnings: list[str] = []
     check_startable(ServiceSpec("ringrift", "user", ("/bin/sh",), "ada", data), warnings.append)
     assert any("local network" in warning for warning in warnings) == warns
+
+
+def test_move_server_runs_beside_the_node(
+    data: Path, systemd: FakeSystemd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setattr(service_command, "confirm_stop", None)  # It has no quorum to protect.
+    command = ("serve", "champion", "builtin", "--port", "8001", "--data", str(data))
+    result = ringrift("service", "install", "--scope", "user", "--json", "--", *command)
+    installed = json.loads(result.stdout)["service"]
+    assert (installed["name"], installed["running"]) == ("ringrift-serve", True)
+    unit = Path(installed["path"]).read_text()
+    assert f"ringrift {' '.join(command)}\n" in unit and "WatchdogSec" not in unit
+    assert install(data).returncode == 0
+    removed = ringrift("service", "uninstall", "--name", "ringrift-serve")
+    assert removed.stdout == "Removed the service ringrift-serve.\n"
+
+
+def test_launchd_recognizes_the_definition_of_a_move_server(tmp_path: Path) -> None:
+    spec = ServiceSpec("moves", "user", ("/bin/ringrift",), "me", tmp_path, task=("serve",))
+    assert Launchd("user").read_data_directory(Launchd("user").render(spec)) == tmp_path
+
+
+@pytest.mark.parametrize(
+    ("arguments", "named"),
+    [
+        ("-- node", "-- serve builtin"),
+        ("-- serve --prot 1", "--prot"),
+        ("-- serve --host 0.0.0.0", "requires a token"),
+        ("-- serve model.safetensors", "relative path model.safetensors"),
+        ("-- serve --token-file token", "relative path token"),
+        ("--port-offset 100 -- serve", "after `serve`"),
+    ],
+)
+def test_move_server_that_could_not_start_is_refused(
+    arguments: str, named: str, systemd: FakeSystemd
+) -> None:
+    result = ringrift("service", "install", "--scope", "user", *arguments.split())
+    assert (result.returncode, systemd.starts) == (2, 0)
+    assert named in result.stderr
