@@ -46,10 +46,11 @@ def import_files(
     """Import games and models from shards, databases or records.
 
     Run it on a machine with a running node, or use --dry-run. Accepts shards, models, game records,
-    the SQLite and JSONL files of the RingRift AI service, and directories of these. Every game is
-    replayed, games that the cluster already has are skipped, and an interrupted import resumes. A
-    model becomes a candidate, and keeps its optimizer state if that is imported with it. Exits 2 if
-    a file is unusable and 1 if retrying may help; the other files are still imported.
+    the SQLite and JSONL files of the RingRift AI service, the web game's final states, and
+    directories of these. Every game is replayed, games that the cluster already has are skipped,
+    and an interrupted import resumes. A model becomes a candidate, and keeps its optimizer state if
+    that is imported with it. Exits 2 if a file is unusable and 1 if retrying may help; the other
+    files are still imported.
     """
     from ringrift.node.runtime.profile import load_settings
     from ringrift.ops.imports.importer import Importer

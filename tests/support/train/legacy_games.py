@@ -104,6 +104,22 @@ def build_move(seat: int, notation: str) -> dict[str, Any]:
     return move
 
 
+def build_final_state(game: PlayedGame, **fields: object) -> dict[str, Any]:
+    """Return a game as the web game stores it. Every name and ID contains `private`."""
+    return {
+        "id": "private-game",
+        "boardType": game.config.board,
+        "board": {"stacks": {}, "markers": {}},
+        "players": [
+            {"id": f"private-{seat}", "username": "private", "playerNumber": seat, "type": "human"}
+            for seat in range(1, game.config.players + 1)
+        ],
+        "moveHistory": [build_move(*move) for move in game.moves],
+        "spectators": ["private-spectator"],
+        "winner": game.winner,
+    } | fields
+
+
 def build_record(game: PlayedGame, **fields: object) -> dict[str, Any]:
     """Return a game as a JSONL record."""
     return {

@@ -31,6 +31,7 @@ from ringrift.train.data.window import load_training_window
 from ringrift.wire.job import Weights
 from tests.support.train.legacy_games import (
     PlayedGame,
+    build_final_state,
     build_record,
     insert_games,
     play_games,
@@ -392,3 +393,41 @@ def test_copied_database_with_a_log_is_read_without_leaving_files(games, tmp_pat
     before = {path: path.read_bytes() for path in copy.iterdir()}
     assert len(read(copy / "games")) == 3
     assert {path: path.read_bytes() for path in copy.iterdir()} == before
+
+
+@pytest.mark.parametrize("is_quoted", [False, True])
+def test_web_games_final_state_gives_the_same_shard_as_an_anonymous_record(
+    games, is_quoted, tmp_path
+):
+    text = json.dumps(build_final_state(games[0]))
+    (tmp_path / "states").write_text(json.dumps(text) if is_quoted else text)
+    (game,) = read(tmp_path / "states")
+    from_state = write_batch(tmp_path, [Converter(game.config).convert(game)])
+    assert from_state == write_batch(tmp_path, [convert(build_record(games[0]))])
+
+
+def test_web_games_lowest_level_gives_no_policy_target(games):
+    state = build_final_state(games[0])
+    state["players"][1] |= {"type": "ai", "aiDifficulty": 1}
+    assert parse_record(decode(json.dumps(state), Record)).random_seats == {2}
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"rulesOptions": {"ringsPerPlayer": 30}}, "custom_rules"),
+        ({"players": None}, "malformed"),
+        ({"players": []}, "custom_rules"),
+        ({"moveHistory": []}, "no_moves"),
+    ],
+)
+def test_unusable_final_state_is_rejected(games, fields, reason):
+    assert reject(build_final_state(games[0], **fields)) == reason
+
+
+def test_web_games_training_export_is_named_as_the_cause(games):
+    history = build_final_state(games[0])["moveHistory"]
+    stored = [move for move in history if move["type"] != "move_stack"]
+    record = {"boardType": "hex8", "numPlayers": 2, "moves": stored}
+    assert reject(record | {"metadata": {"source": "online_game"}}) == "omitted_moves"
+    assert reject(record | {"metadata": {"source": "self_play"}}) == "illegal_move"

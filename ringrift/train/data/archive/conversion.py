@@ -126,12 +126,14 @@ class Converter:
         self._moves: list[str] = []
         self._samples: list[_Sample] = []
         self._random_seats = frozenset[int]()
+        self._is_web_export = False
 
     def convert(self, game: RecordedGame) -> ConvertedGame:
         """Replay a game to its end under the current rules, or raise RejectedGameError."""
         swap = game.config.players == 2 and any(move.name == "swap_sides" for move in game.moves)
         self._state = new_state(self._tables, swap)
         self._moves, self._samples, self._random_seats = [], [], game.random_seats
+        self._is_web_export = game.is_web_export
         self._list_moves()
         ending: Ending = "exact"
         for move in game.moves:
@@ -223,8 +225,9 @@ class Converter:
     def _explain_illegal_move(self, move: RecordedMove) -> RejectedGameError:
         state = self._state
         unpaid = state[PEND] != PEND_NONE and move.name != "eliminate_rings_from_stack"
+        reason = "missing_payment" if unpaid else "illegal_move"
         return RejectedGameError(
-            "missing_payment" if unpaid else "illegal_move",
+            "omitted_moves" if self._is_web_export else reason,
             f"{quote_truncated(move.name)} is not legal for seat {state[SEAT] + 1} in "
             f"{PHASE_NAMES[state[PHASE]]} on turn {state[TURN]}",
         )

@@ -8,6 +8,7 @@ from ringrift.base.text import MAX_RECORD_BYTES
 Reason = Literal[
     "illegal_move",
     "missing_payment",
+    "omitted_moves",
     "unfinished",
     "no_moves",
     "custom_rules",
@@ -18,6 +19,7 @@ Reason = Literal[
 REASON_DESCRIPTIONS: Final[dict[Reason, str]] = {
     "illegal_move": "a move is illegal under the current rules",
     "missing_payment": "play continues after a line or territory claim without an elimination",
+    "omitted_moves": "the web game's training export omits moves; export its finalState column",
     "unfinished": "the record stops before the game ends",
     "no_moves": "the record has no moves",
     "custom_rules": "the board, starting position or rules are not standard",

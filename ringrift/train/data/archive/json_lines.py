@@ -62,7 +62,9 @@ def _read_entries(path: Path, after: int) -> Generator[Entry]:
             try:
                 if record == _OVERSIZED:
                     raise oversized_record_error()
-                game = parse_record(decode(record, Record))
+                # The web game stores some final states as a JSON string that holds the object.
+                unquoted = decode(record, str) if record.startswith('"{') else record
+                game = parse_record(decode(unquoted, Record))
             except RejectedGameError as error:
                 game = error
             yield Entry(line, f"line {line}", min(1.0, file.tell() / size), game)

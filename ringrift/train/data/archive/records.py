@@ -1,13 +1,15 @@
 """Parse recorded games into a common form.
 
 The RingRift AI service wrote several JSON dialects, which differ mainly in the spelling of field
-names. ringrift's own records use the move notation of docs/reference/records.md.
+names. The web game stores its final state, whose move history has the same moves. ringrift's own
+records use the move notation of docs/reference/records.md.
 """
 
 import json
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache, lru_cache
-from typing import Annotated, Any, Final, NamedTuple, TypeVar
+from typing import Annotated, Any, Final, NamedTuple, TypeVar, cast
 
 import msgspec
 from msgspec import Meta, field
@@ -55,12 +57,14 @@ class RecordedGame:
         moves: The moves, except `no_*` moves, which some writers omit.
         winner: The recorded winner's seat, from 1.
         random_seats: The seats, from 1, that are known to have played random moves.
+        is_web_export: Whether it comes from the web game's training export, which omits moves.
     """
 
     config: Config
     moves: list[RecordedMove]
     winner: int | None
     random_seats: frozenset[int]
+    is_web_export: bool = False
 
 
 class _Point(msgspec.Struct, gc=False):
@@ -105,6 +109,14 @@ class _Rules(msgspec.Struct, rename="camel"):
     lps_rounds: int | None = None
 
 
+class _WebPlayer(msgspec.Struct, rename="camel"):
+    """A seat of the web game. Its name and ID are deliberately not read."""
+
+    player_number: int
+    type: str | None = None
+    ai_difficulty: int | None = None
+
+
 class Record(msgspec.Struct):
     """The fields of a game in every dialect, including ringrift's own."""
 
@@ -128,6 +140,11 @@ class Record(msgspec.Struct):
     seats: str | None = None
     policy: Any = None
     result: Any = None
+    metadata: Any = None
+    move_history: Annotated[list[LegacyMove], Meta(max_length=MAX_MOVES)] | None = field(
+        default=None, name="moveHistory"
+    )
+    rules_options: _Rules | None = field(default=None, name="rulesOptions")
 
     @property
     def is_game(self) -> bool:
@@ -166,13 +183,15 @@ def parse_record(record: Record) -> RecordedGame:
         raise RejectedGameError("malformed", "expected a game with board_type or init")
     if record.init is not None:
         return _parse_own_record(record)
+    if record.move_history is not None and not record.moves:
+        return _parse_web_state(record, record.move_history)
     config = _parse_config(
         record.board_type or record.camel_board, record.num_players or record.camel_players
     )
     if not record.moves:
         raise RejectedGameError("no_moves")
     decoded = (decode(move, LegacyMove) if isinstance(move, str) else move for move in record.moves)
-    moves = [_parse_legacy_move(move) for move in decoded if not move.type.startswith("no_")]
+    moves = _parse_legacy_moves(decoded)
     players = record.player_types or [
         record.player_1_ai_type,
         record.player_2_ai_type,
@@ -180,7 +199,32 @@ def parse_record(record: Record) -> RecordedGame:
         record.player_4_ai_type,
     ]
     random_seats = _find_random_seats(config, record.engine_mode, players)
-    return RecordedGame(config, moves, record.winner or None, random_seats)
+    is_web_export = record.camel_board is not None and _get_source(record) == "online_game"
+    return RecordedGame(config, moves, record.winner or None, random_seats, is_web_export)
+
+
+def _get_source(record: Record) -> object:
+    metadata: object = record.metadata
+    return cast(dict[str, object], metadata).get("source") if isinstance(metadata, dict) else None
+
+
+def _parse_web_state(record: Record, history: list[LegacyMove]) -> RecordedGame:
+    """Parse a `GameState` of the web game, as stored in its `finalState` column."""
+    try:
+        players = convert(record.players, list[_WebPlayer])
+    except msgspec.ValidationError as error:
+        raise RejectedGameError("malformed", f"invalid players: {str(error)[:200]}") from error
+    config = _parse_config(record.board_type or record.camel_board, len(players))
+    rings = (record.rules_options or _Rules()).rings_per_player
+    if rings not in (None, config.board_spec.rings):
+        raise RejectedGameError("custom_rules", f"the game has {rings} rings per player")
+    if not history:
+        raise RejectedGameError("no_moves")
+    # The game's own AI plays randomly at its lowest difficulty, and ringrift nearly so.
+    random_seats = frozenset(
+        each.player_number for each in players if each.type == "ai" and each.ai_difficulty == 1
+    )
+    return RecordedGame(config, _parse_legacy_moves(history), record.winner or None, random_seats)
 
 
 def _parse_config(board: object, players: object) -> Config:
@@ -204,6 +248,10 @@ def _find_random_seats(config: Config, mode: object, players: list[str | None]) 
     return frozenset(
         seat for seat, name in enumerate(players, 1) if (name or "").lower().startswith("random")
     )
+
+
+def _parse_legacy_moves(moves: Iterable[LegacyMove]) -> list[RecordedMove]:
+    return [_parse_legacy_move(move) for move in moves if not move.type.startswith("no_")]
 
 
 def _parse_legacy_move(move: LegacyMove) -> RecordedMove:

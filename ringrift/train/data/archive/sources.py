@@ -16,7 +16,9 @@ Format = Literal["sqlite", "json", "npz", "pickle", "archive"]
 
 _SNIFFED_BYTES: Final = 4096
 # The first record may follow blank lines, and a title or the rest of a record that was cut.
-_JSON_START: Final = re.compile(r"[\s\ufeff]*+(?:[^\r\n\0]*+[\r\n]\s*+)?(?:\[\s*)?\{\s*[\"}]")
+_JSON_START: Final = re.compile(
+    r"[\s\ufeff]*+(?:[^\r\n\0]*+[\r\n]\s*+)?(?:\[\s*)?(?:\{\s*[\"}]|\"\{\\\")"
+)
 _ARCHIVE_START: Final = re.compile(
     rb"\xfd7zXZ\0|BZh[1-9]1AY&SY|\x28\xb5\x2f\xfd|7z\xbc\xaf\x27\x1c|PK\x03\x04|.{257}ustar[\0 ]",
     re.DOTALL,
