@@ -5,7 +5,7 @@ import json
 import random
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
@@ -17,6 +17,8 @@ TIMEOUT_S = 30.0
 """The time after which the game plays its own move."""
 RANDOM_MOVES_PER_CELL = 2
 """Games start after up to this many random moves, so that a short run covers every stage."""
+MAX_PENDING_EVALUATIONS = 128
+"""More than the server's queue holds."""
 
 
 @dataclass
@@ -25,6 +27,7 @@ class Results:
 
     durations_s: list[float] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
+    evaluation_statuses: list[int] = field(default_factory=list)
 
     def percentile_s(self, share: float) -> float:
         return sorted(self.durations_s)[int(share * (len(self.durations_s) - 1))]
@@ -72,9 +75,14 @@ def request_move(
 
 
 def play(
-    address: str, configs: Sequence[str], level: int, seed: int, results: Results
+    address: str,
+    configs: Sequence[str],
+    level: int,
+    seed: int,
+    results: Results,
+    on_move: Callable[[WebGame], object] = lambda _: None,
 ) -> Iterator[None]:
-    """Play games of each configuration in turn, and yield after each request."""
+    """Play games of each configuration in turn, and yield after each requested move."""
     rng = random.Random(seed)
     with closing(http.client.HTTPConnection(address, timeout=TIMEOUT_S)) as connection:
         for number in count():
@@ -83,23 +91,64 @@ def play(
                 move = None
                 if is_decision(legal):
                     move = request_move(connection, web, level, results)
-                    yield
                 # The game can pass where ringrift's rules require a placement of several rings.
                 web.play(move if move in legal else rng.choice(legal))
+                if is_decision(legal):
+                    on_move(web)
+                    yield
+
+
+class Analyst:
+    """Requests evaluations without waiting for them, as the game does in its analysis mode."""
+
+    def __init__(self, address: str, results: Results) -> None:
+        self._address = address
+        self._results = results
+        self._pool = ThreadPoolExecutor(MAX_PENDING_EVALUATIONS)
+        self._idle: list[http.client.HTTPConnection] = []
+
+    def submit(self, web: WebGame) -> None:
+        if web.game.result is None:
+            self._pool.submit(self._evaluate, json.dumps({"game_state": web.build_state()}))
+
+    def _evaluate(self, body: str) -> None:
+        try:
+            connection = self._idle.pop()
+        except IndexError:
+            connection = http.client.HTTPConnection(self._address, timeout=TIMEOUT_S)
+        try:
+            connection.request("POST", "/ai/evaluate_position", body.encode())
+            response = connection.getresponse()
+            response.read()
+            self._results.evaluation_statuses.append(response.status)
+        except (OSError, http.client.HTTPException):
+            self._results.evaluation_statuses.append(0)
+            connection.close()
+        self._idle.append(connection)
+
+    def close(self) -> None:
+        self._pool.shutdown()
+        for connection in self._idle:
+            connection.close()
 
 
 @contextmanager
-def play_concurrently(address: str, configs: Sequence[str], level: int) -> Iterator[Results]:
-    """Keep one game per item of `configs` running in the background."""
+def play_concurrently(
+    address: str, configs: Sequence[str], level: int, analysis: bool = False, pause_s: float = 0
+) -> Iterator[Results]:
+    """Keep one game per item of `configs` running, with a mean of `pause_s` between its moves."""
     results = Results()
     stop = threading.Event()
+    analyst = Analyst(address, results)
 
     def run_client(seed: int, config: str) -> None:
-        for _ in play(address, [config], level, seed, results):
-            if stop.is_set():
+        rng = random.Random(seed)
+        on_move = analyst.submit if analysis else lambda _: None
+        for _ in play(address, [config], level, seed, results, on_move):
+            if stop.wait(rng.uniform(0, 2 * pause_s)):
                 return
 
-    with ThreadPoolExecutor(len(configs)) as pool:
+    with closing(analyst), ThreadPoolExecutor(len(configs)) as pool:
         clients = [pool.submit(run_client, *each) for each in enumerate(configs)]
         try:
             yield results

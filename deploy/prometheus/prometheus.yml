@@ -27,3 +27,8 @@ scrape_configs:
   # - job_name: ringrift-sentinel
   #   static_configs:
   #     - targets: ["127.0.0.1:8790"]
+
+  # For `ringrift serve`, enable this job and add serve_alerts.yml to rule_files.
+  # - job_name: move-server
+  #   static_configs:
+  #     - targets: ["ai-service:8001", "ai-standby:8001"]

@@ -3,7 +3,12 @@
 import json
 import re
 
+import pytest
+
 from ringrift.node.api.metric_catalog import METRICS, exported_name
+from ringrift.serve.messages import Limits, ModelIdentity, ModelStatus
+from ringrift.serve.metrics import ServeMetrics
+from ringrift.serve.pool import WorkerPool
 from ringrift.wire.certificates import SERVER_NAME
 from tests.support.deploy.monitoring import DASHBOARD, PROMETHEUS, list_panel_queries
 
@@ -23,12 +28,22 @@ def test_every_metric_and_label_in_use_exists() -> None:
         assert set(grouping.split(", ")) <= LABELS[name], name
 
 
-def test_every_rule_has_a_summary_a_fix_and_tests() -> None:
-    rules = RULES.split("- alert: ")[1:]
+def test_move_server_exports_every_series_that_its_rules_watch_from_the_start() -> None:
+    status = ModelStatus("builtin", ModelIdentity("hex8_2p", "", None), None)
+    metrics = ServeMetrics(WorkerPool(1, Limits(1, 1, 1), None), lambda: (status,))
+    exported = re.findall(r"^\w+", metrics.render().decode(), re.MULTILINE)
+    watched = re.findall(r"ringrift_serve_\w+", (PROMETHEUS / "serve_alerts.yml").read_text())
+    assert watched and set(watched) <= set(exported)
+
+
+@pytest.mark.parametrize("name", ["alerts", "serve_alerts"])
+def test_every_rule_has_a_summary_a_fix_and_tests(name: str) -> None:
+    rules = (PROMETHEUS / f"{name}.yml").read_text().split("- alert: ")[1:]
+    tests = (PROMETHEUS / f"{name}_test.yml").read_text()
     assert rules
     for rule in rules:
         assert "summary:" in rule and "fix:" in rule
-        expectations = re.findall(rf"alertname: {rule.split()[0]}\n.*\n *(.*)", RULE_TESTS)
+        expectations = re.findall(rf"alertname: {rule.split()[0]}\n.*\n *(.*)", tests)
         assert set(expectations) == {"exp_alerts: []", "exp_alerts:"}, rule
 
 

@@ -21,7 +21,7 @@ for entry in ip:iproute2 nft:nftables tinyproxy:tinyproxy-bin microsocks:microso
     debootstrap:debootstrap systemd-nspawn:systemd-container ssh:openssh-client \
     podman:podman buildah:buildah runc:runc catatonit:catatonit \
     slurmctld:slurmctld slurmd:slurmd sbatch:slurm-client munged:munge \
-    prometheus:prometheus; do
+    prometheus:prometheus nginx:nginx-light pg_ctlcluster:postgresql; do
     command -v "${entry%:*}" >/dev/null || missing="$missing ${entry#*:}"
 done
 [ -n "$missing" ] || exit 0
@@ -49,7 +49,7 @@ case "$missing" in
     *podman*) systemctl --quiet disable podman.socket podman.service podman-restart.service \
         podman-auto-update.service podman-auto-update.timer || true ;;
 esac
-for service in munge slurmctld slurmd; do
+for service in munge slurmctld slurmd nginx postgresql; do
     case "$missing" in
         *"$service"*) systemctl --quiet disable "$service" || true ;;
     esac

@@ -127,8 +127,9 @@ def prometheus(cluster: Cluster) -> Prometheus:
     return Prometheus(cluster)
 
 
-def test_alert_rules_pass_their_tests() -> None:
-    for arguments in ("check rules --lint-fatal alerts.yml", "test rules alerts_test.yml"):
+@pytest.mark.parametrize("name", ["alerts", "serve_alerts"])
+def test_alert_rules_pass_their_tests(name: str) -> None:
+    for arguments in (f"check rules --lint-fatal {name}.yml", f"test rules {name}_test.yml"):
         subprocess.run(["promtool", *arguments.split()], cwd=PROMETHEUS, check=True)
 
 

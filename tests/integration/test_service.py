@@ -104,3 +104,19 @@ def test_user_service_reports_missing_lingering_and_a_lost_disk(server: Server) 
     status = run_json(server, RINGRIFT, "service", "status")
     assert status["state"] == "failed" and status["detail"].endswith("status 2")
     assert run_json(server, RINGRIFT, "service", "uninstall")["changed"]
+
+
+def test_move_server_runs_as_a_service(server: Server) -> None:
+    install = ["sudo", RINGRIFT, "service", "install", "--json"]
+    install += ["--", "serve", "hex8_2p:builtin", "--port", "8001", "--workers", "1"]
+    assert json.loads(server.ssh(shlex.join(install)).stdout)["service"]["state"] == "active"
+    verified = server.ssh("systemd-analyze verify ringrift-serve.service")
+    assert verified.stdout + verified.stderr == ""
+    probe = "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8001/health')"
+
+    def is_healthy() -> bool:
+        return server.ssh(shlex.join(["python3", "-c", probe]), check=False).returncode == 0
+
+    wait_for("the move server is healthy", is_healthy, timeout_s=600)
+    uninstall = ["sudo", RINGRIFT, "service", "uninstall", "--name", "ringrift-serve"]
+    assert run_json(server, *uninstall)["changed"] and not is_healthy()

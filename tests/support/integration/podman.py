@@ -1,5 +1,6 @@
 """Build the image and run its containers with podman, inside private namespaces and cgroups."""
 
+import copy
 import hashlib
 import os
 import secrets
@@ -48,8 +49,14 @@ class Podman:
     """A container engine whose processes and mounts all end with its PID 1."""
 
     def __init__(self, pid: int, environment: list[str]) -> None:
-        self._enter = ["nsenter", f"--target={pid}", "-m", "-n", "-p", "-C", "env", *environment]
-        self.command = [*self._enter, "podman"]
+        self.enter = ["nsenter", f"--target={pid}", "-m", "-n", "-p", "-C", "env", *environment]
+        self.command = [*self.enter, "podman"]
+
+    def with_launcher(self, *launcher: str) -> "Podman":
+        """Return a client of this engine whose commands are started by `launcher`."""
+        client = copy.copy(self)
+        client.command = [*launcher, *self.command]
+        return client
 
     def run(self, *arguments: str | Path) -> str:
         result = subprocess.run([*self.command, *arguments], capture_output=True, text=True)
@@ -65,7 +72,7 @@ class Podman:
                 subprocess.run(
                     [*self.command, "import", path, "-", BASE], stdin=tar.stdout, check=True
                 )
-        build = [*self._enter, "buildah", "bud", "--layers", "--isolation=chroot", "--pull-never"]
+        build = [*self.enter, "buildah", "bud", "--layers", "--isolation=chroot", "--pull-never"]
         build += ["--volume", f"{dependency_wheels()}:/wheels:ro"]
         build += ["--volume", f"{_download_build_wheels()}:/build-wheels:ro"]
         arguments = [f"BASE={BASE}", "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/wheels /build-wheels"]
