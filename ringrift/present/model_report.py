@@ -7,7 +7,14 @@ from ringrift.present.model_index import label_matches
 from ringrift.present.models import format_status, format_value_loss
 from ringrift.present.table import format_fields, format_table
 from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile, TrainingStage
-from ringrift.wire.views import ModelsView, ModelView, PanelView, PromotionTestView, SeedView
+from ringrift.wire.views import (
+    EvaluatorView,
+    ModelsView,
+    ModelView,
+    PanelView,
+    PromotionTestView,
+    SeedView,
+)
 
 MAX_SHOWN_ANCESTORS = 8
 
@@ -86,6 +93,8 @@ def format_model(
     lines = format_fields(fields)
     if model.panel is not None:
         lines += ["", *_format_panel(model.panel)]
+    elif model.evaluators:
+        lines += ["", *_format_evaluators(model.evaluators)]
     if matches := label_matches(model):
         names = {other.sha256: f"generation {other.generation}" for other in view.models}
         rows = [
@@ -107,6 +116,20 @@ def format_model(
         ]
         lines += ["", *format_table(("CHECK", "RESULT", "ACTUAL", "REQUIRED"), checks)]
     return lines
+
+
+def _format_evaluators(evaluators: Sequence[EvaluatorView]) -> list[str]:
+    rows = [
+        (
+            each.name,
+            f"{each.match.games:,}",
+            f"{each.match.score:.1%}",
+            f"{each.match.low:.1%} to {each.match.high:.1%}",
+        )
+        for each in evaluators
+    ]
+    header = ("EVALUATOR", "GAMES", "SCORE", "95% INTERVAL")
+    return format_table(header, rows, right=("GAMES", "SCORE"))
 
 
 def _format_panel(panel: PanelView) -> list[str]:

@@ -78,6 +78,7 @@ def _drop_details(model: ModelView) -> ModelView:
         model,
         verdict=verdict,
         panel=None,
+        evaluators=(),
         certificate=None,
         refilled_certificate=None,
         endorsement=None,

@@ -147,6 +147,11 @@ class Attempt:
     def _features(self) -> Features:
         return self._context.replica.state.features
 
+    def describe_stall(self) -> str | None:
+        """Describe the job's lack of progress, if it has lasted long enough to be reported."""
+        stall = None if self._process is None else self._process.describe_stall()
+        return stall and f"{self.item.kind} #{self.item.id}: {stall}"
+
     def stop(self, reason: str) -> None:
         """Request that the job save its results and exit, even if it has not started yet."""
         if self.stop_reason is None:

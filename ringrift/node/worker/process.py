@@ -24,7 +24,7 @@ import trio
 from ringrift.node.runtime.clock import Clock
 from ringrift.node.runtime.reporting import signal_name
 from ringrift.node.worker.devices import VISIBLE_DEVICES_VARIABLE
-from ringrift.node.worker.stall import StallDetector, measure_cpu_usage
+from ringrift.node.worker.stall import REPORT_FRACTION, StallDetector, measure_cpu_usage
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.job import CheckJob, Failed, Finished, JobLine, JobSpec, Progress, Weights
 from ringrift.wire.redaction import REDACTOR
@@ -116,6 +116,10 @@ class JobProcess:
         """Called when the process exits, possibly before all its output has been handled."""
         self.on_stderr: Callable[[bytes], object] = lambda _data: None
         """Called with each chunk of stderr. It must not block."""
+
+    def describe_stall(self) -> str | None:
+        """Describe a stall that has lasted long enough to be reported, if there is one."""
+        return self._stall.describe_stall(REPORT_FRACTION)
 
     def stop(self) -> None:
         """Request that the job save its results and exit. It is killed after the grace period."""

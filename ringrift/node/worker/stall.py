@@ -14,6 +14,8 @@ COMPILE_TIMEOUT_FACTOR = 6
 """Compilation gets a longer timeout, because a job may be waiting for another job's compiler."""
 MIN_RUNNABLE_SHARE = 0.01
 """A job that gets less CPU time counts as blocked. Its heartbeats alone use a hundredth of this."""
+REPORT_FRACTION = 0.2
+"""The part of the timeout after which a stall is reported, which is two minutes by default."""
 RATE_SUFFIX = "_per_s"
 """The suffix of figures that change with time alone, and so are no evidence of progress."""
 
@@ -71,20 +73,23 @@ class StallDetector:
         if is_runnable is None:
             is_runnable = cpu_s >= MIN_RUNNABLE_SHARE * elapsed_s
         self._stalled_s += min(elapsed_s, cpu_s) if is_runnable else elapsed_s
-        progress, timeout_s = self._progress, self._timeout_s
+        stall = self.describe_stall()
+        return stall and f"{stall} (worker.stall_timeout_s)"
+
+    def describe_stall(self, fraction: float = 1.0) -> str | None:
+        """Describe the stall if the job has used up this fraction of its timeout."""
+        progress = self._progress
+        limit_s = fraction * self._timeout_s
         if progress is not None and progress.unit == COMPILING:
-            timeout_s *= COMPILE_TIMEOUT_FACTOR
-        if self._stalled_s < timeout_s:
+            limit_s *= COMPILE_TIMEOUT_FACTOR
+        if self._stalled_s < limit_s:
             return None
         where = (
             "before its first progress report"
             if progress is None
             else f"at {progress.done:,} of {progress.total:,} {format_unit(progress.unit)}"
         )
-        return (
-            f"job stalled {where}: no progress for {format_duration(timeout_s)} "
-            "(worker.stall_timeout_s)"
-        )
+        return f"job stalled {where}: no progress for {format_duration(limit_s)}"
 
 
 def _read_counters(progress: Progress) -> tuple[object, ...]:

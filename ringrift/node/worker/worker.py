@@ -42,6 +42,7 @@ from ringrift.node.worker.workspace import (
 )
 from ringrift.wire.events import AnyEvent, JobShed
 from ringrift.wire.job import GAMES_UNIT
+from ringrift.wire.problems.kinds import JOB_STALLED
 from ringrift.wire.reports import ClaimGate, shorten
 from ringrift.wire.views import CircuitState, MetricValue, ProgressView
 
@@ -259,8 +260,14 @@ class Worker:
                 failure = self._describe_first_failing(
                     [*HANDLERS, *(scoped_circuit_name(*key) for key in tripped)]
                 )
-                reporter.report(self._collect_metrics(), failure or status, healthy=not failure)
+                if not failure and (stall := self._find_stall()):
+                    reporter.report(self._collect_metrics(), problem=JOB_STALLED.build(stall))
+                else:
+                    reporter.report(self._collect_metrics(), failure or status, healthy=not failure)
                 await self._wakeup.wait(self._settings.claim_interval_s)
+
+    def _find_stall(self) -> str | None:
+        return next(filter(None, (it.describe_stall() for it in self._attempts.values())), None)
 
     def _collect_metrics(self) -> dict[str, MetricValue]:
         rejected = {f"rejected: {reason}": count for reason, count in self._rejections.items()}

@@ -307,6 +307,15 @@ CHECK_FAILS = _notice(
     effect="its results are not verified",
     fix=(FixStep("Repeat the check", ("doctor", "answers")), _RESTART),
 )
+JOB_STALLED = _local(
+    "job_stalled",
+    "problem",
+    "a job makes no progress",
+    "A job has made no progress for a fifth of `worker.stall_timeout_s`. Time spent waiting for a "
+    "CPU does not count.",
+    effect="its slot is idle until the job is stopped and requeued",
+    fix=(FixStep("Check whether jobs work on it", ("doctor", "answers")),),
+)
 GPU_FALLBACK = _notice(
     "gpu_fallback",
     "warning",
@@ -548,6 +557,16 @@ WRONG_ANSWERS = _node(
     "A node failed the known-answer check, and is quarantined until it restarts and passes it.",
     effect="it gets no work, and its games, models and matches since its last pass were withdrawn",
     blocks_work=True,
+)
+RESULTS_DIFFER = _node(
+    "results_differ",
+    "warning",
+    "the results of {name} differ from its peers'",
+    "A node's match scores, policy entropy or game length clearly differ from its peers'. If there "
+    "are only two nodes, both are named.",
+    effect="a faulty node may be supplying training games and deciding promotions",
+    escalate_after_s=NEGLECTED_S,
+    clear_after_s=60.0,
 )
 NODE_QUARANTINED = _node(
     "node_quarantined",

@@ -38,6 +38,7 @@ from ringrift.wire.views.learning import (
 from ringrift.wire.views.models import (
     ArchivedVerdictView,
     CheckView,
+    EvaluatorView,
     MatchView,
     ModelQuery,
     ModelStatus,
@@ -94,6 +95,7 @@ __all__ = [
     "CostView",
     "DayView",
     "ErrorView",
+    "EvaluatorView",
     "EventView",
     "EventsView",
     "FeedbackName",

@@ -28,6 +28,24 @@ class StageAgeView(View, frozen=True):
     uptime_s: float | None = None
 
 
+class OutlierView(View, frozen=True):
+    """A node whose recent games clearly differ from its peers' games with the same models.
+
+    Attributes:
+        node: The node's ID.
+        metric: The statistic that differs.
+        games: The number of its games that were compared.
+        value: Their mean.
+        peers_value: The median of its peers' means.
+    """
+
+    node: str
+    metric: str
+    games: int
+    value: float
+    peers_value: float
+
+
 class GameStatsView(View, frozen=True):
     """How a game configuration's most recent self-play games ended.
 
@@ -37,6 +55,7 @@ class GameStatsView(View, frozen=True):
         mean_moves: The mean number of moves without forced passes, or None if unknown.
         victories: Games by victory type.
         dominant_seat: The index of the seat that wins nearly every game, if self-play collapsed.
+        outliers: The nodes whose games clearly differ from their peers'.
     """
 
     games: int
@@ -44,6 +63,7 @@ class GameStatsView(View, frozen=True):
     mean_moves: float | None
     victories: dict[str, int]
     dominant_seat: int | None = None
+    outliers: tuple[OutlierView, ...] = ()
 
     @property
     def seat_shares(self) -> tuple[float, ...]:

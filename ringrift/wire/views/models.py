@@ -59,6 +59,20 @@ class MatchView(View, frozen=True):
     early: bool = False
 
 
+class EvaluatorView(View, frozen=True):
+    """One evaluator's share of a model's match against the champion.
+
+    Attributes:
+        nodes: The node's ID, or the IDs of the nodes that held one panel seat.
+        name: Their names.
+        match: Its results.
+    """
+
+    nodes: tuple[str, ...]
+    name: str
+    match: MatchView
+
+
 class CheckView(View, frozen=True):
     """One promotion check.
 
@@ -186,6 +200,7 @@ class ModelView(View, frozen=True):
         endorsement: A voter's signature of the certificate under the cluster root.
         certified: Whether a panel certified its promotion, even if the certificate is archived or
             omitted. None before the verdict, and from older nodes.
+        evaluators: Each node's results against the champion, in a current or recent test.
     """
 
     sha256: str
@@ -211,6 +226,7 @@ class ModelView(View, frozen=True):
     archived: ArchivedVerdictView | None = None
     endorsement: Endorsement | None = None
     certified: bool | None = None
+    evaluators: tuple[EvaluatorView, ...] = ()
 
     @property
     def is_certified(self) -> bool:

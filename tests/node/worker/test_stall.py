@@ -6,11 +6,14 @@ import sys
 from pathlib import Path
 
 import pytest
+import trio
+from msgspec.structs import replace
 
 from ringrift.node.worker.process import ProcessLimits
 from ringrift.node.worker.stall import CpuUsage, StallDetector, measure_cpu_usage
 from ringrift.wire.job import COMPILING, Failed, Finished, Progress
 from tests.node.worker.test_process_supervision import make_process, run
+from tests.support.node.worker import harness
 from tests.support.waiting import wait_until
 
 TIMEOUT_S, INTERVAL_S, HORIZON_S = 600, 10, 7200
@@ -89,3 +92,17 @@ async def test_job_with_advancing_decisions_finishes(tmp_path: Path) -> None:
     limits = ProcessLimits(silence_s=20, run_s=60, grace_s=10, stall_s=1.0)
     result, _ = await run(make_process(tmp_path, "long-games", limits))
     assert isinstance(result, Finished) and not result.partial
+
+
+@pytest.mark.extended
+async def test_stall_is_a_problem_long_before_the_job_is_stopped(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(harness, "SETTINGS", replace(harness.SETTINGS, stall_timeout_s=3.0))
+    async with harness.open_node(tmp_path) as cluster:
+        item = await cluster.queue()
+        async with cluster.run_worker(cluster.worker("stall", 0.05)):
+            with trio.fail_after(20):
+                while cluster.record.problem is None:
+                    await trio.sleep(0.05)
+            assert cluster.record.problem.kind == "job_stalled"
+            assert f"selfplay #{item}" in cluster.record.problem.because
+            assert (cluster.item(item).state, cluster.item(item).attempts) == ("claimed", 1)

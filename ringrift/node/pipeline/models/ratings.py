@@ -20,6 +20,7 @@ from ringrift.node.pipeline.models.verdict_views import add_verdict
 from ringrift.node.state.models import Model, Status
 from ringrift.node.state.panels import Panel
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.tallies import Tally
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, TrainingOutcome
 from ringrift.train.stats.ladder import HEURISTIC_ELO, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
@@ -27,6 +28,7 @@ from ringrift.train.stats.rating import Match
 from ringrift.train.stats.scores import Score, check_diversity, confidence_interval
 from ringrift.train.stats.selection import estimate_ratings
 from ringrift.wire.views import (
+    EvaluatorView,
     MatchView,
     ModelsView,
     ModelView,
@@ -59,6 +61,7 @@ class RegistrySnapshot:
         teachers: The warm-start baseline of each configuration that used one.
         panels: The open panels, by candidate.
         names: The names of the nodes that can be panel members, by ID.
+        tallies: The champion and each evaluator's results against it, for the recent tests.
     """
 
     models: dict[str, tuple[Model, ...]]
@@ -67,6 +70,7 @@ class RegistrySnapshot:
     teachers: dict[str, str]
     panels: dict[str, Panel]
     names: dict[str, str]
+    tallies: dict[str, tuple[str | None, tuple[Tally, ...]]]
 
 
 def snapshot_registry(
@@ -81,7 +85,11 @@ def snapshot_registry(
     teachers = {row.name: str(row.teacher) for row in rows if row.teacher is not UNSET}
     panels = {panel.terms.candidate: panel for panel in state.panels.iter_open()}
     names = {row.id: row.name for row in state.members.rows.values() if row.panel_key}
-    return RegistrySnapshot(models, status, promoted, teachers, panels, names)
+    tests = (*state.tallies.decided.items(), *state.tallies.rows.items())
+    tallies = {candidate: (test.champion, test.tallies) for candidate, test in tests}
+    for candidate, panel in panels.items():
+        tallies[candidate] = panel.terms.champion, state.list_tallies(state.models.rows[candidate])
+    return RegistrySnapshot(models, status, promoted, teachers, panels, names, tallies)
 
 
 def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = True) -> ModelsView:
@@ -261,8 +269,23 @@ def _build_model_view(registry: RegistrySnapshot, model: Model, seed: SeedView |
         seed=seed,
         architecture=model.provenance.architecture or None,
         panel=build_panel_view(model, registry.panels.get(model.sha256), registry.names),
+        evaluators=_build_evaluator_views(registry, model),
     )
     return add_verdict(view, model.verdict)
+
+
+def _build_evaluator_views(registry: RegistrySnapshot, model: Model) -> tuple[EvaluatorView, ...]:
+    champion, tallies = registry.tallies.get(model.sha256, (None, ()))
+    views = (
+        EvaluatorView(
+            nodes=tally.nodes,
+            name=", ".join(registry.names.get(node, node) for node in tally.nodes),
+            match=_build_match_view(champion or "", EvaluationOutcome(tally.histogram, 0, 0, 0.0)),
+        )
+        for tally in tallies
+        if any(tally.histogram)
+    )
+    return tuple(sorted(views, key=lambda view: view.name))
 
 
 def _build_training_view(training: TrainingOutcome) -> TrainingView:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from ringrift.base.config_names import count_players
+from ringrift.node.pipeline.selfplay.outliers import find_outliers
 from ringrift.node.state.shards import Totals
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.job import VICTORY_TYPES, GameStats
@@ -75,6 +76,9 @@ def summarize_recent_games(state: ClusterState, config: str) -> GameStatsView | 
         mean_moves=moves / sum(shard.games for shard in measured) if measured else None,
         victories=dict(zip(VICTORY_TYPES, victories, strict=False)),
         dominant_seat=_find_dominant_seat(config, _read_shards(state, config)),
+        outliers=find_outliers(
+            islice(state.shards.newest_first(config, archive=False), MAX_SHARDS)
+        ),
     )
 
 
