@@ -1,7 +1,7 @@
 """The changes that a rollout can make to a host."""
 
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Final
 
 from ringrift.deploy.release import Release
 
@@ -18,7 +18,8 @@ class Change:
         done: The description once it is confirmed.
         release: The installed release to switch to, or None to keep each host's release.
         configure: Whether to apply the inventory's settings.
-        test_jobs: Whether test jobs run on the first host that has each kind of job, or on all.
+        is_verified: Whether a node must show more than readiness; see `node_health`.
+        holds_format: Whether a snapshot is saved and the state format held, for a downgrade.
     """
 
     id: str
@@ -28,7 +29,8 @@ class Change:
     done: str
     release: Release | None = None
     configure: bool = False
-    test_jobs: Literal["never", "each_kind", "each_host"] = "never"
+    is_verified: bool = False
+    holds_format: bool = False
 
 
 RESTART: Final = Change(
@@ -41,11 +43,11 @@ RECONFIGURE: Final = Change(
     running="restarting with the new configuration",
     done="restarted with the new configuration",
     configure=True,
-    test_jobs="each_host",  # Settings and PyTorch builds differ between hosts.
+    is_verified=True,
 )
 
 
-def plan_upgrade(release: Release) -> Change:
+def plan_upgrade(release: Release, *, holds_format: bool = True) -> Change:
     """Return the change that switches to an installed release."""
     return Change(
         id=release.build,  # The name would differ each time that a commit is built.
@@ -54,5 +56,6 @@ def plan_upgrade(release: Release) -> Change:
         running="upgrading",
         done=f"upgraded to {release.name}",
         release=release,
-        test_jobs="each_kind",
+        is_verified=True,
+        holds_format=holds_format,
     )

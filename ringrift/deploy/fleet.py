@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from functools import partial
 from typing import Any, Final, Literal
 
@@ -11,6 +12,7 @@ import msgspec
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.errors import UserError
 from ringrift.base.threads import run_in_threads
+from ringrift.deploy.agent.lease import LEASE_S
 from ringrift.deploy.host import HostError, HostState, Transport, UnreachableError
 from ringrift.deploy.host_observation import has_unseen_voter
 from ringrift.wire.actions import ActionReply, ActionRequest
@@ -20,15 +22,32 @@ POLL_INTERVAL_S: Final = 1.0
 SETTLE_TIMEOUT_S: Final = 15.0
 """The time to wait for the leader's view to catch up. It spans several rounds of node reports."""
 LOCK_TIMEOUT_S: Final = 150.0
-"""Long enough for a host to finish the restart of a command that was just interrupted."""
+"""Long enough for the lease of a vanished command to expire, and for its last restart to end."""
 CALL_TIMEOUT_S: Final = 900.0
-TIMEOUTS_S: Final = {"inspect": 60.0, "install": 7_500.0, "check_jobs": 3_600.0}
+TIMEOUTS_S: Final = {
+    "inspect": 60.0,
+    "install": 7_500.0,
+    "check_answers": 1_900.0,
+    "simulate": 1_900.0,
+}
 MAX_RECONNECTS: Final = 4
 """Attempts to reach a host again after it has responded, which span 15 s."""
 MAX_FIRST_RECONNECTS: Final = 1
 """The same before its first response. Each attempt on a host that is down delays the command."""
 MAX_RECONNECT_DELAY_S: Final = 8.0
-REPEATABLE: Final = ("check_host", "check_gpus", "read_wheel", "self_test", "lock", "explain")
+REPEATABLE: Final = (
+    "check_host",
+    "check_gpus",
+    "read_wheel",
+    "self_test",
+    "check_answers",
+    "simulate",
+    "read_routes",
+    "probe_transfers",
+    "lock",
+    "unlock",
+    "explain",
+)
 """The operations that may be sent again after the connection is lost."""
 
 Outcome = Literal["unchanged", "changed", "pending", "failed", "unreachable"]
@@ -81,6 +100,9 @@ class Fleet:
         self.runtime = runtime
         self.reports = {name: HostReport(name) for name in transports}
         self._transports = transports
+        self.selected = set(transports)
+        """The hosts that the command may change."""
+        self._ignored = set[str]()
         self._reached = set[str]()
         self._is_closed = False
 
@@ -94,6 +116,28 @@ class Fleet:
         if unknown := [host for host in hosts if host not in self.reports]:
             known = ", ".join(self.reports)
             raise RefusedRequestError(f"Unknown host {unknown[0]!r}; the inventory has {known}")
+
+    def select(self, only: Sequence[str], exclude: Sequence[str], voters: Collection[str]) -> None:
+        """Limit the command to some hosts. The other hosts are contacted only if they are voters.
+
+        Args:
+            only: Names or shell patterns of the hosts to change. Empty means all hosts.
+            exclude: Names or patterns of the hosts to leave unchanged.
+            voters: The hosts that the quorum guard must see.
+
+        Raises:
+            RefusedRequestError: A pattern matches no host, or no host remains.
+        """
+
+        def match(patterns: Sequence[str]) -> set[str]:
+            found = {it: {h for h in self.reports if fnmatchcase(h, it)} for it in patterns}
+            self.require_known(pattern for pattern, hosts in found.items() if not hosts)
+            return {host for hosts in found.values() for host in hosts}
+
+        self.selected = match(only or ["*"]) - match(exclude)
+        if not self.selected:
+            raise RefusedRequestError("--exclude leaves no host to change")
+        self._ignored = self.reports.keys() - self.selected - set(voters)
 
     def call(self, host: str, operation: str, /, **arguments: object) -> Any:
         """Run one of the agent's operations. Raises `HostError`."""
@@ -125,6 +169,17 @@ class Fleet:
         except msgspec.ValidationError as error:
             raise HostError(f"the node's status is invalid: {error}") from None
 
+    def inspect_again(self, host: str) -> HostState:
+        """Like `inspect`, but reconnect a few times."""
+        failures = 0
+        while True:
+            try:
+                return self.inspect(host)
+            except UnreachableError:
+                failures += 1
+                if not self._await_reconnect(host, failures):
+                    raise
+
     def act(self, host: str, action: ActionRequest) -> ActionReply:
         """Submit an action through a host's node. Raises `HostError`."""
         reply = self.call(host, "submit_action", action=msgspec.to_builtins(action))
@@ -135,6 +190,7 @@ class Fleet:
         states = dict[str, HostState]()
         failures = Counter[str]()
         hosts = [name for name, report in self.reports.items() if report.outcome != "unreachable"]
+        hosts = [host for host in hosts if host not in self._ignored]
 
         def inspect(host: str) -> None:
             try:
@@ -187,14 +243,28 @@ class Fleet:
                 self.fail(name, HostError(state.obstacle))
         if not lock:
             return states
-        self.run_on(states, self._lock)
+        self._await_locks(states)
         return self.observe_settled()
 
-    def try_lock(self, hosts: Iterable[str]) -> bool:
-        """Lock hosts without waiting. Return False if another command holds one of them."""
-        results = list[bool]()
-        self.run_on(hosts, lambda host: results.append(self.call(host, "lock")))
-        return all(results)
+    def try_lock(self, states: Mapping[str, HostState]) -> str | None:
+        """Lock all of these hosts, or none. Return None on success, or else who holds which lock.
+
+        Every command takes the locks in the same order, so one of two commands gets all of them.
+        """
+        locked: list[str] = []
+        for host in sorted(states, key=lambda host: (states[host].node_id or "", host)):
+            if self.reports[host].error is not None:
+                continue
+            try:
+                holder = self.call(host, "lock")
+            except HostError as error:
+                self.fail(host, error)
+                continue
+            if holder is not None:
+                self.run_on_any(locked, lambda host: self.call(host, "unlock"))
+                return f"{host} is locked by {holder}"
+            locked.append(host)
+        return None
 
     def run_on(self, hosts: Iterable[str], task: Callable[[str], None]) -> None:
         """Run a task for each usable host in parallel. A `HostError` fails only its own host."""
@@ -205,8 +275,12 @@ class Fleet:
         self.runtime.run_all([partial(self._attempt, task, host) for host in hosts])
 
     def usable(self, hosts: Iterable[str]) -> list[str]:
-        """Return those of `hosts` that have not failed."""
-        return [host for host in hosts if self.reports[host].error is None]
+        """Return those of `hosts` that are selected and have not failed."""
+        return [it for it in hosts if it in self.selected and self.reports[it].error is None]
+
+    def count_failures(self) -> int:
+        """Return the number of hosts that have failed or are unreachable."""
+        return sum(report.error is not None for report in self.reports.values())
 
     def record(self, host: str, change: str) -> None:
         """Record and print a change."""
@@ -248,12 +322,16 @@ class Fleet:
         except HostError as error:
             self.fail(host, error)
 
-    def _lock(self, host: str) -> None:
-        if self.call(host, "lock"):
-            return
-        self.runtime.log(f"{host}: waiting for another fleet command to finish")
-        deadline = self.runtime.now() + LOCK_TIMEOUT_S
-        while not self.call(host, "lock"):
-            if self.runtime.now() >= deadline:
-                raise FleetError(f"Another `ringrift fleet` command is changing {host}")
-            self.runtime.sleep(POLL_INTERVAL_S)
+    def _await_locks(self, states: Mapping[str, HostState]) -> None:
+        reported = None
+        for _ in self.poll(LOCK_TIMEOUT_S):
+            conflict = self.try_lock(states)
+            if conflict is None:
+                return
+            if conflict != reported:
+                self.runtime.log(f"Waiting: {conflict}")
+            reported = conflict
+        raise FleetError(
+            f"Another `ringrift fleet` command is running: {reported}. Wait for it or stop it. Its "
+            f"locks expire {LEASE_S:g} s after it disappears"
+        )

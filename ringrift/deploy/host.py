@@ -47,6 +47,11 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
         previous_format: The newest state format that `previous` supports.
         running: The release that the service is running.
         trial: The release of a switch that is neither confirmed nor undone.
+        trial_change: The ID of that switch's change.
+        release_age_s: The time since it was switched to `release`.
+        architecture: The CPU architecture.
+        torch_build: The PyTorch build of `release`.
+        lock_holder: The command that holds the host's lock.
         rejected: The ID of the last change that was undone because the node failed on it.
         node_id: The member's ID, or None if the host has not joined.
         cluster: The member's cluster ID.
@@ -75,6 +80,11 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     previous_format: int | None = None
     running: str | None = None
     trial: str | None = None
+    trial_change: str | None = None
+    release_age_s: float = 0.0
+    architecture: str = ""
+    torch_build: str | None = None
+    lock_holder: str | None = None
     rejected: str | None = None
     node_id: str | None = None
     cluster: str | None = None
@@ -113,6 +123,17 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
         """The kinds of jobs that the node runs. Empty if it does not respond."""
         nodes = () if self.status is None else self.status.nodes
         return next((node.kinds or () for node in nodes if node.id == self.node_id), ())
+
+    @property
+    def host_kind(self) -> tuple[object, ...]:
+        """What decides which code a release runs here: the platform, GPUs and kinds of jobs."""
+        nodes = () if self.status is None else self.status.nodes
+        gpus = {gpu.name for node in nodes if node.id == self.node_id for gpu in node.cards}
+        return self.architecture, self.torch_build, frozenset(gpus), frozenset(self.kinds)
+
+    def has_confirmed(self, release: str) -> bool:
+        """Return whether the node runs a release, and has passed its rollout."""
+        return self.release == self.running == release and self.trial is None
 
     @property
     def readiness(self) -> str:

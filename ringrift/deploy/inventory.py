@@ -13,10 +13,12 @@ from ringrift.base.errors import UserError
 from ringrift.base.paths import IsPath, resolve_fields, resolve_path
 from ringrift.base.text import normalize_keyword
 from ringrift.node.runtime.profile import is_path, load_settings, sanitize_name
-from ringrift.node.runtime.settings import SECTIONS, SettingsError
+from ringrift.node.runtime.settings import SECTIONS, Settings, SettingsError, redact_settings
 from ringrift.node.runtime.variables import SETTINGS, variable_name
 from ringrift.wire.decoding import convert
 from ringrift.wire.join import Timing
+from ringrift.wire.redaction import REDACTED
+from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import escape_controls
 
 MAX_VOTERS: Final = 7
@@ -123,6 +125,24 @@ def build_inventory(document: Mapping[str, object], file: Path) -> Inventory:
         raise InventoryError(str(error)) from None
 
 
+def describe_settings(host: HostSpec) -> dict[str, str]:
+    """Return the settings that the inventory gives a host, without secrets."""
+    values = redact_settings(_load_node_settings(host, host.env))
+    described: dict[str, str] = {}
+    for section, field in (SETTINGS[name] for name in host.env if name in SETTINGS):
+        name = f"{section}.{field}"
+        # A command line or a backup's URL may hold credentials.
+        is_secret = name in ("worker.command", "backup.to")
+        described[display_name(name)] = REDACTED if is_secret else _format_value(values[name])
+    return dict(sorted(described.items()))
+
+
+def _format_value(value: object) -> str:
+    if isinstance(value, list | tuple):
+        return ",".join(map(str, cast("list[object]", value))) or "(none)"
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
 def quote(value: object) -> str:
     """Format a value from the inventory for a message."""
     if isinstance(value, dict | list):
@@ -213,14 +233,18 @@ def _format_scalar(field: str, value: object) -> str:
     return text
 
 
-def _check_node_settings(host: HostSpec) -> None:
+def _load_node_settings(host: HostSpec, env: Mapping[str, str]) -> Settings:
     """Load the node's settings. A profile that is stored on the host is checked there."""
     profile = "laptop" if host.profile is None or is_path(host.profile) else host.profile
+    return load_settings(profile, env)
+
+
+def _check_node_settings(host: HostSpec) -> None:
     field = "profile"
     try:
-        load_settings(profile, {})
+        _load_node_settings(host, {})
         field = "settings"
-        settings = load_settings(profile, host.env)
+        settings = _load_node_settings(host, host.env)
     except SettingsError as error:
         raise _FieldError(field, str(error)) from None
     if host.role == "voter" and (settings.peers.inbound is False or settings.node.ephemeral):

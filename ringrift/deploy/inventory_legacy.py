@@ -8,6 +8,7 @@ from typing import Any, Final, cast
 import yaml
 
 from ringrift.deploy.inventory import InventoryError, Table, quote
+from ringrift.wire.work_kinds import WORK_KINDS
 
 SSH_FIELDS: Final = {"ssh_user": "user", "ssh_port": "port", "ssh_key": "identity_file"}
 INSTANCE_FIELDS: Final = {
@@ -16,8 +17,18 @@ INSTANCE_FIELDS: Final = {
     "lambda_instance_id": "lambda",
 }
 INACTIVE_STATUSES: Final = ("retired", "terminated", "disabled", "proxy_only")
-ROLES_WITHOUT_JOBS: Final = ("coordinator",)
-SELFPLAY_ROLES: Final = ("gpu_selfplay", "cpu_selfplay")
+ACTIVE_STATUSES: Final = ("ready", "active", "online")
+_KINDS_BY_ROLE_WORD: Final[dict[str, tuple[bool, bool]]] = {
+    "coordinator": (False, False),
+    "training": (True, True),
+    "backbone": (True, True),
+    "selfplay": (True, False),
+}
+"""Whether a host plays and trains, by the first of these words that is in its role.
+
+Real inventories combine them freely, as in `gpu_selfplay_primary` or `gpu_training_selfplay`.
+"""
+MAX_PORT: Final = 65_535
 _SEPARATOR: Final = re.compile(r"^[ \u00a0]+|(?<=[:-])\u00a0", re.MULTILINE)
 _TEXT_TAG: Final = "tag:yaml.org,2002:str"
 
@@ -84,10 +95,13 @@ def convert_legacy(text: str) -> Conversion:
     hosts, notes, ignored = Table(), list[str](), set[str]()
     for name, entry in entries.items():
         fields = _copy_table(entry, f"host {quote(name)}")
+        status = fields.get("status")
         if reason := _pop_skip_reason(name, fields):
             notes.append(f"Skipped host {name}: {reason}.")
             continue
-        hosts[name] = _convert_host(name, fields, is_voter=name in voters)
+        if status is not None and str(status).lower() not in ACTIVE_STATUSES:
+            notes.append(f"Host {name}: unknown status {quote(status)}; it is deployed anyway.")
+        hosts[name] = _convert_host(name, fields, notes, is_voter=name in voters)
         ignored.update(fields)
     if top:
         notes.append(f"Ignored sections: {', '.join(sorted(top))}.")
@@ -124,8 +138,8 @@ def _pop_skip_reason(name: str, fields: Table) -> str | None:
     return "it is a proxy" if fields.get("role") == "proxy" else None
 
 
-def _convert_host(name: str, fields: Table, *, is_voter: bool) -> Table:
-    """Convert a host, removing the fields that are used from `fields`."""
+def _convert_host(name: str, fields: Table, notes: list[str], *, is_voter: bool) -> Table:
+    """Convert a host, removing the fields that are used from `fields` and adding to `notes`."""
     host: Table = {"role": "voter" if is_voter else "node"}
     address = fields.pop("ssh_host", None) or fields.pop("tailscale_ip", None)
     if address is None:
@@ -142,22 +156,48 @@ def _convert_host(name: str, fields: Table, *, is_voter: bool) -> Table:
     for old, provider in INSTANCE_FIELDS.items():
         if (instance := fields.pop(old, None)) is not None:
             settings["node"] |= {"instance_id": instance, "provider": provider}
-    if (kinds := _pop_work_kinds(name, fields)) is not None:
+    if (proxy := _pop_proxy(name, fields, notes)) is not None:
+        settings["peers"]["proxy"] = proxy
+    if (kinds := _pop_work_kinds(name, fields, notes)) != list(WORK_KINDS):
         settings["worker"]["kinds"] = kinds
     return {**host, "settings": dict(settings)}
 
 
-def _pop_work_kinds(name: str, fields: Table) -> list[str] | None:
-    """Return the kinds of work that the host runs, or None for all kinds."""
-    role = fields.pop("role", None)
-    runs_jobs = role not in ROLES_WITHOUT_JOBS
-    plays = _pop_flag(name, fields, "selfplay_enabled")
-    trains = _pop_flag(name, fields, "training_enabled")
-    plays = runs_jobs if plays is None else plays
-    trains = runs_jobs and role not in SELFPLAY_ROLES if trains is None else trains
-    if plays and trains:
+def _pop_proxy(name: str, fields: Table, notes: list[str]) -> str | None:
+    """Return the proxy of a host that runs Tailscale in userspace mode."""
+    is_userspace = _pop_flag(name, fields, "needs_userspace_tailscale")
+    port = fields.pop("socks5_port", None)
+    if port is None:
+        if is_userspace:
+            notes.append(f"Host {name}: without socks5_port, it gets no proxy for Tailscale.")
         return None
-    return ["selfplay", "evaluation"] if plays else ["training", "evaluation"] if trains else []
+    if not re.fullmatch("[0-9]{1,5}", str(port)) or not 0 < int(str(port)) <= MAX_PORT:
+        expected = f"expected a number from 1 to {MAX_PORT}, got {quote(port)}"
+        raise InventoryError(f"host {quote(name)}, field socks5_port: {expected}")
+    if is_userspace is False:
+        notes.append(f"Host {name}: it gets no proxy, because needs_userspace_tailscale is false.")
+        return None
+    return f"socks5://localhost:{port}"
+
+
+def _pop_work_kinds(name: str, fields: Table, notes: list[str]) -> list[str]:
+    """Return the kinds of work that the host runs. Its flags override its role."""
+    role = fields.pop("role", None)
+    words = re.split("[^a-z]+", str(role).lower())
+    word = next((word for word in _KINDS_BY_ROLE_WORD if word in words), None)
+    if role is not None and word is None:
+        notes.append(f"Host {name}: unknown role {quote(role)}; it does not limit the host's jobs.")
+    plays, trains = _KINDS_BY_ROLE_WORD.get(word or "", (True, True))
+
+    def pop_switch(field: str, default: bool) -> bool:
+        value = _pop_flag(name, fields, field)
+        return default if value is None else value
+
+    plays = pop_switch("selfplay_enabled", plays)
+    trains = pop_switch("training_enabled", trains)
+    evaluates = pop_switch("evaluation_enabled", pop_switch("gauntlet_enabled", plays or trains))
+    enabled = {"selfplay": plays, "training": trains, "evaluation": evaluates}
+    return [kind for kind in WORK_KINDS if enabled[kind]]
 
 
 def _pop_flag(name: str, fields: Table, field: str) -> bool | None:

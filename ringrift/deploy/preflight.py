@@ -17,8 +17,8 @@ class SoftwareCheck(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         build: The PyTorch build that the host needs.
         installed: The build of the installed release, or None if the release is not installed.
-        obstacle: Why no PyTorch build suits the host.
-        refusal: Why the release cannot be installed: its wheel's tags, or the free disk space.
+        obstacle: Why no PyTorch build suits the host, or that its disk is too full.
+        refusal: Why the wheel's tags do not suit the host.
     """
 
     build: str
@@ -30,7 +30,7 @@ class SoftwareCheck(msgspec.Struct, frozen=True, kw_only=True):
 def check_hosts(fleet: Fleet, targets: Mapping[str, Release | str]) -> list[str]:
     """Check each host's GPUs, platform and disk. This changes nothing, so dry runs call it too.
 
-    A host whose GPUs no PyTorch build supports fails alone, because no release would help it.
+    A host with a full disk or unsupported GPUs fails alone, because no release would help it.
 
     Args:
         fleet: The hosts.
@@ -40,7 +40,7 @@ def check_hosts(fleet: Fleet, targets: Mapping[str, Release | str]) -> list[str]
         The usable hosts on which the release is missing or has the wrong PyTorch build.
 
     Raises:
-        FleetError: The wheel does not suit a host, or a host has too little disk space.
+        FleetError: The wheel does not suit a host.
     """
     checks = dict[str, SoftwareCheck]()
 

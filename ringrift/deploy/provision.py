@@ -10,6 +10,7 @@ from ringrift.base.writing import write_private_file
 from ringrift.deploy.change import RECONFIGURE
 from ringrift.deploy.enrollment import create_tokens, join_host, renew_hosts
 from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet, FleetError, RefusedRequestError
+from ringrift.deploy.fleet_release import find_fleet_release, list_stragglers
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
 from ringrift.deploy.host_rollout import HostRollout, RolloutOptions, resume_interrupted
 from ringrift.deploy.inventory import Inventory
@@ -17,7 +18,6 @@ from ringrift.deploy.preflight import check_hosts
 from ringrift.deploy.provision_plan import (
     Plan,
     Step,
-    find_fleet_release,
     find_obstacle,
     plan_deployment,
 )
@@ -26,6 +26,7 @@ from ringrift.deploy.release import Release
 from ringrift.deploy.root_key import exclude_from_git
 from ringrift.deploy.staging import fetch_release, install_release, repair_releases
 from ringrift.deploy.startup import await_ready
+from ringrift.deploy.upgrade import catch_up
 
 MIN_UPTIME_S: Final = 5.0
 """A node that exits soon after it becomes ready must not pass with its new configuration."""
@@ -40,6 +41,8 @@ class Deployment:
         release: The release for hosts that have none. Default: the release of the other hosts.
         build_default: Returns the release if no host has one.
         timeout_s: The time that each node has to join, and then to become ready.
+        max_workers: See `RolloutOptions`.
+        max_failures: See `RolloutOptions`.
     """
 
     def __init__(
@@ -49,11 +52,15 @@ class Deployment:
         release: Release | None,
         build_default: Callable[[], Release],
         timeout_s: float,
+        max_workers: int | None = None,
+        max_failures: int | None = None,
     ) -> None:
         self._fleet, self._inventory, self._timeout_s = fleet, inventory, timeout_s
         self._release, self._build_default = release, build_default
         self._specs = {host.name: host for host in inventory.hosts}
-        self._options = RolloutOptions(timeout_s + MIN_UPTIME_S, MIN_UPTIME_S)
+        self._options = RolloutOptions(
+            timeout_s + MIN_UPTIME_S, MIN_UPTIME_S, max_workers, max_failures=max_failures
+        )
 
     def preview(self) -> None:
         """Record the steps as pending, without changing anything. Raises `FleetError`."""
@@ -62,6 +69,7 @@ class Deployment:
         new, kept = self._assign_releases(states, plan)
         outdated = [host for host in check_hosts(self._fleet, new | kept) if host in kept]
         self._fleet.defer(outdated, "install another PyTorch build and restart")
+        self._fleet.defer(list_stragglers(states), f"switch to {find_fleet_release(states)}")
         for member in list_replaced(self._fleet, states):
             self._fleet.defer([member.name], f"retire its former identity {member.id}")
         for host, steps in plan.steps.items():
@@ -75,6 +83,9 @@ class Deployment:
         fleet = self._fleet
         states = resume_interrupted(fleet, fleet.begin(lock=True), self._options)
         plan = self._start(states)
+        if self._catch_up(states):  # An old release may be unable to start.
+            states = fleet.observe()
+            plan = self._plan(states)
         new, kept = self._assign_releases(states, plan)
         outdated = check_hosts(fleet, new | kept)
         fleet.run_on([host for host in states if states[host].needs_linger], self._enable_linger)
@@ -98,6 +109,15 @@ class Deployment:
 
         self._reconfigure(only_stopped=False)
         fleet.run_on(plan.steps, self._await_member)
+        self._catch_up(fleet.observe())  # The cluster may have had no leader at first.
+
+    def _catch_up(self, states: Mapping[str, HostState]) -> bool:
+        """Switch the hosts that missed a rollout. Return whether there were any."""
+        hosts = [
+            it for it in self._fleet.usable(list_stragglers(states)) if not states[it].needs_token
+        ]
+        catch_up(self._fleet, states, hosts, self._options)
+        return bool(hosts)
 
     def _reconfigure(self, *, only_stopped: bool) -> None:
         """Roll out the inventory's configuration to the services that already exist."""

@@ -102,14 +102,6 @@ def plan_deployment(
     return Plan(steps, warnings)
 
 
-def find_fleet_release(states: Mapping[str, HostState]) -> str | None:
-    """Return the release for new hosts: that of the leader, which is upgraded last."""
-    view = find_cluster_status(states)
-    ordered = sorted(states.values(), key=lambda state: not state.votes)
-    candidates = ordered if view is None else [states[view[0]], *ordered]
-    return next((state.release for state in candidates if state.release and not state.trial), None)
-
-
 def _plan_host(state: HostState, *, creates: bool, authorizes: bool) -> list[Step]:
     is_deployed = state.node_id is not None and state.service != "missing"
     is_outdated = is_deployed and (state.rebuilt or not state.configured)

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from ringrift.base.backoff import compute_backoff_s
+from ringrift.deploy.fleet_release import list_stragglers
 from ringrift.deploy.host import HostState
 
 HUNG_AFTER_S: Final = 150.0
@@ -14,7 +15,7 @@ MAX_BACKOFF_S: Final = 1_800.0
 STABLE_AFTER_S: Final = 600.0
 """A node that is ready this long after a restart has recovered, which resets its backoff."""
 
-Fault = Literal["dead", "hung", "interrupted"]
+Fault = Literal["dead", "hung", "interrupted", "outdated"]
 
 
 @dataclass(slots=True)
@@ -49,14 +50,18 @@ class RepairPlanner:
             if state.service == "running" and state.status is None
         }
         faults: dict[str, Fault] = {}
+        stragglers = list_stragglers(states)
         for host, state in states.items():
             attempts = self.attempts.get(host)
-            if attempts is not None and state.is_ready:
+            is_outdated = host in stragglers and state.service != "stopped"
+            if attempts is not None and state.is_ready and not is_outdated:
                 attempts.error = None
             is_settled = state.is_ready or state.service in ("stopped", "missing")
+            is_settled &= not is_outdated
             if attempts is not None and is_settled and now - attempts.at >= STABLE_AFTER_S:
                 del self.attempts[host]
-            if (fault := self._diagnose(host, state, now)) and now >= self._get_due_time(host):
+            fault = self._diagnose(host, state, now, is_outdated=is_outdated)
+            if fault is not None and now >= self._get_due_time(host):
                 faults[host] = fault
         return faults
 
@@ -66,12 +71,21 @@ class RepairPlanner:
         self.attempts[host] = Attempts(count + 1, now, fault, error)
         self._silent_since.pop(host, None)
 
-    def _diagnose(self, host: str, state: HostState, now: float) -> Fault | None:
+    def _diagnose(
+        self, host: str, state: HostState, now: float, *, is_outdated: bool
+    ) -> Fault | None:
         # A stopped service is the operator's choice, and a host that has not joined needs a deploy.
         if state.service not in ("running", "failed") or not state.node_id or state.obstacle:
             return None
         if state.trial is not None:
             return "interrupted"
+        # After a failed upgrade, a node that is down is still worth starting on its old release.
+        attempts = self.attempts.get(host)
+        needs_start = (
+            not state.has_process and attempts is not None and attempts.fault == "outdated"
+        )
+        if is_outdated and not state.needs_token and not needs_start:
+            return "outdated"
         if state.service == "failed":
             return "dead"
         return "hung" if now - self._silent_since.get(host, now) >= HUNG_AFTER_S else None

@@ -12,7 +12,7 @@ def restart_fleet(fleet: Fleet, hosts: Collection[str], options: RolloutOptions)
     """Restart the services of some hosts. Raises `FleetError`."""
     fleet.require_known(hosts)
     states = fleet.begin(lock=True)
-    states = resume_interrupted(fleet, {h: states[h] for h in fleet.usable(hosts)}, options)
+    states = resume_interrupted(fleet, states, options, fleet.usable(hosts))
     for host in fleet.usable(hosts):
         if states[host].service == "manual":
             fleet.fail(

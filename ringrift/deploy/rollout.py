@@ -5,7 +5,7 @@ from typing import Final
 
 from ringrift.base.errors import UserError
 from ringrift.deploy.fleet import POLL_INTERVAL_S, FleetError, Runtime
-from ringrift.deploy.rollout_plan import Observation, Restart, Transfer, Wait, plan_step
+from ringrift.deploy.rollout_plan import Observation, Pace, Restart, Transfer, Wait, plan_step
 
 RECOVERY_TIMEOUT_S: Final = 45.0
 """The time to wait for supervisors to restart crashed nodes and restore the quorum.
@@ -21,7 +21,7 @@ def roll(
     transfer: Callable[[str, str], None] | None,
     runtime: Runtime,
     timeout_s: float,
-    max_workers: Callable[[], int],
+    pace: Callable[[], Pace],
 ) -> None:
     """Restart each target when it is safe: non-voters, then followers, then the leader.
 
@@ -34,7 +34,7 @@ def roll(
             `UserError`. If it is None, the leader transfers leadership while it shuts down.
         runtime: The clock, and the receiver of the reasons for waiting.
         timeout_s: The time to wait for each step to become safe.
-        max_workers: Returns the number of non-voters that may restart concurrently.
+        pace: Returns which non-voters may restart concurrently.
 
     Raises:
         FleetError: A step did not become safe in time.
@@ -47,7 +47,7 @@ def roll(
         pending[:] = [target for target in pending if target in observation.node_ids]
         if not pending:
             return
-        step = plan_step(observation, pending, max_workers())
+        step = plan_step(observation, pending, pace())
         if observation.status is not None:
             recovery_deadline = None
         elif failed := sorted(set(pending).intersection(observation.failed)):

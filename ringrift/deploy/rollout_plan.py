@@ -32,6 +32,21 @@ class Observation:
 
 
 @dataclass(frozen=True, slots=True)
+class Pace:
+    """How many non-voters may restart concurrently.
+
+    Attributes:
+        canaries: The targets of a kind on which the change is unproven. They go first, and alone.
+    """
+
+    max_workers: int = 1
+    canaries: Collection[str] = ()
+
+
+ONE_AT_A_TIME: Final = Pace()
+
+
+@dataclass(frozen=True, slots=True)
 class Restart:
     """Restart these targets concurrently."""
 
@@ -73,14 +88,14 @@ def order_targets(observation: Observation, pending: Collection[str]) -> list[st
 
 
 def plan_step(
-    observation: Observation, pending: Collection[str], max_workers: int = 1
+    observation: Observation, pending: Collection[str], pace: Pace = ONE_AT_A_TIME
 ) -> Restart | Transfer | Wait:
     """Return the next step towards restarting the pending targets.
 
     Args:
         observation: A fresh observation that includes all pending targets.
         pending: The targets that remain. Must not be empty.
-        max_workers: The number of non-voters that may restart concurrently.
+        pace: Which non-voters may restart concurrently.
     """
     status = observation.status
     if status is None:
@@ -92,7 +107,12 @@ def plan_step(
     node_id = observation.node_ids[target] or ""
     if node_id not in status.voters:
         workers = [each for each in order if observation.node_ids[each] not in status.voters]
-        return Restart(tuple(workers[:max_workers]))
+        canaries = [each for each in workers if each in pace.canaries]
+        # A node that is down shows nothing about the others, so they do not wait for it.
+        responding = [each for each in workers if each not in observation.silent] or workers
+        first = [each for each in canaries if each in responding][:1]
+        proven = [each for each in workers if each not in canaries]
+        return Restart(tuple(first or proven[: pace.max_workers] or canaries[:1]))
     blocker = check_restart(status, node_id)
     if blocker is not None and blocker.code != "no_fault_tolerance":
         return Wait(blocker.message)

@@ -5,8 +5,12 @@ sent over standard input, so no shell interprets them and no process list shows 
 """
 
 import json
+import os
+import secrets
 import shlex
+import socket
 import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Generator, Mapping, Sequence
@@ -19,6 +23,7 @@ import msgspec
 
 from ringrift.base.bounded import KIB, MIB
 from ringrift.deploy import agent
+from ringrift.deploy.agent import lease
 from ringrift.deploy.agent.server import GREETING
 from ringrift.deploy.fleet import Fleet, Runtime
 from ringrift.deploy.host import HostError, UnreachableError
@@ -63,14 +68,25 @@ def build_ssh_command(host: HostSpec) -> list[str]:
 
 def open_fleet(hosts: Sequence[HostSpec], runtime: Runtime) -> closing[Fleet]:
     """Return a context manager for some hosts, which are contacted on first use."""
-    return closing(Fleet({host.name: SshTransport(host) for host in hosts}, runtime))
+    holder = _describe_this_command()
+    return closing(Fleet({host.name: SshTransport(host, holder) for host in hosts}, runtime))
+
+
+def _describe_this_command() -> dict[str, str]:
+    """Return the ID and name under which this process holds locks. Arguments may be secret."""
+    user = os.environ.get("USER") or f"user {os.getuid()}"
+    command = " ".join(["ringrift", *sys.argv[1:3]]) if sys.argv[1:2] == ["fleet"] else "a program"
+    name = f"`{command}` of {user} on {socket.gethostname()} (PID {os.getpid()})"
+    return {"id": secrets.token_hex(8), "name": name}
 
 
 class SshTransport:
     """A connection to one host's agent, which is opened on first use and again after a failure."""
 
-    def __init__(self, host: HostSpec) -> None:
+    def __init__(self, host: HostSpec, holder: Mapping[str, str]) -> None:
         self._host = host
+        self._holder = holder
+        self._is_locked = False
         self._connection: _Connection | None = None
         self._is_closed = False
         self._lock = threading.Lock()  # Cleanup after Ctrl-C may overlap a call that still runs.
@@ -92,6 +108,8 @@ class SshTransport:
             raise
         if "error" in reply:
             raise HostError(reply["error"], reply.get("exit_code"))
+        if operation in ("lock", "unlock"):
+            self._is_locked = operation == "lock" and reply["result"] is None
         return reply["result"]
 
     def close(self) -> None:
@@ -102,7 +120,8 @@ class SshTransport:
     def _connect(self) -> "_Connection":
         with _handshakes:
             connection = self._connection = _Connection(build_ssh_command(self._host))
-            connection.start_agent(msgspec.json.encode(self._host))
+            locking = {"holder": self._holder, "was_locked": self._is_locked}
+            connection.start_agent(msgspec.json.encode(msgspec.to_builtins(self._host) | locking))
         return connection
 
     def _disconnect(self) -> None:
@@ -114,6 +133,8 @@ class SshTransport:
 class _Connection:
     def __init__(self, command: list[str]) -> None:
         self._files = ExitStack()
+        self._is_closed = threading.Event()
+        self._writing = threading.Lock()
         self._errors = self._files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
         try:
             self._process = subprocess.Popen(
@@ -135,6 +156,12 @@ class _Connection:
             self._send(_load_agent_source() + b"\n" + config)
             while self._receive().strip() != GREETING.encode():
                 continue
+        threading.Thread(target=self._send_heartbeats, daemon=True).start()
+
+    def _send_heartbeats(self) -> None:
+        with suppress(OSError, ValueError):  # The next request reports a lost connection.
+            while not self._is_closed.wait(lease.HEARTBEAT_INTERVAL_S):
+                self._send(b"")
 
     def exchange(self, request: bytes, timeout_s: float) -> dict[str, Any]:
         with self._deadline(timeout_s):
@@ -142,6 +169,7 @@ class _Connection:
             return json.loads(self._receive())
 
     def close(self) -> None:
+        self._is_closed.set()
         with suppress(OSError):
             self._input.close()
         with suppress(subprocess.TimeoutExpired):
@@ -151,8 +179,9 @@ class _Connection:
         self._files.close()
 
     def _send(self, line: bytes) -> None:
-        self._input.write(line + b"\n")
-        self._input.flush()
+        with self._writing:
+            self._input.write(line + b"\n")
+            self._input.flush()
 
     def _receive(self) -> bytes:
         line = self._output.readline(MAX_REPLY_BYTES)

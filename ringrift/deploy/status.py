@@ -6,6 +6,7 @@ from typing import Literal
 import msgspec
 
 from ringrift.deploy.fleet import Fleet, HostReport
+from ringrift.deploy.fleet_release import find_fleet_release, list_stragglers
 from ringrift.deploy.host import HostError, HostState, find_cluster_status
 from ringrift.deploy.inventory import Inventory
 from ringrift.deploy.membership import compare_members, count_tolerated_failures
@@ -34,6 +35,7 @@ class HostSummary(msgspec.Struct, kw_only=True):
     format_held: bool | None = None
     restart_needed: bool | None = None
     data: str | None = None
+    lock_holder: str | None = None
 
 
 class MemberSummary(msgspec.Struct, kw_only=True):
@@ -51,7 +53,12 @@ class FleetStatus(msgspec.Struct, kw_only=True):
     """The hosts and their cluster. Without a leader, the cluster's fields are None or empty.
 
     Attributes:
-        ok: Whether every node is ready, and the voters are those that the inventory implies.
+        ok: Whether every node is ready on one release, and the voters are those that the inventory
+            implies.
+        release: The release of most voters.
+        other_releases: The hosts that have each other release.
+        stragglers: Those of them that missed the rollout of `release`. The rest got their release
+            later, in a rollout that did not finish.
         expected_fault_tolerance: The voter failures that the inventory's voters would tolerate.
 
     See `Membership` for the other fields.
@@ -66,6 +73,9 @@ class FleetStatus(msgspec.Struct, kw_only=True):
     replaced: list[MemberSummary] = msgspec.field(default_factory=list[MemberSummary])
     unlisted: list[MemberSummary] = msgspec.field(default_factory=list[MemberSummary])
     revoked: list[MemberSummary] = msgspec.field(default_factory=list[MemberSummary])
+    release: str | None = None
+    other_releases: dict[str, list[str]] = msgspec.field(default_factory=dict[str, list[str]])
+    stragglers: list[str] = msgspec.field(default_factory=list[str])
 
 
 def read_fleet_status(fleet: Fleet, inventory: Inventory) -> FleetStatus:
@@ -84,7 +94,12 @@ def read_fleet_status(fleet: Fleet, inventory: Inventory) -> FleetStatus:
         format=view and view[1].active_format,
         hosts=hosts,
         expected_fault_tolerance=count_tolerated_failures(voters),
+        release=find_fleet_release(states),
+        stragglers=list_stragglers(states),
     )
+    for host, state in states.items():
+        if state.release not in (None, status.release):
+            status.other_releases.setdefault(str(state.release), []).append(host)
     if membership is None:
         return status
     for host in hosts:
@@ -95,6 +110,7 @@ def read_fleet_status(fleet: Fleet, inventory: Inventory) -> FleetStatus:
     status.revoked = _summarize_members(membership.revoked)
     status.ok = (
         all(host.readiness == "ready" and host.error is None for host in hosts)
+        and not status.other_releases
         and membership.fault_tolerance >= status.expected_fault_tolerance
         and not any(member.votes for member in (*membership.replaced, *membership.unlisted))
     )
@@ -148,4 +164,5 @@ def _summarize(report: HostReport, state: HostState | None, leader: str | None) 
         format_held=state.held,
         restart_needed=state.stale,
         data=state.data,
+        lock_holder=state.lock_holder,
     )

@@ -1,14 +1,14 @@
 """Install and test a release on all hosts, then roll it out."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
 
-from ringrift.deploy.change import plan_upgrade
-from ringrift.deploy.fleet import Fleet, RefusedRequestError
+from ringrift.deploy.change import Change, plan_upgrade
+from ringrift.deploy.fleet import Fleet, FleetError, RefusedRequestError
+from ringrift.deploy.fleet_release import find_fleet_release
 from ringrift.deploy.host import HostError, HostState
 from ringrift.deploy.host_observation import order_hosts
 from ringrift.deploy.host_rollout import (
-    BadChangeError,
     HostRollout,
     RolloutOptions,
     resume_interrupted,
@@ -16,6 +16,7 @@ from ringrift.deploy.host_rollout import (
 from ringrift.deploy.preflight import check_hosts
 from ringrift.deploy.reconcile import check_members
 from ringrift.deploy.release import Release
+from ringrift.deploy.release_tests import ReleaseTests
 from ringrift.deploy.staging import fetch_release, install_release
 
 
@@ -26,28 +27,65 @@ def upgrade_fleet(
     states = fleet.begin(lock=not dry_run)
     if isinstance(release, str):
         release = fetch_release(fleet, states, release)
-    state_format = _check_format(states, release)
+    _check_format(states, release)
     check_members(fleet, states)
     if not dry_run:
         states = resume_interrupted(fleet, states, options)
-    change = plan_upgrade(release)
     pending = [host for host in fleet.usable(states) if _is_pending(fleet, host, states, release)]
-    missing = check_hosts(fleet, dict.fromkeys(pending, release))
-    order = order_hosts(states, fleet.usable(pending))
-    order.sort(key=lambda host: states[host].rejected != change.id)
-    if dry_run:
-        for position, host in enumerate(order, start=1):
-            fleet.defer([host], f"{change.pending} ({position} of {len(order)})")
+    change = plan_upgrade(release)
+    if not dry_run:
+        _roll_out(fleet, states, pending, change, options)
+        if note := describe_hold(fleet.observe()):
+            fleet.runtime.log(note)
         return
+    check_hosts(fleet, dict.fromkeys(pending, release))
+    order = _order_hosts(fleet, states, pending, change)
+    for position, host in enumerate(order, start=1):
+        fleet.defer([host], f"{change.pending} ({position} of {len(order)})")
+
+
+def catch_up(
+    fleet: Fleet, states: Mapping[str, HostState], hosts: Collection[str], options: RolloutOptions
+) -> None:
+    """Bring hosts that missed a rollout to the fleet's release. Raises `FleetError`.
+
+    The caller holds the locks.
+    """
+    name = find_fleet_release(states)
+    if not hosts or name is None:
+        return
+    release = fetch_release(fleet, states, name)
+    # The voters hold the format for as long as a downgrade is wanted.
+    _roll_out(fleet, states, list(hosts), plan_upgrade(release, holds_format=False), options)
+
+
+def _roll_out(
+    fleet: Fleet,
+    states: Mapping[str, HostState],
+    hosts: list[str],
+    change: Change,
+    options: RolloutOptions,
+) -> None:
+    release = change.release
+    assert release is not None
+    missing = check_hosts(fleet, dict.fromkeys(hosts, release))
+    order = _order_hosts(fleet, states, hosts, change)
     fleet.run_on(missing, partial(install_release, fleet, release=release))
+    rollout = HostRollout(fleet, change, options)
+    tests = ReleaseTests(fleet, states, release.name, _find_active_format(states))
     try:
-        _run_self_tests(fleet, fleet.usable(order), states, release, state_format)
-    except BadChangeError:
+        rollout.skip(tests.run(fleet.usable(order)), states)
+    except FleetError:
         fleet.defer(order, change.pending)
         raise
-    HostRollout(fleet, change, options).run(order)
-    if note := describe_hold(fleet.observe()):
-        fleet.runtime.log(note)
+    rollout.run(order)
+
+
+def _order_hosts(
+    fleet: Fleet, states: Mapping[str, HostState], hosts: list[str], change: Change
+) -> list[str]:
+    order = order_hosts(states, fleet.usable(hosts))
+    return sorted(order, key=lambda host: states[host].rejected != change.id)
 
 
 def choose_followed_release(fleet: Fleet, release: Release) -> Release | str:
@@ -78,8 +116,8 @@ def _find_active_format(states: Mapping[str, HostState]) -> int:
     return max(filter(None, formats), default=1)
 
 
-def _check_format(states: Mapping[str, HostState], release: Release) -> int:
-    """Return the cluster's state format, which the release must support."""
+def _check_format(states: Mapping[str, HostState], release: Release) -> None:
+    """Refuse a release that does not support the cluster's state format."""
     active = _find_active_format(states)
     if release.newest_format is not None and release.newest_format < active:
         raise RefusedRequestError(
@@ -87,7 +125,6 @@ def _check_format(states: Mapping[str, HostState], release: Release) -> int:
             f"up to {release.newest_format}. Choose a newer release, or restore a snapshot from "
             "before the format was finalized"
         )
-    return active
 
 
 def _is_pending(fleet: Fleet, host: str, states: Mapping[str, HostState], release: Release) -> bool:
@@ -101,26 +138,3 @@ def _is_pending(fleet: Fleet, host: str, states: Mapping[str, HostState], releas
         advice = f"start it with `ringrift fleet restart {host}`, then upgrade again"
         fleet.fail(host, HostError(f"the service was stopped; {advice}"))
     return state.service not in ("missing", "stopped")
-
-
-def _run_self_tests(
-    fleet: Fleet,
-    order: list[str],
-    states: Mapping[str, HostState],
-    release: Release,
-    state_format: int,
-) -> None:
-    """Test the release on the canary, then on all other hosts, while the nodes keep running."""
-
-    def test(host: str) -> None:
-        fleet.runtime.log(f"{host}: running the self-test")
-        fleet.call(host, "self_test", release=release.name, state_format=state_format)
-
-    for hosts in (order[:1], order[1:]):
-        fleet.run_on(hosts, test)
-        for host in hosts:
-            if fleet.reports[host].outcome == "failed" and states[host].status is not None:
-                raise BadChangeError(
-                    f"Stopped, because {release.name} failed its self-test on {host}. No node was "
-                    "switched to it"
-                )

@@ -10,7 +10,7 @@ from ringrift.base.format import format_duration
 from ringrift.client import Client, ClientError, OutcomeUnknownError, RefusedError
 from ringrift.deploy.fleet import Runtime
 from ringrift.deploy.rollout import roll
-from ringrift.deploy.rollout_plan import Observation, Restart
+from ringrift.deploy.rollout_plan import Observation, Pace, Restart
 from ringrift.ops import Reporter
 from ringrift.wire.actions import ActionRequest, RestartNode, TransferLeadership
 from ringrift.wire.impact import ActionWarning
@@ -79,7 +79,7 @@ class RollingRestart:
             self._transfer if status.node_id in status.voters else None,  # Only a voter may ask.
             Runtime(self.now, self.sleep, self.reporter.note),
             self.timeout_s,
-            lambda: self.parallel,
+            lambda: Pace(self.parallel),
         )
 
     def _observe(self) -> Observation:

@@ -37,7 +37,7 @@ ROUND_INTERVAL_S: Final = 20.0
 PROVIDER_INTERVAL_S: Final = 60
 FIRST_RETRY_S: Final = 30.0
 MAX_RETRY_S: Final = 600.0
-UPGRADE_OPTIONS: Final = RolloutOptions(timeout_s=310.0, min_uptime_s=10.0)
+UPGRADE_OPTIONS: Final = RolloutOptions(timeout_s=310.0, min_uptime_s=10.0, max_workers=None)
 
 OpenFleet = Callable[[Sequence[HostSpec], Runtime], AbstractContextManager[Fleet]]
 

@@ -38,10 +38,27 @@ def format_status(status: FleetStatus) -> list[str]:
         notes.append(f"Revoked: {join_names(member.id for member in status.revoked)}.")
     if len({host.cluster for host in status.hosts} - {None}) > 1:
         notes.append("The hosts belong to different clusters.")
-    if any(host.format_held for host in status.hosts):
+    for holder in sorted({host.lock_holder or "" for host in status.hosts} - {""}):
+        locked = join_names(host.host for host in status.hosts if host.lock_holder == holder)
+        notes.append(f"Locked by {holder}: {locked}.")
+    notes += _describe_mixed_releases(status)
+    if any(host.format_held for host in status.hosts) and not status.other_releases:
         notes.append("The state format is held. To end the upgrade, run `ringrift fleet finalize`.")
     table = format_table(header, map(_format_row, status.hosts))
     return [*table, "", *map(printable, notes), *_format_errors(status.hosts)]
+
+
+def _describe_mixed_releases(status: FleetStatus) -> list[str]:
+    notes: list[str] = []
+    for release, hosts in status.other_releases.items():
+        fix = f"To switch them, run `ringrift fleet upgrade {status.release}`."
+        if not set(hosts) <= set(status.stragglers):
+            fix = (
+                f"To finish that rollout, run `ringrift fleet upgrade {release}`; to undo it, run "
+                f"`ringrift fleet upgrade {status.release}`."
+            )
+        notes.append(f"Mixed releases: {release} is on {join_names(hosts)}. {fix}")
+    return notes
 
 
 def _format_errors(hosts: Sequence[HostReport | HostSummary]) -> list[str]:

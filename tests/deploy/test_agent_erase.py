@@ -79,7 +79,7 @@ def test_linked_directory_loses_only_the_nodes_files(layout: Layout, tmp_path: P
 
 
 def test_pruning_keeps_other_snapshots(layout: Layout, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node, "_request", lambda *_: b"state")
+    monkeypatch.setattr(node, "request", lambda *_: b"state")
     monkeypatch.setattr(node, "MAX_SNAPSHOTS", 1)
     manual, _ = create_files(layout.snapshots, "1-manual.snap 20200101T000000Z.snap")
     newest = Path(node.save_snapshot(layout))

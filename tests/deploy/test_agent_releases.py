@@ -161,7 +161,7 @@ def test_check_reports_tags_disk_and_driver_without_changing_the_host(host):
     assert host.check()["refusal"] is None
     assert "pip wheel" in host.check(filename="ringrift-1-cp311-cp311-linux_s390x.whl")["refusal"]
     host.set_gpus(1)
-    assert "3.0 GB is free" in host.check()["refusal"]
+    assert "3.0 GB is free" in host.check()["obstacle"]
     host.set_gpus(1, "470.1")
     assert "older than 525" in host.check()["obstacle"]
     assert not host.layout.root.exists()
@@ -174,9 +174,9 @@ def test_upgrade_needs_little_space_if_uv_links_pytorch(host, tmp_path):
     for name in ("torch", "torch-2.13.0+cpu.dist-info"):
         (packages / name).mkdir(parents=True)
     (packages / "torch/__init__.py").touch()
-    assert host.check("two")["refusal"]
+    assert "GB is free" in host.check("two")["obstacle"]
     (tmp_path / "cached").hardlink_to(packages / "torch/__init__.py")
-    assert host.check("two")["refusal"] is None
+    assert host.check("two")["obstacle"] is None
 
 
 def test_installation_keeps_other_files_in_a_shared_directory(host):

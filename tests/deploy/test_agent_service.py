@@ -1,15 +1,16 @@
-"""The agent's switches on a host without systemd, with a stand-in for the sentinel and the jobs."""
+"""The agent's switches on a host without systemd, with a stand-in for ringrift."""
 
 import json
 import os
 import re
 import signal
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
-from ringrift.deploy.agent import erase, jobs, processes, releases, server, switch, systemd
+from ringrift.deploy.agent import checks, erase, processes, releases, server, switch, systemd
 from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.service import Service
 from ringrift.deploy.agent.system import AgentError
@@ -24,26 +25,18 @@ pytestmark = [
 RELEASE = "0.3.0+one-abcdef"
 SECRET = 'a\\b $HOME "q" `id`'
 RINGRIFT = f"""#!/bin/bash
+if [ "$1" = doctor ]; then eval "$DOCTOR"; exit; fi
 release=$(cd -P "$(dirname "$0")/.." && pwd)
 if [ -n "$CRASH" ] || [ -e "$release/broken" ]; then echo "cannot start"; exit 2; fi
 exec -a "$release/bin/python" bash -c 'sleep 60; :' {processes.SENTINEL} "$@"
-"""
-PYTHON = """#!/bin/bash
-[ "$2" = -c ] && echo [] && exit
-read -r spec
-case $spec in *"\\"$FAULTY\\""*) eval "$FAULT" ;; esac
-echo '{"line": "shard", "games": 8, "full_rows": 9, "sha256": "0", "path": "p"}'
-echo '{"line": "finished", "result": {"parameters_changed": true, "sha256": "0", "path": "p",' \\
-    '"blocks": [1]}}'
 """
 
 
 def install(layout: Layout, name: str) -> Path:
     directory = layout.releases / name
     (directory / "bin").mkdir(parents=True)
-    for program, script in (("ringrift", RINGRIFT), ("python", PYTHON)):
-        (directory / "bin" / program).write_text(script)
-        (directory / "bin" / program).chmod(0o755)
+    (directory / "bin" / "ringrift").write_text(RINGRIFT)
+    (directory / "bin" / "ringrift").chmod(0o755)
     return directory
 
 
@@ -126,25 +119,48 @@ def test_finalized_release_outlives_later_upgrades(layout: Layout) -> None:
     assert [upgrade(name) for name in "ab"][-1] == ["a", "b", "z"]
 
 
+def test_confirmed_upgrade_can_be_reverted_without_a_trace(layout: Layout) -> None:
+    def upgrade(commit: str) -> None:
+        name = RELEASE.replace("one", commit)
+        install(layout, name)
+        switch.begin(layout, name, name, commit, configure=False)
+        switch.confirm(layout)
+
+    def describe() -> tuple:
+        state = server.inspect(layout)
+        age = round(layout.previous.lstat().st_mtime)
+        return state["running"], state["previous"], layout.format_hold.read_text(), age
+
+    upgrade("good")
+    os.utime(layout.previous, (1000, 1000), follow_symlinks=False)
+    before = describe()
+    upgrade("bad")
+    switch.reopen(layout)
+    switch.undo(layout, reject=False)
+    assert describe() == before
+    with pytest.raises(AgentError, match="has changed"):
+        switch.reopen(layout)
+
+
 @pytest.mark.parametrize(
-    ("kind", "fault", "message"),
+    ("doctor", "error"),
     [
-        ("selfplay", """echo '{"line": "failed", "reason": "oops"}'; exit 1""", "oops"),
-        ("training", "echo Segmentation fault >&2; exit 139", "139. Segmentation fault"),
-        ("evaluation", """echo '{"line": "finished", "partial": true}'; exit""", "complete"),
-        ("evaluation", "echo hello", "invalid output"),
-        ("evaluation", "exec sleep 60", "did not finish"),
+        ("""echo '[{"state": "ok", "value": "correct", "cause": ""}]'""", None),
+        ("""echo '[{"state": "failed", "value": "wrong", "cause": "noise"}]'; exit 1""", "noise"),
+        ("""echo '[{"state": "skipped", "value": "no cache", "cause": ""}]'""", "no cache"),
+        ("echo Segmentation fault >&2; exit 139", "Segmentation fault"),
+        ("echo hello", "no result"),
     ],
 )
-def test_failed_test_job_is_reported(layout, monkeypatch, kind, fault, message) -> None:
-    layout.env = {"FAULTY": kind, "FAULT": fault}
+def test_only_a_passed_known_answer_check_succeeds(layout: Layout, doctor, error) -> None:
+    layout.env = {"DOCTOR": doctor}
     Service(layout).configure()
-    if kind != "selfplay":
-        assert jobs.check_jobs(layout, ["selfplay"]) == []
-    monkeypatch.setattr(jobs, "JOB_TIMEOUT_S", 1 if "sleep" in fault else 60)
-    with pytest.raises(AgentError, match=message):
-        jobs.check_jobs(layout, ["selfplay", "training", "evaluation"])
-    assert not layout.canary.exists()
+    assert "no known-answer check" in checks.check_answers(layout, RELEASE)
+    module = layout.current / "lib/python3/site-packages" / checks.ANSWERS_MODULE
+    module.parent.mkdir(parents=True)
+    module.touch()
+    with pytest.raises(AgentError, match=error) if error else nullcontext():
+        assert checks.check_answers(layout, RELEASE) is None
 
 
 @pytest.mark.parametrize("keep_data", [False, True])

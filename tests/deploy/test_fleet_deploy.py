@@ -208,7 +208,7 @@ def test_rerun_does_not_move_on_if_the_canary_stays_down(root_key: Path) -> None
 def test_setting_that_breaks_jobs_is_undone_on_any_host(root_key: Path) -> None:
     world = World.deployed()
     world["x"].wanted, world["y"].wanted = "other", "bad"
-    world.broken_jobs.add(("bad", "training"))
+    world.defects.add(("bad", "wrong answers"))
     with pytest.raises(BadChangeError):
         deploy(world, root_key)
     assert (world["x"].settings, world["y"].settings) == ("other", "good")

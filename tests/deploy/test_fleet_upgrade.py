@@ -13,10 +13,9 @@ from ringrift.deploy.host_observation import build_observation
 from ringrift.deploy.host_rollout import BadChangeError, RolloutOptions
 from ringrift.deploy.release import Release
 from ringrift.deploy.restart import restart_fleet
-from ringrift.deploy.rollout_plan import Restart, plan_step
+from ringrift.deploy.rollout_plan import Pace, Restart, plan_step
 from ringrift.deploy.upgrade import describe_hold, upgrade_fleet
 from tests.support.deploy.fake_fleet import (
-    KINDS,
     NEW,
     OLD,
     Interrupted,
@@ -28,8 +27,9 @@ from tests.support.deploy.fake_fleet import (
 
 def upgrade(world: World, release: Release = NEW, raises: type | None = None, **options) -> Fleet:
     fleet = world.open_fleet()
+    fleet.select(options.pop("only", ()), options.pop("exclude", ()), "abcde")
     dry_run = options.pop("dry_run", False)
-    settings = RolloutOptions(timeout_s=8, min_uptime_s=3, **options)
+    settings = RolloutOptions(timeout_s=20, min_uptime_s=3, **options)
     with pytest.raises(raises) if raises else nullcontext():
         upgrade_fleet(fleet, release, settings, dry_run=dry_run)
     return fleet
@@ -57,8 +57,8 @@ def test_dry_run_changes_nothing() -> None:
 def test_canary_restarts_alone_and_voters_never_restart_together() -> None:
     world = World.deployed(workers="xyz")
     observation = build_observation(world.open_fleet().observe(), "abcxyz")
-    assert plan_step(observation, "abyz", max_workers=9) == Restart(("y", "z"))
-    assert plan_step(observation, "abc", max_workers=9) == Restart(("b",))
+    assert plan_step(observation, "abyz", Pace(9)) == Restart(("y", "z"))
+    assert plan_step(observation, "abc", Pace(9)) == Restart(("b",))
     world.crashes.add(NEW.name)
     upgrade(world, raises=BadChangeError, max_workers=9)
     assert set(world.restarts) == {"x"}
@@ -69,7 +69,9 @@ def test_canary_restarts_alone_and_voters_never_restart_together() -> None:
 def test_bad_release_stops_at_the_canary(defect: str, workers: str, outcomes: str) -> None:
     world = World.deployed(workers=workers)
     getattr(world, defect).add(NEW.name)
-    assert list_outcomes(upgrade(world, raises=BadChangeError)) == outcomes
+    # Every host runs the self-test before any node is switched.
+    expected = "f" * len(outcomes) if defect == "fails_self_test" else outcomes
+    assert list_outcomes(upgrade(world, raises=BadChangeError)) == expected
     assert len(set(world.restarts)) == (defect != "fails_self_test")
     assert list_running(world) == {OLD.name}
     assert not any(host.held or host.trial for host in world)
@@ -119,10 +121,10 @@ def test_failed_node_is_upgraded_and_cannot_stop_the_upgrade() -> None:
     assert world["x"].running == NEW.name
 
 
-def test_upgrade_stops_if_a_host_disappears_during_its_switch() -> None:
+def test_upgrade_stops_if_a_voter_disappears_during_its_switch() -> None:
     world = World.deployed()
-    world["x"].failures["begin_switch"] = [UnreachableError("Connection closed")]
-    assert list_outcomes(upgrade(world, raises=FleetError)) == "ppp!p"
+    world["b"].failures["begin_switch"] = [UnreachableError("Connection closed")]
+    assert list_outcomes(upgrade(world, raises=FleetError)) == "p!pcc"
 
 
 @pytest.mark.parametrize("scenario", ["resume", "downgrade", "bad release"])
@@ -232,30 +234,6 @@ def test_installed_release_with_the_wrong_pytorch_build_is_installed_again() -> 
     world["x"].installed[NEW.name], world["x"].build = NEW, "cu126"
     upgrade(world)
     assert world["x"].builds[NEW.name] == "cu126"
-
-
-@pytest.mark.parametrize("kind", KINDS)
-def test_release_whose_jobs_fail_stops_at_the_canary_on_every_attempt(kind: str) -> None:
-    world = World.deployed()
-    world.broken_jobs.add((NEW.name, kind))
-    for _ in range(2):
-        assert list_outcomes(upgrade(world, raises=BadChangeError, max_workers=9)) == "pppfp"
-    assert (list_running(world), set(world.restarts)) == ({OLD.name}, {"x"})
-
-
-def test_release_whose_queued_jobs_fail_stops_at_the_canary() -> None:
-    world = World.deployed()
-    world.broken_workers.add(NEW.name)
-    assert list_outcomes(upgrade(world, raises=BadChangeError)) == "pppfp"
-    world.broken_workers.add(OLD.name)  # A fault that predates the release does not block it.
-    assert list_outcomes(upgrade(world)) == "ccccc"
-
-
-def test_each_kind_of_job_is_tested_on_the_first_host_that_runs_it() -> None:
-    world = World.deployed(workers="xyz")
-    world["x"].kinds = ("selfplay",)
-    upgrade(world, max_workers=9)
-    assert world.tested == [("x", "selfplay"), ("y", "training"), ("y", "evaluation")]
 
 
 @pytest.mark.parametrize("pause_s", [8, 60, 1_000])

@@ -11,6 +11,7 @@ from ringrift.capacity.api_keys import KEY_VARIABLES
 from ringrift.deploy.release import read_release
 from ringrift.deploy.repair_plan import HUNG_AFTER_S, STABLE_AFTER_S
 from ringrift.ops.watch import ROUND_INTERVAL_S, Watcher, WatchSettings
+from tests.deploy.test_fleet_upgrade import upgrade
 from tests.support.deploy.fake_fleet import NEW, OLD, World, make_release, make_wheel
 
 FOREVER = 1e9
@@ -95,8 +96,9 @@ def test_failing_restarts_back_off(site: Site) -> None:
 def test_hosts_that_another_command_holds_are_left_alone(site: Site) -> None:
     site.world["x"].stop("failed")
     site.world.locked_until = 100
-    site.run(90)
+    assert site.run(90) == {("watch_blocked", "locks")}
     assert site.world.restarts == []
+    assert "locks: a is locked by another command" in site.world.log
     site.run()
     assert site.world.restarts == ["x"]
 
@@ -111,7 +113,7 @@ def test_unreachable_host_and_invalid_inventory_are_reported(site: Site) -> None
 
 def test_broken_commit_disturbs_only_the_canary_until_it_is_replaced(site: Site) -> None:
     world, site.head = site.world, "bad"
-    world.broken_jobs.add((make_release("bad", 15).name, "training"))
+    world.defects.add((make_release("bad", 15).name, "failing jobs"))
     site.start()
     assert site.run(300) == {("watch_upgrade_fails", "branch")}
     assert world.restarts == ["x"] * 4  # Two attempts, each of which is undone.
@@ -148,3 +150,33 @@ def test_expired_worker_is_renewed_unless_revoked(site: Site) -> None:
     site.run()
     assert site.world.audit == ["fleet watch: x: renewed its expired certificate"]
     assert site.world["y"].expired and not site.world.restarts
+
+
+@pytest.mark.parametrize("returns_as", ["running", "failed"])
+def test_host_that_missed_an_upgrade_catches_up(site: Site, returns_as: str) -> None:
+    world = site.world
+    world["x"].reachable = False
+    upgrade(world)
+    world["x"].reachable = True
+    if returns_as == "failed":
+        world["x"].stop("failed")
+    world.changes.clear()
+    site.run()
+    assert (world["x"].running, world["x"].held) == (NEW.name, False)
+    assert {host for host, operation in world.changes if operation != "submit_action"} == {"x"}
+
+
+def test_host_that_fails_on_the_fleets_release_is_retried_with_backoff(site: Site) -> None:
+    world = site.world
+    world["x"].reachable = False
+    upgrade(world)
+    world["x"].reachable, world["x"].gpu = True, "old"
+    world.defects.add(((NEW.name, "old"), "failing jobs"))
+    world.restarts.clear()
+    assert site.run(1_000) == {("watch_host_outdated", "x")}
+    assert world.restarts == ["x"] * 10 and world["y"].running == NEW.name
+
+
+def test_host_of_an_unfinished_upgrade_is_not_downgraded(site: Site) -> None:
+    upgrade(site.world, only=["x"])
+    assert (site.run(100), site.world["x"].running) == (set(), NEW.name)

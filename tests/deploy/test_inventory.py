@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.deploy.inventory import InventoryError
+from ringrift.deploy.inventory import InventoryError, describe_settings
 from ringrift.deploy.inventory_file import load_inventory
 
 LEGACY = Path(__file__).with_name("legacy_hosts.yaml")
@@ -152,3 +152,62 @@ def test_legacy_inventory_may_be_pasted_from_a_web_page(tmp_path: Path) -> None:
     text = LEGACY.read_text()
     pasted = text.replace(": ", ":\u00a0").replace("  ", " \u00a0").replace("- ", "-\u00a0")
     assert load(tmp_path, f"```yaml\n{pasted}```", "a.yaml") == load(tmp_path, text, "a.yaml")
+
+
+def convert_host(tmp_path: Path, *fields: str) -> tuple[dict[str, str], str]:
+    """Return the settings of a legacy host with these fields, and the notes."""
+    path, notes = tmp_path / "hosts.yaml", []
+    lines = ["p2p_voters: [a]", "hosts:", "  a:", "    ssh_host: a.invalid"]
+    path.write_text("\n".join([*lines, *(f"    {field}" for field in fields)]))
+    (host,) = load_inventory(path, notes.append).hosts
+    return describe_settings(host), " ".join(notes)
+
+
+@pytest.mark.parametrize(
+    ("fields", "settings"),
+    [
+        (["role: gpu_selfplay_primary"], {"worker.kinds": "selfplay,evaluation"}),
+        (["role: gpu_training_selfplay"], {}),
+        (
+            ["role: nn_training_primary", "gauntlet_enabled: false"],
+            {"worker.kinds": "selfplay,training"},
+        ),
+        (["role: backbone", "status: ready"], {}),
+        (["role: coordinator"], {"worker.kinds": "(none)"}),
+        (
+            ["needs_userspace_tailscale: true", "socks5_port: 1055"],
+            {"peers.proxy": "socks5://localhost:1055"},
+        ),
+    ],
+)
+def test_values_of_real_legacy_inventories_are_converted(tmp_path: Path, fields, settings) -> None:
+    assert convert_host(tmp_path, *fields) == (settings, "")
+
+
+@pytest.mark.parametrize(
+    ("field", "note"),
+    [
+        ("role: cpu_cmaes", "unknown role 'cpu_cmaes'"),
+        ("role: [a]", "unknown role a list"),
+        ("status: offline", "unknown status 'offline'"),
+        ("needs_userspace_tailscale: true", "no proxy"),
+    ],
+)
+def test_legacy_value_that_is_not_understood_is_named(tmp_path: Path, field, note) -> None:
+    settings, notes = convert_host(tmp_path, field)
+    assert settings == {} and note in notes
+
+
+def test_invalid_legacy_proxy_port_is_rejected(tmp_path: Path) -> None:
+    with pytest.raises(InventoryError, match="field socks5_port"):
+        convert_host(tmp_path, "socks5_port: 70000")
+
+
+def test_described_settings_hide_secrets(tmp_path: Path) -> None:
+    settings = '''settings.peers.proxy = "http://me:secret@proxy.invalid:1"
+settings.alerts.webhook_url = "https://hooks.invalid/secret"
+settings.worker.command = ["run", "secret"]
+env.TOKEN = "secret"'''
+    host = load(tmp_path, f"{VALID}\n[hosts.three]\n{settings}").hosts[-1]
+    described = describe_settings(host)
+    assert "peers.proxy" in described and "secret" not in str(described)

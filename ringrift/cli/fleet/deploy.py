@@ -14,7 +14,11 @@ from ringrift.cli.fleet.hosts import (
     DEFAULT_INVENTORY,
     DEFAULT_TIMEOUT,
     DryRun,
+    Exclude,
     InventoryFile,
+    MaxFailures,
+    Only,
+    Parallel,
     ReadyTimeout,
     parse_timeout,
     run_and_report,
@@ -23,7 +27,7 @@ from ringrift.cli.shared.options import AsJson, flag
 from ringrift.cli.shared.output import print_json, print_note
 from ringrift.cli.shared.paths import NameOrPath
 from ringrift.deploy.fleet import Fleet, RefusedRequestError
-from ringrift.deploy.inventory import Inventory
+from ringrift.deploy.inventory import Inventory, describe_settings
 from ringrift.deploy.inventory_file import load_inventory
 from ringrift.deploy.provision import Deployment
 from ringrift.deploy.release import Release, build_release, load_release
@@ -40,16 +44,23 @@ def deploy(
             "deployed hosts, or else the checkout that this command runs from."
         ),
     ] = None,
-    check: Annotated[bool, flag("Only validate the inventory. No host is contacted.")] = False,
+    check: Annotated[
+        bool, flag("Only show each host's resulting settings. No host is contacted.")
+    ] = False,
     dry_run: DryRun = False,
+    only: Only = (),
+    exclude: Exclude = (),
+    parallel: Parallel = None,
+    max_failures: MaxFailures = None,
     timeout: ReadyTimeout = DEFAULT_TIMEOUT,
     as_json: AsJson = False,
 ) -> None:
     """Install ringrift over SSH and run the hosts as one cluster.
 
-    Creates the cluster if needed, joins new hosts and installs their services. Changed settings go
-    to one host at a time, and are undone if its node fails. A second run changes nothing. Exits 1
-    if a host failed or is unreachable; the other hosts are still deployed.
+    Creates the cluster if needed, joins new hosts and installs their services. Hosts that missed an
+    upgrade get the fleet's release. Changed settings go to a canary first, and are undone on a host
+    whose node fails. A second run changes nothing. Exits 1 if a host failed or is unreachable; the
+    other hosts are still deployed.
     """
     timeout_s = parse_timeout(timeout)
     hosts = load_inventory(inventory, print_note)
@@ -59,14 +70,16 @@ def deploy(
     had_root_key = hosts.root_key.exists()
 
     def run(fleet: Fleet) -> None:
-        deployment = Deployment(fleet, hosts, release, _build_own_checkout, timeout_s)
+        deployment = Deployment(
+            fleet, hosts, release, _build_own_checkout, timeout_s, parallel, max_failures
+        )
         if dry_run:
             deployment.preview()
         else:
             deployment.run()
 
     release = None if source is None else load_release(source)
-    succeeded = run_and_report(hosts, run, as_json=as_json)
+    succeeded = run_and_report(hosts, run, as_json=as_json, only=only, exclude=exclude)
     if not had_root_key and hosts.root_key.exists():
         print_note(
             f"\nThe root key is in {hosts.root_key}. Keep it secret and back it up.\n"
@@ -87,11 +100,19 @@ def _build_own_checkout() -> Release:
 
 
 def _print_inventory(inventory: Inventory, as_json: bool) -> None:
-    """Print the hosts, without their variables, which may hold secrets."""
+    """Print the hosts and their settings, without other variables, which may hold secrets."""
     fields = ("name", "role", "address", "user", "port", "profile")
     hosts = [{field: getattr(host, field) for field in fields} for host in inventory.hosts]
+    settings = [describe_settings(host) for host in inventory.hosts]
     if as_json:
-        print_json({"timing": inventory.timing, "hosts": hosts})
+        entries = [{**host, "settings": it} for host, it in zip(hosts, settings, strict=True)]
+        print_json({"timing": inventory.timing, "hosts": entries})
         return
-    rows = [[str(value or "default") for value in host.values()] for host in hosts]
-    print("\n".join(format_table([field.upper() for field in fields], rows)))
+    rows = [
+        [
+            *(str(value or "default") for value in host.values()),
+            " ".join(f"{name}={value}" for name, value in changed.items()) or "default",
+        ]
+        for host, changed in zip(hosts, settings, strict=True)
+    ]
+    print("\n".join(format_table([field.upper() for field in (*fields, "settings")], rows)))

@@ -2,13 +2,13 @@
 
 import sys
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Annotated, Final
 
 from cyclopts import Parameter
 
-from ringrift.cli.shared.options import flag, parse_duration
+from ringrift.cli.shared.options import flag, number, parse_duration
 from ringrift.cli.shared.output import print_json, print_note
 from ringrift.deploy.fleet import Fleet, FleetError, HostReport, Runtime
 from ringrift.deploy.inventory import Inventory
@@ -23,6 +23,31 @@ InventoryFile = Annotated[
 ]
 DryRun = Annotated[bool, flag("Connect and show the planned changes, but make none.")]
 ReadyTimeout = Annotated[str, Parameter(help="Time that each node has to become ready.")]
+Only = Annotated[
+    tuple[str, ...],
+    Parameter(
+        negative="",
+        help="Change only this host, or those that match a pattern such as 'gpu-*'. Repeatable.",
+    ),
+]
+Exclude = Annotated[
+    tuple[str, ...],
+    Parameter(negative="", help="Host or pattern to leave unchanged. May be repeated."),
+]
+Parallel = Annotated[
+    int | None,
+    number(
+        "Workers to restart concurrently after the canaries. Default: a quarter, at least 2.", 1
+    ),
+]
+MaxFailures = Annotated[
+    int | None,
+    number(
+        "Workers that may prove unhealthy or vanish before the rollout stops. Default: a quarter, "
+        "at least 2.",
+        0,
+    ),
+]
 
 
 RUNTIME: Final = Runtime(time.monotonic, time.sleep, print_note)
@@ -39,17 +64,20 @@ def run_and_report(
     *,
     as_json: bool,
     required: Collection[str] = (),
+    only: Sequence[str] = (),
+    exclude: Sequence[str] = (),
 ) -> bool:
     """Run a command and print the result for each host.
 
     Returns:
-        Whether the `required` hosts succeeded or, if there are none, all hosts.
+        Whether the `required` hosts succeeded or, if there are none, all selected hosts.
 
     Raises:
         FleetError: The command stopped. The results so far are printed first.
     """
     with open_fleet(inventory.hosts, RUNTIME) as fleet:
-        reports = list(fleet.reports.values())
+        fleet.select(only, exclude, [host.name for host in inventory.hosts if host.role == "voter"])
+        reports = [report for report in fleet.reports.values() if report.host in fleet.selected]
         try:
             command(fleet)
         except FleetError as error:
@@ -60,7 +88,7 @@ def run_and_report(
             print_note("Interrupted. Run the same command again to resume.")
             raise
     _print_reports(reports, None, as_json)
-    return not any(fleet.reports[host].error for host in required or fleet.reports)
+    return not any(fleet.reports[host].error for host in required or fleet.selected)
 
 
 def _print_reports(reports: list[HostReport], error: str | None, as_json: bool) -> None:

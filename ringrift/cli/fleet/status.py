@@ -15,8 +15,9 @@ from ringrift.present.fleet_hosts import format_status
 def status(inventory: InventoryFile = DEFAULT_INVENTORY, *, as_json: AsJson = False) -> None:
     """Show the service, readiness and release of each host, and the members that no host runs.
 
-    Uses SSH, so it works when nodes do not respond. Exits 1 if a node is not ready, a voter is not
-    in the inventory, or the cluster tolerates fewer failures than the inventory implies.
+    Uses SSH, so it works when nodes do not respond. Exits 1 if a node is not ready, the releases
+    are mixed, a voter is not in the inventory, or the cluster tolerates fewer failures than the
+    inventory implies.
     """
     loaded = load_inventory(inventory, print_note)
     with open_fleet(loaded.hosts, RUNTIME) as fleet:

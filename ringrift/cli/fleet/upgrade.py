@@ -3,6 +3,7 @@
 ringrift fleet restart gpu-1
 ringrift fleet restart --all
 ringrift fleet upgrade dist/ringrift-0.3.0-py3-none-any.whl
+ringrift fleet upgrade . --exclude 'spot-*'
 ringrift fleet upgrade git+https://git.example.org/ringrift.git@main --follow
 ringrift fleet finalize
 """
@@ -19,12 +20,16 @@ from ringrift.cli.fleet.hosts import (
     DEFAULT_TIMEOUT,
     RUNTIME,
     DryRun,
+    Exclude,
     InventoryFile,
+    MaxFailures,
+    Only,
+    Parallel,
     ReadyTimeout,
     parse_timeout,
     run_and_report,
 )
-from ringrift.cli.shared.options import AsJson, flag, number, parse_duration
+from ringrift.cli.shared.options import AsJson, flag, parse_duration
 from ringrift.cli.shared.output import print_note
 from ringrift.cli.shared.paths import NameOrPath
 from ringrift.deploy.finalize import finalize_format
@@ -71,7 +76,10 @@ def upgrade(
     *,
     inventory: InventoryFile = DEFAULT_INVENTORY,
     dry_run: DryRun = False,
-    parallel: Annotated[int, number("Workers to restart concurrently after the canary.", 1)] = 1,
+    only: Only = (),
+    exclude: Exclude = (),
+    parallel: Parallel = None,
+    max_failures: MaxFailures = None,
     timeout: ReadyTimeout = DEFAULT_TIMEOUT,
     min_uptime: Annotated[
         str, Parameter(help="Time that a ready node must have run before the upgrade continues.")
@@ -82,14 +90,16 @@ def upgrade(
 ) -> None:
     """Upgrade all hosts without losing the quorum.
 
-    Installs side by side, then restarts a canary, the workers, the followers and the leader. The
-    canary must complete a real job of each kind that it runs. A node that fails is switched back,
-    and the upgrade stops. Run the command again to resume. The state format is held until
-    `ringrift fleet finalize`.
+    Installs and tests the release beside the running one. Then restarts a canary for each kind of
+    host, the other workers, the followers and the leader. If a node fails on the release, all hosts
+    are switched back. Unhealthy workers are skipped. Run the command again to resume. The state
+    format is held until `ringrift fleet finalize`.
     """
     uptime_s = parse_duration(min_uptime, "--min-uptime", minimum="0s", maximum="1h")
     interval_s = parse_duration(interval, "--interval", minimum="1s", maximum="7d")
-    options = RolloutOptions(parse_timeout(timeout) + uptime_s, uptime_s, parallel)
+    options = RolloutOptions(
+        parse_timeout(timeout) + uptime_s, uptime_s, parallel, max_failures=max_failures
+    )
     loaded = load_inventory(inventory, print_note)
 
     def roll_out(release: Release | str) -> bool:
@@ -99,7 +109,7 @@ def upgrade(
                 chosen = choose_followed_release(fleet, release)
             upgrade_fleet(fleet, chosen, options, dry_run=dry_run)
 
-        return run_and_report(loaded, run, as_json=as_json)
+        return run_and_report(loaded, run, as_json=as_json, only=only, exclude=exclude)
 
     if follow:
         git = GitSource.parse(source)

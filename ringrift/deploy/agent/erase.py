@@ -53,4 +53,5 @@ def _delete_installation(layout: Layout) -> None:
         ownership.delete_owned(directory, ownership.RELEASES)
     if layout.lock.is_file() and layout.lock.stat().st_size == 0:
         layout.lock.unlink()
+    layout.lock_holder.unlink(missing_ok=True)
     ownership.delete_if_empty(layout.root)

@@ -28,13 +28,15 @@ class Layout:
         self.finalized = self.root / "finalized"  # a link to the first or last finalized release
         self.rebuilt = self.root / "rebuilt"  # a release being built with another PyTorch
         self.replaced = self.root / "replaced"  # its predecessor, until a restart is confirmed
-        self.canary = self.root / "ringrift-canary"  # the output of test jobs
+        self.canary = self.root / "ringrift-canary"  # the test jobs of version 0.3.0
         self.tools = self.root / "tools"  # uv, if the host has none
         self.snapshots = self.root / "snapshots"
         self.lock = self.root / "lock"
+        self.lock_holder = self.root / "ringrift-lock-holder.json"  # the last command with the lock
         self.env_file = self.root / "node.env"
         self.applied = self.root / "service.json"  # the options of the installed service
         self.trial = self.root / "trial.json"  # how to undo a switch that is not yet confirmed
+        self.last_switch = self.root / "ringrift-last-switch.json"  # the last confirmed trial
         self.rejected = self.root / "rejected"  # the last change that failed on a working node
         self.start_script = self.root / "start"  # runs the node on a host without systemd
         self.stopped = self.root / "stopped"  # marks that such a node was stopped on request
@@ -57,6 +59,7 @@ class Layout:
             self.env_file,
             self.applied,
             self.trial,
+            self.last_switch,
             self.rejected,
             self.start_script,
             self.stopped,

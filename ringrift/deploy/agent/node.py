@@ -21,20 +21,20 @@ MAX_SNAPSHOTS = 5
 def read_status(layout: Layout) -> dict[str, Any] | None:
     """Return the node's status, or None if it does not respond."""
     try:
-        return json.loads(_request(layout, "/status", timeout_s=STATUS_TIMEOUT_S))
+        return json.loads(request(layout, "/status", timeout_s=STATUS_TIMEOUT_S))
     except AgentError:
         return None
 
 
 def submit_action(layout: Layout, action: dict[str, Any]) -> dict[str, Any]:
     """Submit an operator action and return the reply."""
-    return json.loads(_request(layout, "/actions", json.dumps(action)))
+    return json.loads(request(layout, "/actions", json.dumps(action)))
 
 
 def count_sole_files(layout: Layout) -> int:
     """Return the number of needed files of which this node has the only available copy."""
     node_id = read_json(layout.data / "identity.json")["node_id"]
-    count = json.loads(_request(layout, f"/nodes/{node_id}")).get("sole_files")
+    count = json.loads(request(layout, f"/nodes/{node_id}")).get("sole_files")
     if count is None:
         raise AgentError("the node has not counted its files yet; try again")
     return count
@@ -42,14 +42,14 @@ def count_sole_files(layout: Layout) -> int:
 
 def report_fleet(layout: Layout, report: dict[str, Any]) -> None:
     """Publish a fleet report through the node."""
-    _request(layout, "/fleet", json.dumps(report), STATUS_TIMEOUT_S)
+    request(layout, "/fleet", json.dumps(report), STATUS_TIMEOUT_S)
 
 
 def save_snapshot(layout: Layout) -> str:
     """Save the cluster state, delete the oldest snapshots and return the new snapshot's path."""
     layout.snapshots.mkdir(exist_ok=True)
     path = layout.snapshots / time.strftime("%Y%m%dT%H%M%SZ.snap", time.gmtime())
-    write_file(path, _request(layout, "/snapshot"))
+    write_file(path, request(layout, "/snapshot"))
     for old in ownership.list_owned(layout.snapshots, ownership.SNAPSHOTS)[:-MAX_SNAPSHOTS]:
         old.unlink()
     return str(path)
@@ -80,9 +80,10 @@ def _run_command(layout: Layout, description: str, arguments: list[str], stdin: 
     run(description, command, env=layout.env, stdin=stdin)
 
 
-def _request(
+def request(
     layout: Layout, route: str, body: str | None = None, timeout_s: int = REQUEST_TIMEOUT_S
 ) -> bytes:
+    """Send a request to the node, and return the response's body. Raises `AgentError`."""
     with closing(http.client.HTTPConnection("localhost")) as connection:
         connection.sock = socket.socket(socket.AF_UNIX)
         try:
@@ -94,5 +95,6 @@ def _request(
         except (OSError, http.client.HTTPException) as error:
             raise AgentError(f"the node did not respond to {route}: {error}") from None
     if response.status not in (http.client.OK, http.client.NO_CONTENT):
-        raise AgentError(f"the node refused {route}: {content.decode(errors='replace')[:500]}")
+        reason = content.decode(errors="replace")[:500]
+        raise AgentError(f"the node refused {route} with status {response.status}: {reason}")
     return content

@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import sys
+import time
 import zipfile
 from collections.abc import Callable
 from contextlib import suppress
@@ -105,6 +106,19 @@ def read_newest_format(directory: Path) -> int | None:
     for module in directory.glob(f"lib/python*/site-packages/{FORMATS}"):
         return parse_newest_format(read_text(module) or "")
     return None
+
+
+def has_module(directory: Path, path: str) -> bool:
+    """Return whether an installed release has a module."""
+    return any(directory.glob(f"lib/python*/site-packages/{path}"))
+
+
+def measure_release_age_s(layout: Layout) -> float:
+    """Return the time since the current release was confirmed or, for the first, installed."""
+    for path in (layout.previous, layout.current / COMPLETE):
+        with suppress(OSError):
+            return time.time() - path.lstat().st_mtime
+    return 0.0
 
 
 def run_self_test(layout: Layout, release: str, state_format: int) -> None:

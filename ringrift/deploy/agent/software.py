@@ -105,7 +105,7 @@ def check_host(
     """
     software = select_software(layout, release)
     installed = read_build(layout.releases / release)
-    refusal = None
+    refusal = shortage = None
     if software.obstacle is None and installed != software.build:
         mismatch = filename and builds.find_tag_mismatch(
             filename, _detect_machine(layout), software.python
@@ -113,11 +113,11 @@ def check_host(
         if mismatch:
             refusal = f"{mismatch}; pass a checkout, or a wheel from `pip wheel --no-deps .`"
         else:
-            refusal = find_disk_shortage(layout, software.build, torch)
+            shortage = find_disk_shortage(layout, software.build, torch)
     return {
         "build": software.build,
         "installed": installed,
-        "obstacle": software.obstacle and f"{software.obstacle}. {CPU_ONLY_FIX}",
+        "obstacle": f"{software.obstacle}. {CPU_ONLY_FIX}" if software.obstacle else shortage,
         "refusal": refusal,
     }
 

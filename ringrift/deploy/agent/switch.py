@@ -7,6 +7,8 @@ an interruption at any point.
 from __future__ import annotations
 
 import json
+import os
+from pathlib import Path
 from typing import Any
 
 from ringrift.deploy.agent import manual, processes, releases
@@ -38,6 +40,7 @@ def begin(layout: Layout, change: str, release: str, build: str | None, configur
         "change": change,
         "release": release,
         "previous": layout.linked_release(layout.current),
+        "earlier": _describe_link(layout.previous),
         "hold": read_text(layout.format_hold),
         "process": None if sentinel is None else manual.describe(sentinel),
         "configure": configure,
@@ -67,7 +70,28 @@ def confirm(layout: Layout) -> None:
             write_link(layout.finalized, layout.releases / trial["previous"])
     releases.discard_replaced(layout)
     layout.rejected.unlink(missing_ok=True)
-    layout.trial.unlink(missing_ok=True)
+    if trial:
+        layout.trial.replace(layout.last_switch)
+
+
+def reopen(layout: Layout) -> None:
+    """Make the last confirmed switch unconfirmed again, so that `undo` reverts it."""
+    trial = read_json(layout.last_switch)
+    if layout.trial.exists() or trial.get("release") != layout.linked_release(layout.current):
+        raise AgentError("the host has changed since its last confirmed switch")
+    layout.last_switch.replace(layout.trial)
+    if trial.get("earlier") is None or not Path(trial["earlier"]["target"]).exists():
+        layout.previous.unlink(missing_ok=True)
+        return
+    write_link(layout.previous, Path(trial["earlier"]["target"]))
+    # The link's age is that of the release, by which a host that missed a rollout is recognized.
+    os.utime(layout.previous, (trial["earlier"]["time"],) * 2, follow_symlinks=False)
+
+
+def _describe_link(link: Path) -> dict[str, Any] | None:
+    if not link.is_symlink():
+        return None
+    return {"target": str(link.readlink()), "time": link.lstat().st_mtime}
 
 
 def undo(layout: Layout, reject: bool) -> None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 COMMAND_TIMEOUT_S = 300
 MAX_ERROR_LINES = 8
+
+_running: set[subprocess.Popen[str]] = set()
 
 
 class AgentError(Exception):
@@ -28,6 +30,7 @@ def run(
     env: Mapping[str, str] | None = None,
     stdin: str = "",
     timeout_s: int = COMMAND_TIMEOUT_S,
+    exit_codes: Collection[int] = (0,),
 ) -> str:
     """Run a command without a shell and return its output.
 
@@ -37,29 +40,43 @@ def run(
         env: Variables to add to the environment.
         stdin: The command's input.
         timeout_s: Seconds until the command is killed.
+        exit_codes: The codes with which it may exit, provided that it has printed something.
 
     Raises:
         AgentError: The command is missing, timed out or failed.
     """
     try:
-        result = subprocess.run(
+        process = subprocess.Popen(
             command,
             env={**os.environ, **(env or {})},
-            input=stdin,
-            capture_output=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
             encoding="utf-8",
             errors="replace",
-            timeout=timeout_s,
-            check=False,
         )
-    except subprocess.TimeoutExpired:
-        raise AgentError(f"{description} timed out after {timeout_s} s") from None
     except OSError as error:
         raise AgentError(f"{description} failed: {command[0]}: {error.strerror}") from None
-    if result.returncode != 0:
-        reason = _summarize(result.stderr or result.stdout) or f"exit code {result.returncode}"
-        raise AgentError(f"{description} failed: {reason}", result.returncode)
-    return result.stdout
+    with process:
+        _running.add(process)
+        try:
+            output, errors = process.communicate(stdin, timeout_s)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            raise AgentError(f"{description} timed out after {timeout_s} s") from None
+        finally:
+            _running.discard(process)
+    code = process.returncode
+    if code != 0 and not (code in exit_codes and output):
+        reason = _summarize(errors or output) or f"exit code {code}"
+        raise AgentError(f"{description} failed: {reason}", code)
+    return output
+
+
+def kill_commands() -> None:
+    """Kill the commands that other threads are waiting for in `run`."""
+    for process in list(_running):
+        process.kill()
 
 
 def write_file(path: Path, content: str | bytes, mode: int = 0o600) -> None:

@@ -654,6 +654,23 @@ WATCH_RESTART_FAILS = ProblemKind(
     effect="it is tried again, up to 30 minutes apart",
     fix=(_FLEET_STATUS,),
 )
+WATCH_BLOCKED = ProblemKind(
+    "watch_blocked",
+    "warning",
+    "fleet watch is waiting for another command",
+    "A host needs a restart or an upgrade, but another `ringrift fleet` command holds a lock.",
+    effect="no host is repaired until that command ends, or its locks expire",
+    fix=(_FLEET_STATUS,),
+    escalate_after_s=NEGLECTED_S,
+)
+WATCH_HOST_OUTDATED = ProblemKind(
+    "watch_host_outdated",
+    "warning",
+    "fleet watch cannot upgrade {name}",
+    "A host missed a rollout, and fails on the fleet's release.",
+    effect="it is tried again, up to 30 minutes apart",
+    fix=(_FLEET_STATUS,),
+)
 WATCH_UPGRADE_FAILS = ProblemKind(
     "watch_upgrade_fails",
     "warning",

@@ -18,12 +18,17 @@ from ringrift.deploy.host import HostError, UnreachableError
 from ringrift.deploy.inventory import HostSpec, Inventory
 from ringrift.deploy.release import Release, read_release
 from ringrift.wire import certificates
-from ringrift.wire.views import CircuitView, MemberView
+from ringrift.wire.views import CircuitView, GpuView, LoopView, MemberView
 from tests.support import dashboard
 
 CATCH_UP_S = 2.0
 GOSSIP_DELAY_S = 5.0
-READS = ("inspect", "explain", "read_wheel", "lock", "check_host", "check_gpus", "report_fleet")
+READS = (
+    "inspect", "explain", "read_wheel", "lock", "unlock", "check_host", "check_gpus",
+    "report_fleet", "read_routes", "probe_transfers",
+)  # fmt: skip
+FIRST_RESULT_S = 4.0
+"""The time from a worker's start until the cluster accepts its first games."""
 KINDS = ("selfplay", "training", "evaluation")
 EMPTY_STATUS = replace(
     dashboard.STATUS,
@@ -105,6 +110,17 @@ class FakeHost:
     """The build of each installed release, if it is not the default."""
     findings: dict[str, str] = field(default_factory=dict)
     """The `obstacle` or `refusal` that `check_host` reports."""
+    architecture: str = "x86_64"
+    gpu: str | None = None
+    defects: set[str] = field(default_factory=set)
+    """The host's faults on every release. `World.defects` lists those of releases and settings."""
+    lock_holder: str | None = None
+    """Another command that holds the lock."""
+    is_locked: bool = False
+    previous: str | None = None
+    last_switch: dict | None = None
+    switched_at: float = -1000.0
+    pid: int = 1
     started_at: float = -100.0
     stopped_at: float = -100.0
     failures: dict[str, list[HostError]] = field(default_factory=dict)
@@ -141,8 +157,19 @@ class FakeHost:
     def stop(self, service: str = "stopped") -> None:
         self.running, self.service, self.stopped_at = None, service, self.world.time
 
-    def lock(self) -> bool:
-        return self.world.time >= self.world.locked_until
+    def has_defect(self, defect: str, release: str | None = None) -> bool:
+        causes = (release or self.running, self.settings, (release or self.running, self.gpu))
+        return defect in self.defects or any((it, defect) in self.world.defects for it in causes)
+
+    def lock(self) -> str | None:
+        holder = (
+            "another command" if self.world.time < self.world.locked_until else self.lock_holder
+        )
+        self.is_locked = holder is None
+        return holder
+
+    def unlock(self) -> None:
+        self.is_locked = False
 
     def explain(self, problem: str) -> str:
         return problem
@@ -153,6 +180,11 @@ class FakeHost:
         return {name: getattr(self, name) for name in (*names, "rebuilt", "needs_linger")} | {
             "installed": list(self.installed),
             "trial": self.trial and self.trial["release"],
+            "trial_change": self.trial and self.trial["change"],
+            "previous": self.previous,
+            "release_age_s": self.world.time - self.switched_at,
+            "architecture": self.architecture,
+            "lock_holder": self.lock_holder,
             "node_id": self.cluster and self.node_id,
             "root_certificate": self.root_certificate,
             "certificate": make_certificate() if self.expired else None,
@@ -182,15 +214,27 @@ class FakeHost:
         return {"content": base64.b64encode(self.installed[release].content).decode()}
 
     def self_test(self, release: str, state_format: int) -> None:
-        if release in self.world.fails_self_test:
+        if release in self.world.fails_self_test or self.has_defect("self-test", release):
             raise HostError("SyntaxError")
 
-    def check_jobs(self, kinds: list[str]) -> list[str]:
-        for kind in kinds:
-            self.world.tested.append((self.name, kind))
-            if {(self.release, kind), (self.settings, kind)} & self.world.broken_jobs:
-                raise HostError(f"a test job failed: {kind}")
-        return []
+    def check_answers(self, release: str) -> str | None:
+        if self.has_defect("no check", release):
+            return "no check"
+        if self.has_defect("wrong answers", release):
+            raise HostError("wrong answers")
+        return None
+
+    def simulate(self, release: str) -> None:
+        if self.has_defect("never promotes", release):
+            raise HostError("no model was promoted")
+
+    def read_routes(self, routes: list[str]) -> dict:
+        shards = {"body": '{"shards": [], "cursor": null}'}
+        health = {"error": "status 500"} if self.has_defect("broken route") else {"body": "{}"}
+        return {"/shards": shards, "/health": health}
+
+    def probe_transfers(self, address: str | None) -> dict:
+        return {"serving a file": "corrupt" if self.has_defect("corrupts files") else None}
 
     def enable_linger(self) -> None:
         self.needs_linger = False
@@ -249,6 +293,7 @@ class FakeHost:
             raise HostError("systemctl restart failed")
         self.running, self.service, self.stale = self.release, "running", False
         self.started_at = self.world.time
+        self.pid += 1
 
     def submit_action(self, action: dict) -> dict:
         self.world.apply(action)
@@ -272,7 +317,14 @@ class FakeHost:
 
     def confirm_switch(self) -> None:
         assert self.running == self.trial["release"] and not self.stale
+        self.last_switch = self.trial | {"earlier": (self.previous, self.switched_at)}
+        if self.trial["previous"] != self.release:
+            self.previous, self.switched_at = self.trial["previous"], self.world.time
         self.trial, self.rejected, self.rebuilt = None, None, False
+
+    def reopen_switch(self) -> None:
+        self.trial = self.last_switch
+        self.previous, self.switched_at = self.trial["earlier"]
 
     def undo_switch(self, reject: bool) -> None:
         trial = self.trial
@@ -312,8 +364,11 @@ class World:
         self.leader: str | None = None
         self.format = 14
         self.crashes, self.never_ready, self.fails_self_test = set(), set(), set()
-        self.broken_jobs, self.broken_workers = set(), set()
-        self.tested, self.audit, self.report = [], [], None
+        self.defects: set[tuple[object, str]] = set()
+        """Faults, with the release, the settings or the (release, GPU) that cause them."""
+        self.audit, self.report = [], None
+        self.leaders: list[str] = []
+        """The targets of leadership transfers."""
         self.changes: list[tuple[str, str]] = []
         self.restarts, self.outages, self.log = [], [], []
         self.checkpoints, self.interrupt_at = 0, None
@@ -372,7 +427,12 @@ class World:
         member = members.get(action.get("member") or action.get("node"))
         match action["action"]:
             case "transfer":
-                self.leader = action["to"]
+                successor = members[action["to"]]
+                self.leaders.append(successor.name)
+                if successor.has_defect("crashes as leader"):
+                    successor.pid += 1
+                else:
+                    self.leader = successor.node_id
             case "set_node_mode":
                 member.mode = action["mode"]
             case "change_role":
@@ -425,11 +485,16 @@ class World:
             supported = min(host.installed[host.release].newest_format for host in active)
             self.format = max(self.format, supported)
         readiness = "ready" if viewer.is_caught_up else "catching_up"
-        is_failing = viewer.running in self.broken_workers and not viewer.votes
+        is_failing = viewer.has_defect("failing jobs") and not viewer.votes
         return replace(
             EMPTY_STATUS,
             node_id=viewer.node_id,
             uptime_s=self.time - viewer.started_at,
+            pid=viewer.pid,
+            loops=self._describe_loops(viewer, leader),
+            configs=(
+                replace(dashboard.STATUS.configs[0], mode="active", games=self._count_games()),
+            ),
             leader_id=leader,
             voter_quorum_ok=leader is not None,
             voters=tuple(host.node_id for host in self.voters),
@@ -439,6 +504,23 @@ class World:
             readiness=readiness if leader else "no_leader",
             active_format=self.format,
             supported_format=viewer.installed[viewer.running].newest_format,
+        )
+
+    def _is_playing(self, host: FakeHost) -> bool:
+        has_started = host.responds and self.time >= host.started_at + FIRST_RESULT_S
+        return has_started and host.role != "voter" and not host.has_defect("hung jobs")
+
+    def _count_games(self) -> int:
+        is_starved = all(host.has_defect("starves together") for host in self.voters)
+        return int(self.time) if any(map(self._is_playing, self.members)) and not is_starved else 0
+
+    def _describe_loops(self, host: FakeHost, leader: str | None) -> tuple[LoopView, ...]:
+        works = LoopView("worker", "running", True, "running", None, None, 1, 0, 0)
+        is_broken = host.node_id == leader and host.has_defect("failing controller")
+        reason = "running" if host.node_id == leader else "not the leader"
+        return (
+            replace(works, figures={"shards": int(self._is_playing(host))}),
+            replace(works, name="promotion", healthy=not is_broken, reason=reason),
         )
 
     def _is_alive(self, host: FakeHost) -> bool:
@@ -457,6 +539,8 @@ class World:
             alive=self._is_alive(host),
             age_s=self.time - host.started_at,
             kinds=() if host.role == "voter" else host.kinds,
+            items=int(bool(host.running) and host.role != "voter"),
+            cards=(GpuView(host.gpu, None, None, None),) if host.gpu else (),
             mode="drained" if is_drained else host.mode,
         )
 

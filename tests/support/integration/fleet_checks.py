@@ -69,14 +69,16 @@ def check_games_are_kept(servers: Servers) -> Iterator[None]:
 
 
 @contextmanager
-def measure_write_pauses(servers: Servers) -> Iterator[list[float]]:
+def measure_write_pauses(
+    servers: Servers, interval_s: float = WRITE_INTERVAL_S
+) -> Iterator[list[float]]:
     """Write through every voter. Afterwards, the list holds the seconds between commits."""
     commits, pauses, stopped = [time.monotonic()], [], threading.Event()
     action = SetNodeMode(node=servers["voter1"].status().node_id, mode="active")
 
     def write(server: Server) -> None:
         with Client(server.data / "node.sock") as client:
-            while not stopped.wait(WRITE_INTERVAL_S):
+            while not stopped.wait(interval_s):
                 with suppress(ClientError):
                     if server.is_listening():
                         client.act(action)

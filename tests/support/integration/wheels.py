@@ -1,6 +1,7 @@
 """Build ringrift wheels, and cache the wheels of its dependencies for hosts without a network."""
 
 import hashlib
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -72,6 +73,19 @@ def modify_wheel(wheel: Path, commit: str, edits: Mapping[str, tuple[str, str]])
             contents[name] = contents[name].replace(old.encode(), new.encode(), 1)
         for name, content in contents.items():
             target.writestr(name, content)
+    return copy
+
+
+def patch_wheel(wheel: Path, commit: str, patch: Path) -> Path:
+    """Copy a wheel under another commit ID, with a `git diff` of the package applied."""
+    copy = modify_wheel(wheel, commit, {})
+    tree = copy.parent / "tree"
+    shutil.unpack_archive(copy, tree, "zip")
+    subprocess.run(["git", "init", "--quiet"], cwd=tree, check=True)
+    apply = ["git", "apply", "-C1", "--include=ringrift/*", patch.resolve()]
+    subprocess.run(apply, cwd=tree, check=True)
+    shutil.rmtree(tree / ".git")
+    Path(shutil.make_archive(str(tree), "zip", tree)).replace(copy)
     return copy
 
 

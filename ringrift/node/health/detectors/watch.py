@@ -14,6 +14,8 @@ REPORTED_KINDS = {
         kinds.WATCH_HOST_UNMANAGED,
         kinds.WATCH_RESTARTED,
         kinds.WATCH_RESTART_FAILS,
+        kinds.WATCH_BLOCKED,
+        kinds.WATCH_HOST_OUTDATED,
         kinds.WATCH_UPGRADE_FAILS,
         kinds.WATCH_TASK_FAILS,
     )
