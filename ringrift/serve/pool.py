@@ -212,7 +212,7 @@ class WorkerPool:
 
     async def _expire(self, job: _Job, queue: deque[_Job]) -> None:
         """Return if the job is still waiting when its result would no longer be of use."""
-        max_wait_s = self._limits.time_limit_s + (0 if job.is_evaluation else MAX_WAIT_S)
+        max_wait_s = self._limits.time_limit_s + (LATE_AFTER_S if job.is_evaluation else MAX_WAIT_S)
         await trio.sleep_until(job.arrived_at + max_wait_s)
         if job not in queue:
             await trio.sleep_forever()

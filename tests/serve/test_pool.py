@@ -204,7 +204,23 @@ async def test_move_interrupts_and_displaces_evaluations(nursery, autojump_clock
     assert float((await harness.ask())[1]) == LIMIT_S
     assert trio.current_time() - started == pytest.approx(LIMIT_S + OVERHEAD_S)
     assert sorted(outcomes[1:3]) == ["a", "c queue_full"]
-    assert outcomes[3:] == ["d queue_full"]  # It waited for the whole time limit.
+    await trio.sleep(1)
+    assert outcomes[3:] == ["d"]
+
+
+async def test_evaluation_expires_behind_moves(nursery, autojump_clock):
+    harness, outcomes = await start(nursery, size=1), []
+
+    async def play():
+        while True:
+            await harness.ask()
+
+    for _ in range(2):
+        nursery.start_soon(play)
+    await trio.sleep(1)
+    await submit(nursery, harness, outcomes, "web_evaluation", "evaluation")
+    await trio.sleep(2 * LIMIT_S)
+    assert outcomes == ["evaluation queue_full"]
 
 
 async def test_evaluation_is_not_interrupted_while_a_worker_is_idle(nursery, autojump_clock):
