@@ -8,6 +8,7 @@ every reply. It exits 1 if a reply was fatal although a safe turn existed.
 """
 
 import argparse
+import json
 import random
 import sys
 from collections import Counter
@@ -36,7 +37,7 @@ def request_move(web: WebGame, model: Model, level: int, seed: int) -> str:
     del web.history[:-HISTORY_MOVES]
     request = msgspec.convert(web.build_request(level, seed), MoveRequest)
     reply = choose_move(request, {model.config: model}, Deadline())
-    return to_notation(msgspec.to_builtins(reply.move))
+    return to_notation(json.loads(msgspec.json.encode(reply.move)))
 
 
 def play_game(model: Model, is_sandbox: bool, rng: random.Random, counts: Counter[str]) -> str:

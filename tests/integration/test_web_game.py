@@ -4,6 +4,7 @@ The game's own Compose files, its requests and Docker's DNS server are stand-ins
 """
 
 import json
+import re
 import shutil
 import statistics
 import subprocess
@@ -112,6 +113,8 @@ def test_override_replaces_the_games_service(base: object, tmp_path: Path) -> No
 
 def test_image_plays_level_10_in_512_mib(network: Network, tmp_path: Path) -> None:
     service = merge_compose_files(tmp_path, DEVELOPMENT)["ai-service"]
+    kind, *check_command = service["healthcheck"]["test"]
+    assert kind == "CMD"  # podman adds this word itself.
     host, game = network.add_host("ai-service"), network.add_host("game")
     address = f"{host.address}:8001"
     with start_podman(network.directory) as engine:
@@ -121,12 +124,14 @@ def test_image_plays_level_10_in_512_mib(network: Network, tmp_path: Path) -> No
             podman.run(
                 *("run", "--detach", "--name=ai", "--init", "--http-proxy=false", *limit.options),
                 f"--network=ns:/run/netns/{host.run('ip', 'netns', 'identify')}",
-                f"--health-cmd={json.dumps(service['healthcheck']['test'])}",
+                f"--health-cmd={json.dumps(check_command)}",
                 "--health-interval=disable",  # The engine has no systemd to time the checks.
                 *(IMAGE, *service["command"]),
             )
 
             def is_healthy() -> bool:
+                state = json.loads(engine.run("inspect", "--format={{json .State}}", "ai"))
+                assert state["Running"], state
                 check = [*podman.command, "healthcheck", "run", "ai"]
                 return subprocess.run(check, capture_output=True).returncode == 0
 
@@ -144,7 +149,7 @@ def test_image_plays_level_10_in_512_mib(network: Network, tmp_path: Path) -> No
             burst = f"for _ in $(seq 16); do {post} & done; wait"
             replies = game.run("sh", "-c", burst, sys.executable, HTTP_SCRIPT)
             metrics = fetch(game, f"http://{address}/metrics")
-            print(*(line for line in metrics.splitlines() if "searches_total " in line), sep="\n")
+            print(*re.findall(r"^ringrift.*searches_total.*", metrics, re.MULTILINE), sep="\n")
             assert (results["failures"], replies.count('"place_ring"')) == ([], 16)
             assert limit.count_kills() == 0 and "worker_restarts_total 0.0" in metrics
             assert is_healthy()

@@ -31,7 +31,7 @@ from ringrift.serve.webgame.referee import WebReferee
 if TYPE_CHECKING:
     from ringrift.player.model import Model
 
-EVALUATION_STRENGTH = Level(simulations=64, temperature=1.0)
+EVALUATION_STRENGTH = Level(simulations=64, temperature=1.0, large_board_simulations=16)
 _FORCED_STRENGTH = Level(simulations=1, temperature=1.0)
 _LINE_KINDS = (
     moves.LINE,
