@@ -2,7 +2,7 @@
 # Copy this directory into the game's checkout as `ringrift`. See docs/guides/web-game.md.
 
 x-move-server: &move-server
-  image: ${RINGRIFT_IMAGE:-ringrift}
+  image: ${AI_IMAGE:-ringrift}
   command: [serve, builtin, --host, 0.0.0.0, --port, "8001", --allow-unauthenticated]
   init: true
   restart: unless-stopped
@@ -28,7 +28,7 @@ x-move-server: &move-server
     resources:
       limits:
         # One worker per GiB. The built-in models need at least 512M.
-        memory: ${RINGRIFT_MEMORY:-2G}
+        memory: ${AI_MEMORY:-2G}
   # The game's development and production files use different networks.
   networks: &networks [default, production-network]
 

@@ -22,6 +22,8 @@ SECTIONS += ("backup", "alerts")
 FILE_SUFFIXES = {"env", "json", "jsonl", "key", "md", "pem", "py", "sock", "svg", "toml", "yml"}
 OTHER_OPTIONS = {"--gpus", "--init", "--option", "--shm-size", "--stop-timeout"}
 """Docker's options, and a placeholder."""
+OTHER_VARIABLES = {"RINGRIFT_AI_SERVICE_URL"}
+"""The web game's."""
 WORD = re.compile(r"[a-z][a-z-]*")
 OPTION = re.compile(r"(?<![\w-])--[a-z][\w-]*")
 
@@ -87,7 +89,7 @@ def find_unknown_settings(text: str) -> set[str]:
         if field not in FILE_SUFFIXES and variable_name(section, field) not in SETTINGS
     }
     variables = set(re.findall(r"\bRINGRIFT_\w*[A-Z]\b", text))
-    return settings | (variables - set(PUBLIC) - set(SETTINGS))
+    return settings | (variables - set(PUBLIC) - set(SETTINGS) - OTHER_VARIABLES)
 
 
 def test_invented_names_are_found():
