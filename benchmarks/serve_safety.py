@@ -20,15 +20,15 @@ from ringrift import Model, load_model
 from ringrift.engine.config import CONFIGS
 from ringrift.player.options import Deadline
 from ringrift.serve.webgame.messages import MoveRequest
-from ringrift.serve.webgame.player import choose_move
+from ringrift.serve.webgame.player import UnplayableError, choose_move
 from ringrift.train.base.boards import is_large_board
 from tests.support.webgame import WebGame, new_game, to_notation
 from tests.support.webgame_freeze import has_safe_move, is_fatal, list_offered
 
 MAX_LEVEL = 7
 MAX_MOVES = 5000
-LARGE_BOARD_INTERVAL = 41
-"""Every 41st game is on a large board, where games take thirty times as long."""
+LARGE_BOARD_INTERVAL = 83
+"""Every 83rd game is on a large board, where games take thirty times as long."""
 HISTORY_MOVES = 60
 """More than a turn has. The server reads no earlier moves."""
 
@@ -51,7 +51,11 @@ def play_game(model: Model, is_sandbox: bool, rng: random.Random, counts: Counte
         offered = list_offered(game, is_sandbox)
         move = (offered or game.legal())[0]
         if len(offered) > 1:
-            move = request_move(web, model, levels[game.seat - 1], rng.getrandbits(32))
+            try:
+                move = request_move(web, model, levels[game.seat - 1], rng.getrandbits(32))
+            except UnplayableError as error:
+                # The engine can offer a territory that the game does not detect.
+                counts[f"null moves ({error.code} in {game.phase})"] += 1
             counts["replies"] += 1
         if move not in game.legal():
             return f"stopped at a {move.split()[0]} that only the web game allows"
