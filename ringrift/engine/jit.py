@@ -82,6 +82,10 @@ def cache_roots() -> tuple[Path, ...]:
     return Path(_USER_CACHE_DIR), COMPILED_FOLDER
 
 
+# Each of the hundreds of kernels needs them on import, and finding them takes system calls.
+_find_roots_once = cache(cache_roots)
+
+
 _LEVELS = {
     "x86-64-v4": "avx512f avx512bw avx512cd avx512dq avx512vl",
     "x86-64-v3": "avx2 bmi bmi2 f16c fma lzcnt movbe",
@@ -141,6 +145,7 @@ def sources_digest(*folders: Path) -> str:
     return digest.hexdigest()
 
 
+@cache
 def _compute_cache_key(source: Path = ENGINE_FOLDER) -> str:
     """Return the cache directory name for kernels defined in the directory `source`."""
     extra = () if source.is_relative_to(ENGINE_FOLDER) else (source,)
@@ -162,7 +167,7 @@ class _DigestCacheLocator(cast(Any, caching)._CacheLocator):
     @classmethod
     def from_function(cls, function: Any, source: str) -> "_DigestCacheLocator":
         package = Path(source).parent
-        folder = cache_root() / _compute_cache_key(package) / package.name
+        folder = _find_roots_once()[0] / _compute_cache_key(package) / package.name
         return cls(folder, function.__code__.co_firstlineno)
 
     def get_cache_path(self) -> str:
@@ -207,7 +212,7 @@ class _SharedCache(cast(Any, caching).FunctionCache):
         dumps, trace = cast(Any, caching).dumps, cast(Any, caching)._cache_log
         self._sources = [
             KernelFiles(root / folder, self._impl.filename_base, dumps, trace)
-            for root in cache_roots()
+            for root in _find_roots_once()
         ]
         self._cache_file = self._sources[0]
 

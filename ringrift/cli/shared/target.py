@@ -11,7 +11,6 @@ from cyclopts import Parameter
 from ringrift.cli.shared.options import DataDirectory, Profile
 from ringrift.cli.shared.output import print_note, warn
 from ringrift.connection import DEFAULT_PROFILE
-from ringrift.connection.addresses import locate_addresses, remember_address
 
 if TYPE_CHECKING:
     from ringrift.client import Address, Client
@@ -37,6 +36,8 @@ class Target:
 
     def locate(self) -> "list[Address]":
         """Return the preferred address, followed by the failover candidates."""
+        from ringrift.connection.addresses import locate_addresses
+
         return locate_addresses(self.profile, self.data, self.url, warn)
 
     def create_connection(self) -> "NodeConnection":
@@ -55,6 +56,8 @@ def open_connection(target: Target) -> Generator["NodeConnection"]:
     with closing(target.create_connection()) as connection:
         yield connection
     if target.url is not None:
+        from ringrift.connection.addresses import remember_address
+
         remember_address(connection.addresses[0])
 
 
