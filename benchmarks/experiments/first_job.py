@@ -19,11 +19,12 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.node.data.blobs import BlobStore
+from ringrift.node.pipeline.cluster.scaling import count_selfplay_samples
 from ringrift.node.pipeline.evaluation.matches import build_evaluation_item
 from ringrift.node.pipeline.models.seeding import schedule_transfers
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
-from ringrift.node.pipeline.training.training_jobs import count_selfplay_samples, schedule_training
+from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.features import Features

@@ -83,7 +83,7 @@ def list_models(
     for model in models:
         seen[model.config] += 1
         is_recent = seen[model.config] <= RECENT_MODELS
-        if show_all or is_recent or model.status in ("champion", "generator"):
+        if show_all or is_recent or model.is_current:
             shown.append(model)
     print(*format_model_table(shown), sep="\n")
     total = sum(view.counts.get(each, listed) for each, listed in seen.items())

@@ -45,8 +45,8 @@ def play(
         NameOrPath | None,
         Parameter(
             help="Player in each seat, such as human,builtin: human, a baseline or a model "
-            "(builtin, champion, latest, a generation, a hash prefix or a file). Omit human to "
-            "watch."
+            "(builtin, champion, cpu-champion, latest, a generation, a hash prefix or a file). "
+            "Omit human to watch."
         ),
     ] = None,
     level: Annotated[
@@ -166,6 +166,8 @@ def _run_line_mode(session: "Session") -> None:
     from ringrift.base.text import read_input_lines
     from ringrift.play.line_mode import run_line_mode
 
+    if session.speed_warning:
+        Console().warn(session.speed_warning)
     try:
         run_line_mode(session, map(printable, read_input_lines(sys.stdin.buffer)), sys.stdout)
     except UnsuitableFileError as error:

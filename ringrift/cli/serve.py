@@ -1,7 +1,7 @@
 """`ringrift serve`: return a model's moves over HTTP.
 
 ringrift serve
-ringrift serve champion builtin --host 0.0.0.0 --port 8001 --allow-unauthenticated
+ringrift serve cpu-champion builtin --host 0.0.0.0 --port 8001 --allow-unauthenticated
 ringrift serve hex8_2p:champion square8_2p:champion --port 9000
 ringrift serve champion.safetensors --host 0.0.0.0 --token-file serve.token
 """
@@ -12,7 +12,7 @@ import os
 import socket
 import sys
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
@@ -85,6 +85,10 @@ def serve(
             f"Processes that search. Default: one per core, up to {DEFAULT_MAX_WORKERS}.", 1, 256
         ),
     ] = None,
+    device: Annotated[
+        Literal["cpu", "cuda", "mps"],
+        Parameter(help="Where large models run. Small models such as scout always use the CPU."),
+    ] = "cpu",
     target: Target = LOCAL_NODE,
     as_json: Annotated[
         bool, flag("When ready, print the URL and models as JSON.", "--json")
@@ -122,7 +126,9 @@ def serve(
     raise_open_file_limit()  # Each queued request holds a connection.
     memory = _plan_memory(workers)
     with open_registry(target) as registry:
-        follower = ModelFollower(registry, models or ("champion",), config)
+        cpu_limit_s = time_limit if device == "cpu" else None
+        references = models or ("champion",)
+        follower = ModelFollower(registry, references, config, cpu_limit_s=cpu_limit_s)
         listener = _listen(host, port)
         url = f"http://{f'[{host}]' if ':' in host else host}:{listener.getsockname()[1]}"
 
@@ -143,6 +149,7 @@ def serve(
             time_limit_s=time_limit,
             worker_memory_bytes=memory.worker_bytes,
             max_buffered_bytes=memory.buffered_bytes,
+            device=device,
         )
         with listener, logging_to(None, "info"):
             trio.run(run_server, listener, follower, limits, memory.workers, token, report_ready)

@@ -2,6 +2,7 @@
 
 ringrift sim --seeds 100 --nodes 5
 ringrift sim --tier pipeline --seeds 1 --nodes 50 --hours 48
+ringrift sim --tier pipeline --seeds 1 --hardware fleet
 """
 
 import sys
@@ -16,7 +17,7 @@ from ringrift.cli.shared.options import AsJson, flag, number
 from ringrift.cli.shared.output import Console
 
 if TYPE_CHECKING:
-    from ringrift.node.sim.runner import Summary
+    from ringrift.node.sim.runner import Hardware, Summary
     from ringrift.node.sim.simulation import Tier
 
 _DEFAULT_VOTERS, _MAX_VOTERS = 5, 7
@@ -28,6 +29,7 @@ class _Setup(NamedTuple):
     tier: "Tier"
     nodes: int | None
     hours: int
+    hardware: "Hardware | None" = None
 
 
 def sim(
@@ -53,6 +55,16 @@ def sim(
     hours: Annotated[
         int | None, number("Simulated hours per seed in the pipeline tier. Default: 3.", 1, 720)
     ] = None,
+    hardware: Annotated[
+        Literal["h100", "fleet"] | None,
+        Parameter(
+            help="In the pipeline tier, train all twelve configurations on modeled hosts, and "
+            "report their use: one H100, or a fleet of 19 GPUs."
+        ),
+    ] = None,
+    age_days: Annotated[
+        int, number("With --hardware, the days of games that the cluster starts with.", 0, 365)
+    ] = 0,
     jobs: Annotated[
         int | None, number("Number of processes. Default: one per core.", 1, 1_024)
     ] = None,
@@ -66,6 +78,14 @@ def sim(
     SEED --nodes 5` prints the trace of one seed.
     """
     setup = _validate_setup(tier, nodes, hours)
+    if hardware is not None:
+        from ringrift.node.sim.runner import Hardware
+
+        if tier != "pipeline" or nodes is not None:
+            raise UserError("--hardware requires --tier pipeline, and cannot be used with --nodes.")
+        setup = setup._replace(hardware=Hardware(hardware, age_days))
+    elif age_days:
+        raise UserError("--age-days requires --hardware.")
     if replay is not None:
         if as_json:
             raise UserError("--json cannot be combined with --replay.")
@@ -105,7 +125,12 @@ def _replay(setup: _Setup, seed: int, *, verbose: bool) -> None:
     from ringrift.node.sim.runner import run_seed
 
     outcome = run_seed(
-        setup.tier, seed, setup.nodes, "verbose" if verbose else "plain", setup.hours
+        setup.tier,
+        seed,
+        setup.nodes,
+        "verbose" if verbose else "plain",
+        setup.hours,
+        setup.hardware,
     )
     sys.stdout.write("\n".join(outcome.trace) + "\n")
     if outcome.violation is None:
@@ -121,7 +146,9 @@ def _run_campaign(setup: _Setup, seeds: range, jobs: int) -> "Summary":
     summary = Summary()
     try:
         with Console() as console:
-            for result in run_seeds(setup.tier, seeds, setup.nodes, jobs, setup.hours):
+            for result in run_seeds(
+                setup.tier, seeds, setup.nodes, jobs, setup.hours, setup.hardware
+            ):
                 summary.add(result)
                 failures = len(summary.failures)
                 console.progress(f"{summary.seeds} of {len(seeds)} seeds, {failures} failed")
@@ -151,6 +178,8 @@ def _format_summary(summary: "Summary", setup: _Setup, seconds: float) -> list[s
         options += [] if setup.nodes is None else [f"--nodes {setup.nodes}"]
         options += [] if setup.tier == "core" else [f"--tier {setup.tier}"]
         options += [f"--hours {setup.hours}"] if setup.tier == "pipeline" else []
+        if setup.hardware is not None:
+            options += [f"--hardware {setup.hardware.fleet} --age-days {setup.hardware.age_days}"]
         lines.append(f"Replay the first with `ringrift sim {' '.join(options)}`.")
     return lines
 
@@ -184,5 +213,6 @@ def _format_json(summary: "Summary", setup: _Setup, seconds: float) -> str:
         report["hours"] = setup.hours
         report["applied"] = dict(sorted(summary.pipeline.applied.items()))
         report["not_applied"] = summary.pipeline.list_unapplied()
+        report["hardware"] = summary.pipeline.hardware
         report["rate_violations"] = summary.find_rate_violations()
     return msgspec.json.encode(report).decode()

@@ -164,7 +164,7 @@ class LearningRun:
             return
         activity = self.activities.get(item.id)
         if activity is None:
-            cores = count_required_slots(item.kind, self.cores)
+            cores = count_required_slots(item, self.cores)
             activity = self.activities[item.id] = JobActivity(
                 item.kind, self._describe_work(item), cores
             )

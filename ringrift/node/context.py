@@ -104,7 +104,7 @@ class NodeContext(Bootstrap):
 
     @property
     def reserved_disk_bytes(self) -> int:
-        """The free disk space that replicas and caches leave for new work."""
+        """The free disk space that replicas leave for new work."""
         return 2 * self.settings.node.disk_floor_bytes
 
     def find_full_disks(self) -> set[str]:

@@ -16,7 +16,7 @@ from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts, evi
 from ringrift.node.pipeline.evaluation import panels, tournament
 from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle, Candidates
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
-from ringrift.node.pipeline.models import seeding
+from ringrift.node.pipeline.models import cpu_champions, seeding
 from ringrift.node.pipeline.selfplay.allocation import Shares
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
@@ -112,6 +112,8 @@ def build_controllers(
     lifecycle = CandidateLifecycle(rng)
 
     def queue_selfplay(ctx: ControlContext) -> Sequence[Command]:
+        if shared.awaits_initial_configs(ctx.state, ctx.profile.pipeline):
+            return []
         slots = count_active_slots(ctx.state, ctx.unreachable())
         return populator.decide(ctx.state, ctx.pipeline, slots, ctx.shares(), ctx.blocked_slots())
 
@@ -172,6 +174,12 @@ def build_controllers(
         Controller(seeding.NAME, "model transfer scheduling", fast, queue_transfers),
         Controller("training-trigger", "training scheduling", fast, queue_training),
         Controller("retirement", "data retirement", fast, retire_data, reactive=False),
+        Controller(
+            cpu_champions.NAME,
+            "CPU champion selection",
+            fast,
+            lambda ctx: cpu_champions.appoint_cpu_champions(ctx.state, ctx.unreachable()),
+        ),
         Controller(
             "evaluation",
             "evaluation scheduling",

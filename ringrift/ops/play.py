@@ -22,6 +22,7 @@ from ringrift.play.session import Session
 from ringrift.player.levels import Level
 from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
+from ringrift.player.speed import estimate_simulation_s
 from ringrift.registry import (
     ModelError,
     ModelRegistry,
@@ -128,7 +129,10 @@ def create_session(
         check_position(start, model.config)
     advisors = {name: ModelAdvisor(model) for name, model in models.items()}
     seed = secrets.randbits(31) if seed is None else seed
-    return Session(trace.start, trace.moves, players, seed, advisors, simulations, level)
+    session = Session(trace.start, trace.moves, players, seed, advisors, simulations, level)
+    speeds = (estimate_simulation_s(model.path, model.config) for model in models.values())
+    session.simulation_s = max(speeds, default=0.0)
+    return session
 
 
 def restore_session(

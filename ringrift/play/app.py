@@ -226,6 +226,7 @@ def run_full_screen(
     gc.set_threshold(10_000)
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     controller = Controller(session, open_builtin)
+    controller.message = session.speed_warning
     app = PlayApp(controller, color=colour)
     app.run()
     session = controller.session

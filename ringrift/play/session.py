@@ -8,6 +8,7 @@ from typing import Literal
 
 import msgspec
 
+from ringrift.base.format import format_duration
 from ringrift.base.paths import expand_home
 from ringrift.base.text import normalize_input
 from ringrift.engine.config import quote_truncated
@@ -25,6 +26,7 @@ from ringrift.play.move_text import abbreviate_move, match_moves
 from ringrift.play.saved import SETTINGS_FIELD, Settings
 from ringrift.play.seats import HUMAN, RECORDED, choose_baseline_move
 from ringrift.player.levels import LEVELS, MAX_LEVEL, MIN_LEVEL, Level
+from ringrift.player.speed import MAX_MOVE_S
 from ringrift.registry.references import rebase_reference
 
 Waiting = Literal["person", "computer", "forced", "over"]
@@ -92,6 +94,7 @@ class Session:
         self.simulations = simulations
         self.level = level
         self.is_async = False
+        self.simulation_s = 0.0  # The estimated time of the slowest model's simulations.
         self.shows_estimate = True
         self._estimate: tuple[float, ...] | None = None
         self._answered: tuple[Question, Advice] | None = None
@@ -155,6 +158,17 @@ class Session:
         if self.level is None:
             return f"{self.simulations} simulations"
         return f"level {self.level} of {MAX_LEVEL}"
+
+    @property
+    def speed_warning(self) -> str:
+        """A warning if the models need long for a move at the current strength, or else ""."""
+        move_s = self.simulation_s * self.strength.get_simulations(self.game.config)
+        if move_s <= MAX_MOVE_S:
+            return ""
+        return (
+            f"This model needs up to {format_duration(move_s)} per move. Press < for a faster "
+            "level, or play cpu-champion."
+        )
 
     @property
     def help_lines(self) -> tuple[str, ...]:
@@ -329,13 +343,16 @@ class Session:
     def _change_strength(self, *, stronger: bool) -> list[str]:
         if self.level is not None:
             self.level = min(max(self.level + (1 if stronger else -1), MIN_LEVEL), MAX_LEVEL)
-            return [f"Difficulty: {self.strength_text}"]
+            return [f"Difficulty: {self.strength_text}{self._format_speed_warning()}"]
         current = self.simulations
         if stronger:
             self.simulations = min((n for n in SIMULATION_LEVELS if n > current), default=current)
         else:
             self.simulations = max((n for n in SIMULATION_LEVELS if n < current), default=current)
-        return [f"Simulations per move: {self.simulations}"]
+        return [f"Simulations per move: {self.simulations}{self._format_speed_warning()}"]
+
+    def _format_speed_warning(self) -> str:
+        return self.speed_warning and f". {self.speed_warning}"
 
     def _toggle_estimate(self) -> list[str]:
         self.shows_estimate = not self.shows_estimate

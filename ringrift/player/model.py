@@ -15,7 +15,9 @@ from ringrift.player.levels import Level, get_level
 from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
 from ringrift.registry import ModelReferenceError, ModelRegistry, ResolvedModel
+from ringrift.train.inference.evaluator import Device, resolve_device
 from ringrift.train.network import Network
+from ringrift.train.network.fused import is_small
 from ringrift.train.network.weights import WeightsError
 from ringrift.train.training.validation import load_validated_model
 
@@ -23,7 +25,7 @@ from ringrift.train.training.validation import load_validated_model
 class Model:
     """A trained model that chooses moves with tree search.
 
-    Use `load_model` to create one. It runs on the CPU, and one model can play many games.
+    Use `load_model` to create one. One model can play many games.
     Calls from several threads are safe, and run one at a time.
 
     Args:
@@ -186,18 +188,22 @@ def load_model(
     config: str | None = None,
     data: str | os.PathLike[str] | None = None,
     url: str | None = None,
+    device: Device = "cpu",
 ) -> Model:
     """Load a built-in model, a model file, or a model from a running or stopped node.
 
     The first use on a machine compiles the game engine, which takes a few minutes.
 
     Args:
-        reference: The path of a model file, "builtin", "champion", "latest", a generation such as
-            "12", or a hash prefix. A `Path` is always a file. Files and "builtin" need no node.
+        reference: The path of a model file, "builtin", "champion", "cpu-champion", "latest", a
+            generation such as "12", or a hash prefix. A `Path` is always a file. Files and
+            "builtin" need no node.
         config: The game configuration. It is required only if several models match. For "builtin",
             the default is "hex8_2p".
         data: The node's data directory, like `--data`.
         url: The node's URL, like `--url`.
+        device: Where a large model runs: "cpu", "cuda", "mps", or "auto" for CUDA if it is
+            available. A small model such as `scout` is always faster on the CPU, and runs there.
 
     Returns:
         A model that is ready to play. It does not follow later promotions.
@@ -205,12 +211,19 @@ def load_model(
     Raises:
         ModelError: The reference is unknown or ambiguous, the node is unavailable, or the file is
             damaged or for another configuration.
+        DeviceError: The device is unavailable.
     """
     with ModelRegistry.locate(data, url) as registry:
-        return load_resolved(registry.resolve(reference, config))
+        return load_resolved(registry.resolve(reference, config), device)
 
 
-def load_resolved(resolved: ResolvedModel) -> Model:
+def move_to_device(network: Network, device: Device) -> Network:
+    """Move a network to a device, unless it is too small to gain. Raises `DeviceError`."""
+    resolved = resolve_device(device)
+    return network if is_small(network) else network.to(resolved)
+
+
+def load_resolved(resolved: ResolvedModel, device: Device = "cpu") -> Model:
     """Load and validate a model file and its kernels. Raises `ModelReferenceError`."""
     try:
         _, network = load_validated_model(
@@ -218,6 +231,7 @@ def load_resolved(resolved: ResolvedModel) -> Model:
         )
     except WeightsError as error:
         raise ModelReferenceError(str(error)) from error
+    network = move_to_device(network, device)
     model = Model(network, resolved.config, resolved.sha256, resolved.generation)
     model.analyze(model.new_game(), simulations=2, seed=0)  # Otherwise the first move is slow.
     return model

@@ -33,10 +33,10 @@ MAX_RANKED_CHOICES = 16
 
 
 class WinEvaluator:
-    """A float32 CPU evaluator that keeps the win head's output, which `Evaluator` discards.
+    """A float32 evaluator that keeps the win head's output, which `Evaluator` discards.
 
     Args:
-        network: The network, which is copied.
+        network: The network, which is copied. It runs on the device of its weights.
         tables: The rules that the lookahead features are computed with.
 
     Attributes:
@@ -47,7 +47,9 @@ class WinEvaluator:
         self._network = fold_batch_norm(network)
         if self._network.outlook is not None:
             self._network.outlook.rules = tables
-        self._fused = FusedNetwork(self._network) if can_fuse(network.architecture) else None
+        self._device = network.policy.weight.device
+        is_fused = self._device.type == "cpu" and can_fuse(network.architecture)
+        self._fused = FusedNetwork(self._network) if is_fused else None
         players = network.architecture.players
         self._rank_values = np.linspace(1 - WIN_SHARE, 0, players, dtype=np.float32)
         self.wins = np.zeros((0, players), np.float32)
@@ -62,14 +64,15 @@ class WinEvaluator:
             logits, utilities, self.wins = self._fused.evaluate_with_wins(planes, wanted, WIN_SHARE)
             return logits, utilities
         with torch.inference_mode():
-            outputs = self._network(torch.as_tensor(planes))
+            outputs = self._network(torch.as_tensor(planes).to(self._device))
         # This is `evaluator.utilities` in NumPy. PyTorch would start its thread pool for every
         # leaf, which is many times slower than the network itself on a busy machine.
-        self.wins = _softmax(outputs.wins.numpy())
+        self.wins = _softmax(outputs.wins.cpu().numpy())
+        logits = outputs.policy.cpu().numpy()
         if outputs.ranks is None:
-            return outputs.policy.numpy(), self.wins
-        rank_utilities = _softmax(outputs.ranks.numpy()) @ self._rank_values
-        return outputs.policy.numpy(), cast(Floats, WIN_SHARE * self.wins + rank_utilities)
+            return logits, self.wins
+        rank_utilities = _softmax(outputs.ranks.cpu().numpy()) @ self._rank_values
+        return logits, cast(Floats, WIN_SHARE * self.wins + rank_utilities)
 
 
 class _WinAppender:

@@ -79,7 +79,7 @@ class ModelIndex:
     @property
     def is_consistent(self) -> bool:
         """Whether `history` lacks no model, and lists none that is gone or no longer current."""
-        current = (it for it in self.view.models if it.status in ("champion", "generator"))
+        current = (it for it in self.view.models if it.is_current)
         is_complete = len(self.view.models) == sum(self.recent.counts.values())
         return is_complete and all(model.sha256 in self.detailed for model in current)
 

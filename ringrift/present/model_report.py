@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from ringrift.present import certification, text
 from ringrift.present.model_index import label_matches
-from ringrift.present.models import format_status, format_value_loss
+from ringrift.present.models import format_role, format_status, format_value_loss
 from ringrift.present.table import format_fields, format_table
 from ringrift.train.base.model_export import Ancestor, ExportMetadata, ModelFile, TrainingStage
 from ringrift.wire.views import (
@@ -36,7 +36,7 @@ def format_model_table(models: Sequence[ModelView]) -> list[str]:
             model.config,
             str(model.generation),
             model.sha256[:12],
-            format_status(model.status),
+            format_role(model),
             text.elo(model.rating),
             f"{model.rating.games:,}",
             _format_training_games(model),

@@ -5,9 +5,16 @@ from typing import Final, Protocol
 
 from ringrift.base.config_names import count_players
 from ringrift.base.format import plural
+from ringrift.wire.views import ModelView
 
 _STATUS_LABELS: Final = {"generator": "self-play", "retired": "replaced"}
 """Display names for model statuses. In text, only data that the cluster deletes is "retired"."""
+
+
+def format_role(model: ModelView) -> str:
+    """Return a model's status for display. The CPU champion's title takes precedence."""
+    is_second_title = model.is_cpu_champion and model.status != "champion"
+    return "CPU champion" if is_second_title else format_status(model.status)
 
 
 def format_status(status: str) -> str:

@@ -3,6 +3,7 @@
 A reference is `[CONFIG:]MODEL`, where MODEL is one of:
 
     champion, latest    the current champion, or the newest model
+    cpu-champion        the best model that needs no GPU
     builtin             the model that ships with the package, for hex8_2p by default
     12, gen1234         a generation; without `gen`, at most three digits
     3fa9, 1234          a hash prefix of 4 to 64 hex digits
@@ -22,11 +23,12 @@ from ringrift.registry.errors import ModelReferenceError
 from ringrift.wire.views import ModelView
 
 SYNTAX = (
-    "champion, latest, builtin, a generation such as 12, 4 to 64 hex digits of a hash, or a file"
+    "champion, cpu-champion, latest, builtin, a generation such as 12, 4 to 64 hex digits of a "
+    "hash, or a file"
 )
 MAX_LISTED_CHOICES = 12
 
-Kind = Literal["champion", "latest", "builtin", "generation", "hash", "path"]
+Kind = Literal["champion", "cpu-champion", "latest", "builtin", "generation", "hash", "path"]
 
 _GENERATION = re.compile(r"([0-9]{1,3})|gen([0-9]{1,9})")
 _HASH_PREFIX = re.compile(r"[0-9a-f]{4,64}")
@@ -73,7 +75,7 @@ def parse_reference(text: str, config: str | None = None) -> ModelReference:
     word = text.strip().lower()
     if not word or "\0" in word:
         raise ModelReferenceError(f"Invalid model {text!r}: expected {SYNTAX}.")
-    if word in ("champion", "latest", builtin.NAME):
+    if word in ("champion", "cpu-champion", "latest", builtin.NAME):
         return ModelReference(word, word, config)
     if generation := _GENERATION.fullmatch(word):
         return ModelReference("generation", str(int(generation[1] or generation[2])), config)
@@ -131,6 +133,8 @@ def list_matches(reference: ModelReference, models: Sequence[ModelView]) -> list
     match reference.kind:
         case "champion":
             return [model for model in models if model.status == "champion"]
+        case "cpu-champion":
+            return [model for model in models if model.is_cpu_champion]
         case "latest":
             oldest_first = sorted(models, key=lambda model: model.generation)
             return list({model.config: model for model in oldest_first}.values())
@@ -159,6 +163,8 @@ def _explain_no_match(
         return f"{owner} has no models yet. {hint}."
     if reference.kind == "champion":
         return f"{owner} has no champion yet. Use `latest` for the newest model."
+    if reference.kind == "cpu-champion":
+        return f"{owner} has no CPU champion yet. Use `builtin`, or `latest` for the newest model."
     newest = max(model.generation for model in eligible)
     return (
         f"{owner} has no generation {reference.value}; the newest is {newest}. "

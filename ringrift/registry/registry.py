@@ -177,7 +177,7 @@ class ModelRegistry:
     def find_all(
         self, reference: ModelReference, *, live_only: bool = False
     ) -> dict[str, ModelView]:
-        """Look up `champion` or `latest` in each game configuration that has such a model."""
+        """Look up a keyword such as `champion` in each game configuration that has such a model."""
         models = self._source.list_models(_build_query(reference), live_only=live_only).models
         eligible = [model for model in models if reference.config in (None, model.config)]
         return {model.config: model for model in list_matches(reference, eligible)}

@@ -10,6 +10,7 @@ import structlog
 
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.engine.config import CONFIGS
+from ringrift.player.speed import describe_slow_levels, estimate_simulation_s
 from ringrift.registry import (
     ModelError,
     ModelReferenceError,
@@ -23,7 +24,7 @@ from ringrift.wire.views import ModelView
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("serve")
 
-_MOVING_KINDS = ("champion", "latest")
+_MOVING_KINDS = ("champion", "cpu-champion", "latest")
 MAX_INITIAL_ATTEMPTS = 3
 FIRST_RETRY_DELAY_S = 5.0
 MAX_RETRY_DELAY_S = 600.0
@@ -52,7 +53,7 @@ class _Subscription:
 
     Attributes:
         text: The reference that selected `model`.
-        follows: The `champion` or `latest` reference that replaces the model, as it was written.
+        follows: The reference that replaces the model, such as `champion`, as it was written.
         error: Why the latest update failed.
         failure: The last model that failed to load.
         is_behind: Whether the cluster last listed another model than `model`.
@@ -73,8 +74,9 @@ class _Subscription:
 class ModelFollower:
     """Keeps one model per game configuration.
 
-    A plain `champion` or `latest` covers each configuration that has such a model, and a plain
-    `builtin` covers all the others until they have one. Any other reference takes precedence.
+    A plain `champion`, `cpu-champion` or `latest` covers each configuration that has such a model,
+    and a plain `builtin` covers all the others until they have one. Any other reference takes
+    precedence.
 
     `load_all` and `refresh` block, and must be called from one thread at a time.
 
@@ -83,6 +85,7 @@ class ModelFollower:
         references: The models to serve. They are resolved and downloaded immediately.
         config: The game configuration of all references, if specified separately.
         clock: Times the retries.
+        cpu_limit_s: If models run on the CPU, the time limit for which they must be fast enough.
 
     Raises:
         ModelError: A reference cannot be resolved, or two are for the same configuration.
@@ -94,7 +97,9 @@ class ModelFollower:
         references: Sequence[str],
         config: str | None,
         clock: Callable[[], float] = time.monotonic,
+        cpu_limit_s: float | None = None,
     ) -> None:
+        self._cpu_limit_s = cpu_limit_s
         self._clock = clock
         self._registry = registry
         self._subscriptions: dict[str, _Subscription] = {}
@@ -142,7 +147,7 @@ class ModelFollower:
         """Load the initial models. Raises `ModelError`."""
         for subscription in self._subscriptions.values():
             _load_initial_model(subscription.model, load)
-            log.info("loaded model", model=subscription.model.label)
+            self._log_loaded(subscription.model)
         self._is_loaded = True
 
     def refresh(self, load: Load) -> None:
@@ -226,12 +231,22 @@ class ModelFollower:
         except ModelError as error:
             subscription.failure = self._record_failure(model, error, failure)
             return str(error)
-        log.info("loaded model", model=model.label)
+        self._log_loaded(model)
         subscription.text = follows
         subscription.model = model
         subscription.failure = None
         subscription.is_behind = False
         return None
+
+    def _log_loaded(self, model: ResolvedModel) -> None:
+        log.info("loaded model", model=model.label)
+        if self._cpu_limit_s is None:
+            return
+        with suppress(OSError):  # The node may have deleted the file since the workers read it.
+            simulation_s = estimate_simulation_s(model.path, model.config)
+            if slow := describe_slow_levels(simulation_s, model.config, self._cpu_limit_s):
+                fix = "serve cpu-champion, or pass --device cuda"
+                log.warning(f"the model is {slow}", model=model.label, fix=fix)
 
     def _record_failure(
         self, model: ResolvedModel, error: ModelError, previous: _LoadFailure | None

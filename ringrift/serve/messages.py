@@ -1,6 +1,6 @@
 """The JSON bodies of the move server. docs/guides/serving.md describes their fields."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
@@ -78,6 +78,7 @@ class Limits(Struct, frozen=True):
     Attributes:
         worker_memory_bytes: Each worker's share of the memory.
         max_buffered_bytes: The limit on the bodies of all requests in progress.
+        device: Where large models run.
     """
 
     simulations: int
@@ -87,6 +88,7 @@ class Limits(Struct, frozen=True):
     time_limit_s: float = DEFAULT_TIME_LIMIT_S
     worker_memory_bytes: int = BYTES_PER_DEFAULT_WORKER
     max_buffered_bytes: int = MIN_BUFFERED_BYTES
+    device: Literal["cpu", "cuda", "mps"] = "cpu"
 
 
 class ServerStatus(Struct, frozen=True):

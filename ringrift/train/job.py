@@ -244,7 +244,8 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
     if isinstance(spec, SelfplayJob):
         return _run_selfplay(spec, world)
     if isinstance(spec, EvaluationJob):
-        with open_inference_backend(spec.config) as make_evaluator:
+        # A match has few games in progress, so each wait behind self-play delays its verdict.
+        with open_inference_backend(spec.config, urgent=True) as make_evaluator:
             return run_evaluation(
                 spec, world, lambda weights, games: make_evaluator(weights, 0, games)
             )

@@ -363,6 +363,15 @@ class ModelPromoted(Event, frozen=True, tag="MODEL_PROMOTED"):
     reason: str
 
 
+class CpuChampionChanged(Event, frozen=True, tag="CPU_CHAMPION_CHANGED"):
+    """A model became the CPU champion, while the champion needs a GPU."""
+
+    says: ClassVar = "{config} model {model:.8} is now CPU champion: {reason}"
+    config: str
+    model: str
+    reason: str
+
+
 class PanelOpened(Event, frozen=True, tag="PANEL_OPENED"):
     """A panel of nodes started to evaluate a candidate."""
 
@@ -654,6 +663,7 @@ AnyEvent = (
     | EvaluationCompleted
     | GeneratorChanged
     | ModelPromoted
+    | CpuChampionChanged
     | ChampionLost
     | PromotionRejected
     | CandidateSkipped

@@ -147,7 +147,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
             checkpoints.
         export_dir: A cache of exported shards that jobs can share. Defaults to `out_dir`.
         precision: bfloat16 is faster on supported hardware but not bitwise reproducible. `auto`
-            uses it where supported.
+            uses it where supported, except for networks that the fused CPU kernels train faster.
         weighting: A strategy from `train.data.sampling.STRATEGIES`.
         source_elos: The Elo of each self-play model, by hash prefix, if `weighting` needs it.
         preset: The architecture, if there is no parent.
@@ -156,6 +156,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
         dataset_bytes: The limit on the memory-mapped samples. The window is truncated to fit.
         checkpoint: This job's checkpoint from another node, used if there is no local one.
         fine_tune: Normalize with the parent's batch norm statistics, and leave them unchanged.
+        max_seconds: Publish the model after training for this long, even if samples remain.
     """
 
     out_dir: Path
@@ -179,6 +180,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     source_elos: tuple[tuple[str, int], ...] = ()
     lookahead: bool = False
     fine_tune: bool = False
+    max_seconds: Annotated[float, msgspec.Meta(gt=0)] | None = None
 
 
 class TransferJob(_Job, frozen=True, tag="transfer"):
@@ -190,6 +192,14 @@ class TransferJob(_Job, frozen=True, tag="transfer"):
     threads: Threads = 1
 
 
+INDEXED_SEED_PREFIX = "00000002"
+"""The start of a seed whose listed games have openings that are derived from their index alone.
+
+Other seeds keep the openings of release 0.3.0, so that all members of a panel play the same games
+during an upgrade, and a certificate's seed identifies its games.
+"""
+
+
 class EvaluationJob(_Job, frozen=True, tag="evaluation"):
     """Play a match in which `candidate` takes one seat and `opponent` takes the others.
 
@@ -197,7 +207,7 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
 
     Attributes:
         opponent: A model, or a baseline's name and version.
-        openings: The number of distinct random openings, or the maximum if `error` is set.
+        openings: The number of random openings, or the maximum if `error` is set.
         simulations: Simulations per move, without noise. 0 plays the policy's top move, and 1 is
             invalid.
         reverse: Give the opponent one seat and the candidate the others.
@@ -301,8 +311,21 @@ class GameStats(msgspec.Struct, frozen=True, forbid_unknown_fields=True, array_l
     moves: Annotated[int, msgspec.Meta(ge=0, le=2**53)] | None = None
 
 
+MAX_SHARD_CHOICES = 8_000_000
+"""Policy entries, of 10 bytes each, that fill a shard. Large boards have many per decision."""
+SHORT_BATCH_S = 0.01
+"""The limit on an inference batch while a match shares the GPU, because the match waits for it."""
+MAX_SHARD_S = 160.0
+"""The longest time for which an ongoing job keeps finished games before it writes a shard."""
+
+
 class ShardWritten(msgspec.Struct, frozen=True, tag="shard", tag_field="line"):
-    """A completed shard with `games` consecutive games of a run, starting at `first_game`."""
+    """A completed shard with `games` consecutive games of a run, starting at `first_game`.
+
+    Attributes:
+        cpu_seconds: The job's CPU time since its previous shard, if it was measured.
+        gpu_seconds: The inference server's time on the job's positions in the same period.
+    """
 
     path: str
     sha256: Sha256
@@ -313,6 +336,8 @@ class ShardWritten(msgspec.Struct, frozen=True, tag="shard", tag_field="line"):
     decisions: int
     full_rows: int
     steps: int
+    cpu_seconds: float | None = None
+    gpu_seconds: float = 0.0
 
 
 class SelfplayDone(msgspec.Struct, frozen=True, tag="selfplay", tag_field="of"):

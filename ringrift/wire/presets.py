@@ -42,6 +42,12 @@ PARAMETERS: Final[dict[Preset, int]] = {
     "v5-heavy-large": 15_900_000,
 }
 """Approximate parameter counts, which vary slightly with the game configuration."""
+LARGE_MODEL_BYTES: Final = 2_000_000
+"""Model size at which CPU training becomes slow. `tiny` is 0.6 to 0.9 MB; `v2` is over 3 MB."""
+GPU_ONLY_PRESETS: Final[frozenset[Preset]] = frozenset(
+    {"v3", "v4", "v5", "v5-heavy", "v5-heavy-large"}
+)
+"""Presets whose first training job requires a GPU, because it covers the whole window."""
 TRAINING_FLOPS_FACTOR: Final = 3
 """The cost of training on a sample, relative to inference."""
 _MIN_GPU_TRUNK: Final = 4 * 64**2

@@ -57,7 +57,8 @@ LOOPS = [
     ("endorsements", {"voter"}),
     ("builtin-models", ALL - {"non-voter"}),
     ("backup-recovery backup", SERVERS),
-    ("settings populator seeding training-trigger retirement evaluation promotion", ALL),
+    ("settings populator seeding training-trigger retirement cpu-champion", ALL),
+    ("evaluation promotion", ALL),
     ("panels rating-matches generator lost-champions claim-expiry reaper releaser", ALL),
     ("session-expiry token-expiry member-expiry format eviction settings-check", ALL),
 ]

@@ -34,6 +34,7 @@ from tests.support.node.state.cluster import (
     training_outcome,
 )
 from tests.support.released.scenarios import (
+    cpu_champions,
     dropped_games,
     endorsements_and_evidence_files,
     known_answer_checks,
@@ -268,6 +269,14 @@ def build_format_15_evidence() -> list[Entry]:
     return log.entries
 
 
+def build_format_16_cpu() -> list[Entry]:
+    """Format 16: a CPU champion, a shard's cost, and two tracks that train on one node."""
+    log = Transcript(16)
+    log.set_voters("n")
+    cpu_champions(log)
+    return log.entries
+
+
 def build_format_16() -> list[Entry]:
     """Format 16: passed and failed checks, withdrawn results and the tallies behind a verdict."""
     log = Transcript(16)
@@ -332,5 +341,6 @@ if __name__ == "__main__":
         "format-15": build_format_15,
         "format-15-evidence": build_format_15_evidence,
         "format-16": build_format_16,
+        "format-16-cpu": build_format_16_cpu,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

@@ -18,7 +18,7 @@ from ringrift.wire.setting_names import display_field
 from tests.support.node.process import NodeProcess
 from tests.support.released.names import is_missing
 from tests.support.released.releases import RELEASES
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, wait_until
 from tools.docgen.http_api import read_routes
 
 HERE = Path(__file__).parent
@@ -121,6 +121,7 @@ def test_running_node_serves_released_routes_and_metrics():
         shutil.copytree(HERE / "laptop", site.data)
         with site.client, site.running("ringrift.node.lifecycle.sentinel"):
             site.until(lambda status: status.readiness == "ready" and bool(status.configs))
+            wait_until(lambda: get("sentinel /status").json()["resilience_score"] is not None)
             for route in ROUTES:
                 # Later lists include metrics that only a busy node has.
                 commits = ["93622d3"] if route == "node /metrics" else RELEASES

@@ -280,6 +280,18 @@ def test_format_15_log_keeps_archived_evidence(tmp_path: Path) -> None:
     assert state.digest() == "db1409d5938c6cad0a966e650180aac6a7c6908bf6c699e15ca39194567f6797"
 
 
+def test_format_16_log_keeps_the_cpu_champion_and_shard_costs(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-16-cpu", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    assert state.configs.rows[CONFIG].cpu_champion == "c" * 64
+    assert next(state.shards.newest_first(CONFIG)).facts.cost_ms == 9_000
+    assert len(list(state.work.claimed_by("n"))) == 2
+    assert state.digest() == "a70693302f44436b5ec32c97de80d4cae971d29708964035785afdd253202a16"
+
+
 def test_format_16_log_keeps_checks_and_withdrawn_results(tmp_path: Path) -> None:
     recovered = recover_fixture("format-16", tmp_path)
     state = recovered.state

@@ -35,7 +35,7 @@ from ringrift.node.data.placement import (
 from ringrift.node.lifecycle import backup
 from ringrift.node.pipeline.cluster import expiry
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts, evict_finished_work
-from ringrift.node.pipeline.selfplay import allocation
+from ringrift.node.pipeline.selfplay import fair_share
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
@@ -66,7 +66,7 @@ CONFIGS = tuple(
     f"{b}_{n}p" for b in ("hex8", "square8", "square19", "hexagonal") for n in (2, 3, 4)
 )
 # The default work item duration of ten minutes is shorter than one simulation step.
-allocation.TARGET_ITEM_S = 3_600.0
+fair_share.TARGET_ITEM_S = 3_600.0
 KINDS = ("selfplay", "training", "evaluation")
 DAY_S, STEP_S = 86_400, 1_200
 SLOTS, VOTERS = 1, 5
@@ -198,7 +198,7 @@ class Simulation:
         offline = self.offline_nodes()
         for name in sorted(self.machines.keys() - offline):
             free = SLOTS - sum(
-                count_required_slots(item.kind, SLOTS) for item in self.state.work.claimed_by(name)
+                count_required_slots(item, SLOTS) for item in self.state.work.claimed_by(name)
             )
             if free > 0 and self.state.filter_claimable_kinds(name, KINDS):
                 boot = self.machines[name].boot

@@ -62,8 +62,8 @@ JoinFile = Annotated[
         allow_leading_hyphen=True,
     ),
 ]
-MODEL_HELP = "champion, latest, builtin, a generation, a hash prefix or a file"
-ModelKeyword = Literal["champion", "latest", "builtin"]
+MODEL_HELP = "champion, cpu-champion, latest, builtin, a generation, a hash prefix or a file"
+ModelKeyword = Literal["champion", "cpu-champion", "latest", "builtin"]
 ModelName = Annotated[ModelKeyword | NameOrPath, Parameter(show_choices=False)]
 """A model reference as an argument. The keywords are listed for shell completion."""
 

@@ -8,6 +8,7 @@ from ringrift.builtin.ladder import ANCHOR_SIMULATIONS
 from ringrift.node.api.references import resolve_config, resolve_member, resolve_model
 from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.cluster.costs import size_match
+from ringrift.node.pipeline.cluster.scaling import count_selfplay_samples
 from ringrift.node.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
@@ -15,7 +16,6 @@ from ringrift.node.pipeline.evaluation.matches import (
 from ringrift.node.pipeline.evaluation.tournament import build_rating_match
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.pipeline.training.training_jobs import (
-    count_selfplay_samples,
     needs_warm_start,
     plan_training_job,
 )

@@ -67,7 +67,7 @@ def select_models(view: ModelsView, query: ModelQuery) -> Iterator[ModelView]:
         )
         if is_on_page:
             matched[model.config] += 1
-        if is_on_page or (query.current and model.status in ("champion", "generator")):
+        if is_on_page or (query.current and model.is_current):
             selected.append(model)
     return reversed(selected) if query.details else map(_drop_details, reversed(selected))
 

@@ -190,7 +190,8 @@ def _is_endorsed(state: ClusterState, sha256: str | None) -> bool:
 def _summarize_champions(state: ClusterState) -> object:
     """Return a value that changes when a champion is replaced or endorsed."""
     return [
-        (row.champion, _is_endorsed(state, row.champion)) for row in state.configs.rows.values()
+        (row.champion, row.cpu_champion, _is_endorsed(state, row.champion))
+        for row in state.configs.rows.values()
     ]
 
 

@@ -9,9 +9,10 @@ import zlib
 from collections import Counter
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from ringrift.node.data.disk_budget import DiskBudget
 from ringrift.node.state.files import NeededFile
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
@@ -193,27 +194,37 @@ class RetentionPolicy:
         needed: Files that are always kept.
         obsolete: Files that are deleted as soon as they are not needed.
         spare_bytes: The size limit for all other files.
+        budget: The node's disk budget, which may lower that limit.
     """
 
     needed: AbstractSet[str]
     obsolete: AbstractSet[str]
     spare_bytes: int
+    budget: DiskBudget | None = None
+
+    def list_unneeded(self, files: Iterable[StoredFile]) -> list[StoredFile]:
+        """Return the files that may be deleted.
+
+        A file with a second hard link is kept, because it is being submitted or is used elsewhere.
+        """
+        return [file for file in files if file.sha256 not in self.needed and file.links == 1]
 
 
 def select_for_deletion(
     files: Iterable[StoredFile], policy: RetentionPolicy, now_s: float
 ) -> list[str]:
-    """Return the obsolete files, and the oldest unneeded files that exceed the size limit.
-
-    A file with a second hard link is kept, because it is being submitted or is used elsewhere.
-    """
-    unneeded = [file for file in files if file.sha256 not in policy.needed and file.links == 1]
+    """Return the obsolete files, and the oldest unneeded files that exceed the size limit."""
+    unneeded = policy.list_unneeded(files)
+    limit = policy.spare_bytes
+    if policy.budget is not None:
+        size = sum(file.bytes for file in unneeded)
+        limit = min(limit, replace(policy.budget, download_bytes=size).download_limit)
     total_bytes, selected = 0, list[str]()
     for file in sorted(unneeded, key=lambda file: file.at_s, reverse=True):
         if file.sha256 in policy.obsolete:
             selected.append(file.sha256)
             continue
         total_bytes += file.bytes
-        if total_bytes > policy.spare_bytes and now_s - file.at_s >= MIN_RETENTION_S:
+        if total_bytes > limit and now_s - file.at_s >= MIN_RETENTION_S:
             selected.append(file.sha256)
     return selected

@@ -14,6 +14,7 @@ import trio
 
 from ringrift.base.format import plural
 from ringrift.node.data.blobs import BlobError, BlobStore
+from ringrift.node.data.disk_budget import DiskBudget
 from ringrift.node.data.placement import (
     ReplicaPlacement,
     ReplicaScan,
@@ -91,9 +92,11 @@ class Replication:
     _waiting_since: dict[str, float] = field(default_factory=dict[str, float])
     _missing_since: float | None = None
 
-    def retention_policy(self, in_use: Iterable[str], spare_bytes: int) -> RetentionPolicy:
+    def retention_policy(
+        self, in_use: Iterable[str], spare_bytes: int, budget: DiskBudget | None = None
+    ) -> RetentionPolicy:
         """Return a policy that keeps needed and `in_use` files, plus `spare_bytes` of extras."""
-        return RetentionPolicy(self.needed | set(in_use), self.obsolete, spare_bytes)
+        return RetentionPolicy(self.needed | set(in_use), self.obsolete, spare_bytes, budget)
 
     async def run(self, reporter: LoopReporter) -> None:
         """Scan for missing replicas, transfer files and report local changes until cancelled."""
@@ -281,7 +284,10 @@ class Retention:
     clock: Clock
     blocking: BlockingRunner
     evict_caches: Callable[[], Awaitable[int]] | None = None
-    """Frees a short disk, even during a pause, and returns the number of deleted files."""
+    """Trims the caches, even during a pause, and returns the number of deleted files."""
+    stored_bytes: int | None = None
+    """The size of all stored files after the latest pass."""
+    unneeded_bytes: int = 0
 
     async def run(self, reporter: LoopReporter) -> None:
         """Apply the retention policy periodically until cancelled."""
@@ -300,4 +306,9 @@ class Retention:
     def _delete_unneeded(self, policy: RetentionPolicy) -> int:
         """Delete unneeded files and return how many were deleted. Performs blocking I/O."""
         now_s = self.clock.wall_ms() / 1000
-        return self.store.remove(select_for_deletion(self.store.files(), policy, now_s))
+        files = self.store.files()
+        selected = set(select_for_deletion(files, policy, now_s))
+        kept = [file for file in files if file.sha256 not in selected]
+        self.stored_bytes = sum(file.bytes for file in kept)
+        self.unneeded_bytes = sum(file.bytes for file in policy.list_unneeded(kept))
+        return self.store.remove(sorted(selected))

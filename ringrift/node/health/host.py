@@ -302,6 +302,7 @@ class HostMonitor:
         self._max_tier: Tier = "EMERGENCY"
         self.host = SoftState()
         self.disk_bytes: int | None = None
+        self.disk_use = ""  # What takes the most space. The retention loop measures it.
         self.memory_emergency: MemoryEmergency | None = None
 
     @property

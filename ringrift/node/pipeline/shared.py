@@ -14,6 +14,7 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
+from ringrift.engine.config import CONFIGS
 from ringrift.node.runtime.settings import (
     MAX_SIMULATIONS,
     PipelineSettings,
@@ -35,6 +36,9 @@ READ_AT_START = ("claim_ttl_s", "release_patience_s")
 """Settings that each leader reads from its own profile."""
 NAME = "settings"
 DEEP_SEARCH_FACTOR = 2
+INITIAL_CONFIGS = "pipeline.initial_configs"
+_ALL = '"all"'
+_ALL_CONFIGS = msgspec.json.encode([config.name for config in CONFIGS]).decode()
 
 
 def effective_section(state: ClusterState, base: S) -> S:
@@ -45,7 +49,26 @@ def effective_section(state: ClusterState, base: S) -> S:
         for name, row in state.settings.rows.items()
         if name.startswith(f"{section}.") and row.value != FROM_PROFILE
     )
+    if isinstance(base, PipelineSettings) and _was_created_with_all(state, base):
+        overrides = (("configs", _ALL_CONFIGS), *overrides)
     return cast("S", _apply_overrides(base, overrides)) if overrides else base
+
+
+def _was_created_with_all(state: ClusterState, profile: PipelineSettings) -> bool:
+    return profile.initial_configs == "all" and state.settings.value(INITIAL_CONFIGS) == _ALL
+
+
+def awaits_initial_configs(state: ClusterState, profile: PipelineSettings) -> bool:
+    """Return whether a new cluster has yet to record that it trains all game configurations.
+
+    A cluster of an earlier release already has a configuration, so its default does not change.
+    """
+    return (
+        profile.initial_configs == "all"
+        and not state.configs.rows
+        and state.settings.value(INITIAL_CONFIGS) is None
+        and state.expected_features.cluster_settings
+    )
 
 
 def effective_settings(state: ClusterState, profile: Settings) -> Settings:
@@ -118,8 +141,20 @@ def list_shared_values(settings: Settings) -> tuple[tuple[str, str], ...]:
 
 def share_leader_profile(state: ClusterState, settings: Settings) -> list[Command]:
     """Fill unset cluster settings from the leader's profile once a second node has joined."""
-    if not state.features.cluster_settings or follows_profile(state):
+    if not state.features.cluster_settings:
         return []
+    if awaits_initial_configs(state, settings.pipeline):
+        return [ShareSettings(values=((INITIAL_CONFIGS, _ALL),), by=ADOPTED)]
+    if follows_profile(state):
+        return []
+    # An existing cluster must not appear to have been created with all configurations.
+    is_new = _was_created_with_all(state, settings.pipeline)
+    pipeline = msgspec.structs.replace(
+        settings.pipeline,
+        configs=effective_section(state, settings.pipeline).configs,
+        initial_configs="all" if is_new else "default",
+    )
+    settings = msgspec.structs.replace(settings, pipeline=pipeline)
     missing = tuple(
         (name, value)
         for name, value in list_shared_values(settings)

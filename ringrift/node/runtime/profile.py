@@ -98,6 +98,8 @@ def load_settings(profile: str | Path, env: Mapping[str, str]) -> Settings:
     sections = _read_profile(path)
     for name, (section, field) in find_setting_variables(env).items():
         sections[section][field] = (env[name], f"variable {name}")
+    if "configs" in sections["pipeline"]:
+        sections["pipeline"].pop("initial_configs", None)
     built: dict[str, Any] = {
         name: _build_section(name, fields) for name, fields in sections.items()
     }

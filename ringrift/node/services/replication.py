@@ -6,15 +6,22 @@ from functools import partial
 
 from ringrift.node.context import NodeContext
 from ringrift.node.data.blobs import BlobError
+from ringrift.node.data.disk_budget import DiskBudget, describe_disk_use
 from ringrift.node.data.placement import RetentionPolicy
 from ringrift.node.data.replication import MAX_SCAN_INTERVAL_S, Replication, Retention
 from ringrift.node.health.observed import Observation
+from ringrift.node.runtime.hardware import get_free_disk_bytes
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.backups import Backups
 from ringrift.node.services.transfers import Transfers
-from ringrift.node.worker.cache_eviction import evict_samples
 from ringrift.node.worker.kinds import list_input_files
+from ringrift.node.worker.sample_cache import (
+    SampleCaches,
+    delete_samples,
+    list_training_configs,
+    scan_sample_caches,
+)
 from ringrift.node.worker.workspace import CACHE_DIRECTORY
 
 
@@ -40,7 +47,8 @@ class ReplicationService(Service):
             statuses=lambda: node.gossip.member_statuses(),
         )
         interval_s = node.settings.node.eviction_interval_s
-        retention = Retention(
+        self._budget: DiskBudget | None = None
+        self._retention = Retention(
             store=node.blobs,
             policy=self._select_retained_files,
             interval_s=interval_s,
@@ -51,7 +59,7 @@ class ReplicationService(Service):
         super().__init__(
             [
                 Loop("copies", "file replication", self.scanner.run, MAX_SCAN_INTERVAL_S),
-                Loop("retention", "file cleanup", retention.run, interval_s),
+                Loop("retention", "file cleanup", self._retention.run, interval_s),
             ]
         )
 
@@ -75,13 +83,33 @@ class ReplicationService(Service):
 
     async def _evict_samples(self) -> int:
         node = self._node
-        claimed = node.state().work.claimed_by(node.me)
-        training = {item.config for item in claimed if item.kind == "training"}
+        training = list_training_configs(node.state(), node.me)
         root = node.paths.work / CACHE_DIRECTORY
-        now_s = node.clock.wall_ms() / 1000
-        return await node.bulk(
-            partial(evict_samples, root, node.reserved_disk_bytes, training, now_s)
-        )
+
+        def measure() -> tuple[SampleCaches, DiskBudget]:
+            now_s = node.clock.wall_ms() / 1000
+            caches = SampleCaches(list(scan_sample_caches(root)), training, now_s)
+            floor_bytes = node.settings.node.disk_floor_bytes
+            downloads = self._retention.unneeded_bytes
+            return caches, DiskBudget(
+                get_free_disk_bytes(root), floor_bytes, caches.sizes, downloads
+            )
+
+        def evict() -> int:
+            caches, self._budget = measure()
+            if evicted := caches.select_evictions(self._budget):
+                delete_samples(root, evicted)
+                _, self._budget = measure()
+            return len(evicted)
+
+        evicted = await node.bulk(evict)
+        size, stored_bytes = node.host.disk_bytes, self._retention.stored_bytes
+        if self._budget is not None and size is not None and stored_bytes is not None:
+            samples = sum(self._budget.sample_bytes.values())
+            node.host.disk_use = describe_disk_use(
+                size - self._budget.free_bytes, stored_bytes, samples
+            )
+        return evicted
 
     def _select_retained_files(self) -> RetentionPolicy | None:
         """Return the files to keep, or None while the state is incomplete or has diverged."""
@@ -92,7 +120,8 @@ class ReplicationService(Service):
         # Running jobs may read files that have since been retired.
         claimed = state.work.claimed_by(node.me)
         in_use = [file for item in claimed for file in list_input_files(item)]
-        spare = 0 if node.me in node.find_full_disks() else node.settings.node.spare_file_bytes
-        if not state.features.replica_tracking:
-            spare = sys.maxsize  # In these formats any model can be selected again.
-        return self.scanner.retention_policy(in_use, spare)
+        if not state.features.replica_tracking:  # In these formats any model can be selected again.
+            return self.scanner.retention_policy(in_use, sys.maxsize)
+        return self.scanner.retention_policy(
+            in_use, node.settings.node.spare_file_bytes, self._budget
+        )

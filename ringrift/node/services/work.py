@@ -71,6 +71,7 @@ class WorkService(Service):
                 on_job_exit=on_job_exit,
                 devices=node.devices,
                 check_environment=environment.check_work,
+                disk_floor_bytes=node.settings.node.disk_floor_bytes,
             )
         )
         self.worker = Worker(
@@ -140,6 +141,7 @@ class WorkService(Service):
             tier=node.host.tier,
             disk_free_bytes=node.host.host.disk_free_bytes,
             disk_floor_bytes=node.settings.node.disk_floor_bytes,
+            disk_use=node.host.disk_use,
         )
 
     def add_to_status(self, observed: Observation) -> Observation:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final, get_args
 
 from ringrift.base.format import format_duration, format_size
+from ringrift.node.sim.hardware_report import HardwareReport
 from ringrift.node.state.commands import Command
 from ringrift.node.state.state import MAX_STATE_BYTES
 
@@ -39,6 +40,7 @@ class PipelineCounts:
         applied: Commands that took effect, by name. Refused commands do not count.
         longest_wait_s: The longest time for which a clearly stronger candidate waited for a
             promotion while progress was expected.
+        hardware: The measurements of each seed that ran on modeled hardware.
     """
 
     events: Counter[str] = field(default_factory=Counter[str])
@@ -46,10 +48,12 @@ class PipelineCounts:
     simulated_s: float = 0.0
     peak_state_bytes: int = 0
     longest_wait_s: float = 0.0
+    hardware: list[HardwareReport] = field(default_factory=list[HardwareReport])
 
     def add(self, seed: "PipelineCounts") -> None:
         self.events.update(seed.events)
         self.applied.update(seed.applied)
+        self.hardware += seed.hardware
         self.simulated_s += seed.simulated_s
         self.peak_state_bytes = max(self.peak_state_bytes, seed.peak_state_bytes)
         self.longest_wait_s = max(self.longest_wait_s, seed.longest_wait_s)
@@ -69,7 +73,7 @@ class PipelineCounts:
     def find_coverage_gaps(self, seeds: int) -> list[str]:
         """Return a message if `seeds` is enough to apply every command, but did not."""
         unapplied = self.list_unapplied()
-        if seeds < MIN_SEEDS_FOR_ALL_COMMANDS or not unapplied:
+        if seeds < MIN_SEEDS_FOR_ALL_COMMANDS or self.hardware or not unapplied:
             return []
         return [f"{', '.join(unapplied)}: never applied in {seeds} seeds."]
 
@@ -83,6 +87,8 @@ class PipelineCounts:
         return [f"{promoted} of {tested} equal candidates were promoted, expected at most {limit}."]
 
     def format_lines(self) -> list[str]:
+        if self.hardware:
+            return [line for report in self.hardware for line in report.format_lines()]
         unapplied = self.list_unapplied()
         size = format_size(self.peak_state_bytes)
         share = f"{self.peak_state_bytes / MAX_STATE_BYTES:.0%} of the limit"

@@ -17,7 +17,7 @@ from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import trio
 import trio._core._run as run
@@ -27,6 +27,8 @@ from ringrift.base.processes import safe_spawning
 from ringrift.node.sim.checkers.history import unwrap_error_group
 from ringrift.node.sim.checkers.monitor import CoverageCounts, find_coverage_gaps, format_coverage
 from ringrift.node.sim.network import Action, EventQueue
+from ringrift.node.sim.pipeline.hardware.fleets import FleetName
+from ringrift.node.sim.pipeline.hardware.simulation import run_hardware
 from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, generate_plan
 from ringrift.node.sim.pipeline.simulation import run_plan
 from ringrift.node.sim.pipeline_coverage import PipelineCounts
@@ -80,13 +82,28 @@ class TrioEventQueue(EventQueue):
                 await self._wakeup.wait()
 
 
+class Hardware(NamedTuple):
+    """A modeled fleet for the pipeline tier, and the age of its cluster."""
+
+    fleet: FleetName
+    age_days: int = 0
+
+
 def run_seed(
-    tier: Tier, seed: int, size: int | None, detail: Detail = "none", hours: int = DEFAULT_HOURS
+    tier: Tier,
+    seed: int,
+    size: int | None,
+    detail: Detail = "none",
+    hours: int = DEFAULT_HOURS,
+    hardware: Hardware | None = None,
 ) -> SeedResult:
     """Run one seed with `size` machines in the given tier.
 
     Only the pipeline tier uses `hours`, and lets the seed select the size if `size` is None.
+    With `hardware`, it runs that fleet instead of a scenario.
     """
+    if hardware is not None:
+        return run_hardware(seed, hardware.fleet, hours, hardware.age_days, detail)
     if tier == "pipeline":
         return run_plan(seed, generate_plan(seed, size, hours), detail)
     assert size is not None
@@ -144,14 +161,19 @@ class TimedResult:
 
 
 def run_seeds(
-    tier: Tier, seeds: Sequence[int], size: int | None, jobs: int, hours: int = DEFAULT_HOURS
+    tier: Tier,
+    seeds: Sequence[int],
+    size: int | None,
+    jobs: int,
+    hours: int = DEFAULT_HOURS,
+    hardware: Hardware | None = None,
 ) -> Iterator[TimedResult]:
     """Run seeds with `size` machines each in `jobs` processes, yielding results in order.
 
     Raises:
         BrokenProcessPool: A worker process was killed.
     """
-    run_timed = partial(_run_timed, tier, size, hours)
+    run_timed = partial(_run_timed, tier, size, hours, hardware)
     if jobs == 1:
         yield from map(run_timed, seeds)
         return
@@ -174,9 +196,11 @@ def _exit_with_parent() -> None:
     os._exit(1)  # otherwise the worker would wait for tasks forever
 
 
-def _run_timed(tier: Tier, size: int | None, hours: int, seed: int) -> TimedResult:
+def _run_timed(
+    tier: Tier, size: int | None, hours: int, hardware: Hardware | None, seed: int
+) -> TimedResult:
     started_at = time.process_time()
-    outcome = run_seed(tier, seed, size, "none", hours)
+    outcome = run_seed(tier, seed, size, "none", hours, hardware)
     return TimedResult(outcome, time.process_time() - started_at)
 
 

@@ -90,7 +90,7 @@ def _reject_models(
 ) -> tuple[AnyEvent, ...]:
     """Reject the models that a node trained and their descendants, unless they were promoted."""
     row = tables.configs.rows[config]
-    champions = {row.champion, *(row.former_champions or ())}
+    champions = {row.champion, row.cpu_champion, *(row.former_champions or ())}
     recent = takewhile(lambda model: model.index > since, tables.models.newest_first(config))
     rejected: set[str] = set()
     for model in reversed(list(recent)):
@@ -132,10 +132,11 @@ def _reopen_rejections(
 
 def _can_reopen(tables: Tables, model: Model) -> bool:
     verdict = model.verdict
+    row = tables.configs.rows[model.config]
     return (
         verdict is not None
         and verdict.decision == "rejected"
-        and verdict.against == tables.configs.rows[model.config].champion
+        and verdict.against in (row.champion, row.cpu_champion)
         and not model.rolled_back
         and not verdict.archived
         and bool(model.holders)

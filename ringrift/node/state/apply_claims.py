@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state.capacity import MissingCapability, find_missing_capability
-from ringrift.node.state.formats import EXCUSED_ABSENCES
+from ringrift.node.state.formats import CONCURRENT_TRACKS, EXCUSED_ABSENCES
 from ringrift.node.state.members import Member
 from ringrift.node.state.results import Claimed, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
@@ -17,11 +17,15 @@ from ringrift.node.state.work import (
     Item,
     Kind,
     SelfplayWork,
+    training_track,
 )
 from ringrift.wire.events import WorkClaimed
 
 EXCLUSIVE_KINDS: tuple[Kind, ...] = ("training", "evaluation")
-"""Work kinds limited to one item per node and configuration, to spread them across nodes."""
+"""Work kinds limited to one item per node and configuration, to spread them across nodes.
+
+From format 16, training is limited to one item per track, because the tracks share their samples.
+"""
 
 Rejection = Literal[
     "kind",
@@ -62,18 +66,22 @@ class Claimant:
 
     Attributes:
         skip: The (kind, configuration) pairs that it declines.
-        busy: The exclusive (configuration, kind) pairs that it runs.
+        busy: The exclusive (configuration, kind) pairs that it runs, and their tracks.
     """
 
     member: Member
     kinds: tuple[Kind, ...]
     skip: Collection[tuple[Kind, str]] = ()
-    busy: set[tuple[str, Kind]] = field(default_factory=set)
+    busy: dict[tuple[str, Kind], set[str]] = field(default_factory=dict)
 
     def record_claim(self, item: Item) -> None:
         """Record that the node holds an item."""
         if item.kind in EXCLUSIVE_KINDS:
-            self.busy.add((item.config, item.kind))
+            self.busy.setdefault((item.config, item.kind), set()).add(training_track(item.payload))
+
+    def forget_claim(self, item: Item) -> None:
+        """Record that the node no longer holds an item."""
+        self.busy.get((item.config, item.kind), set()).discard(training_track(item.payload))
 
 
 def build_claimant(
@@ -133,8 +141,10 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
     if missing is not None:
         return missing
     node = claimant.member.id
-    if item.kind in EXCLUSIVE_KINDS and (item.config, item.kind) in claimant.busy:
-        return "same"
+    if tracks := claimant.busy.get((item.config, item.kind)):
+        is_exclusive = tables.parameters.current.format < CONCURRENT_TRACKS
+        if is_exclusive or training_track(item.payload) in tracks:
+            return "same"
     if node in item.excluded and not item.panel_task and _has_alternative_node(tables, item):
         return "excluded"
     if item.target not in (None, node):

@@ -21,6 +21,7 @@ from ringrift.wire.events import (
     CandidateSkipped,
     ChampionLost,
     ChampionRolledBack,
+    CpuChampionChanged,
     GeneratorChanged,
     ModelPromoted,
     PromotionConsensusApproved,
@@ -48,6 +49,24 @@ def set_generator(tables: Tables, command: c.SetGenerator, position: LogPosition
     return Effect(
         Done.of("selfplay_model_changed", config=command.config, model=command.model[:12]), (event,)
     )
+
+
+def set_cpu_champion(tables: Tables, command: c.SetCpuChampion, position: LogPosition) -> Effect:
+    config, model = command.config, command.model
+    row = tables.configs.rows.get(config)
+    if row is None:
+        return Effect(Refused.of("unknown_config", config=config))
+    if (row.cpu_champion or None) != command.previous:
+        return Effect(Refused.of("cpu_champion_outdated", config=config))
+    if model is not None and (refused := validate_usable_model(tables, config, model)):
+        return Effect(refused)
+    tables.configs.rows[config] = replace(row, cpu_champion=model or UNSET)
+    cancelled = remove_obsolete_tests(tables, config, position)
+    done = Done.of("cpu_champion_changed", config=config)
+    if model is None:
+        return Effect(done, cancelled)
+    event = CpuChampionChanged(config=config, model=model, reason=command.reason)
+    return Effect(done, (event, *cancelled))
 
 
 def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect:
@@ -203,6 +222,7 @@ def withdraw_models(
         row,
         generator=None if row.generator in rejected else row.generator,
         cpu_generator=UNSET if row.cpu_generator in rejected else row.cpu_generator,
+        cpu_champion=UNSET if row.cpu_champion in rejected else row.cpu_champion,
         training_reset=position.index,
     )
     live = (*tables.work.pending(), *tables.work.claimed())

@@ -399,7 +399,8 @@ def remove_obsolete_tests(
 ) -> tuple[AnyEvent, ...]:
     """Remove the panels and tallies whose candidate has a verdict or whose champion has changed."""
     events: list[AnyEvent] = []
-    champion = tables.configs.rows[config].champion
+    row = tables.configs.rows[config]
+    champion = row.champion
     for candidate, panel in sorted(tables.panels.rows.items()):
         is_decided = tables.models.rows[candidate].verdict is not None
         if panel.terms.config == config and (is_decided or panel.terms.champion != champion):
@@ -408,7 +409,8 @@ def remove_obsolete_tests(
             _end_abandonments(tables, panel)
     for candidate, test in sorted(tables.tallies.rows.items()):
         model = tables.models.rows[candidate]
-        if model.config == config and (model.verdict is not None or test.champion != champion):
+        is_current = test.champion in (champion, row.cpu_champion)
+        if model.config == config and (model.verdict is not None or not is_current):
             tables.tallies.discard(candidate)
     return tuple(events)
 

@@ -134,7 +134,11 @@ def _record_match(
     if starts_test if is_resumable else is_chunk:
         outcome = replace(outcome, early=True)
     recorded = tables.models.record_match(work.candidate, work.match_key, outcome, partial=is_chunk)
-    is_test = work.match_key == tables.configs.rows[item.config].champion
+    row = tables.configs.rows[item.config]
+    # A candidate has one tally, so a match against the other title holder is not added to it.
+    test = tables.tallies.rows.get(work.candidate)
+    is_other = bool(row.cpu_champion) and test is not None and test.champion != work.match_key
+    is_test = work.match_key in (row.champion, row.cpu_champion) and not is_other
     if recorded and is_test and tables.parameters.current.format >= PANEL_REFILLS:
         assert item.claim is not None, item
         tables.tallies.add(work.candidate, work.opponent, item.claim.node, outcome.histogram)

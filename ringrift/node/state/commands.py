@@ -549,6 +549,15 @@ class SetGenerator(CommandBase, frozen=True, tag="set_generator"):
     cpu_model: Sha256 | UnsetType = UNSET
 
 
+class SetCpuChampion(CommandBase, frozen=True, tag="set_cpu_champion"):
+    """Replace the CPU champion, which must still be `previous`. None clears it (format 16)."""
+
+    config: ConfigName
+    model: Sha256 | None
+    previous: Sha256 | None
+    reason: Reason
+
+
 class Promote(CommandBase, frozen=True, tag="promote"):
     """Promote `model` to champion.
 
@@ -753,6 +762,7 @@ Command = (
     | RecordAction
     | PassCheck
     | FailCheck
+    | SetCpuChampion
 )
 
 _decoder: msgspec.msgpack.Decoder[Command] = msgpack_decoder(Command)

@@ -78,6 +78,10 @@ class Features:
     # Format 16, not released yet.
     known_answers = Feature(f.KNOWN_ANSWERS)
     excused_absences = Feature(f.EXCUSED_ABSENCES)
+    cpu_champions = Feature(f.CPU_CHAMPIONS)
+    shard_costs = Feature(f.SHARD_COSTS)
+    concurrent_tracks = Feature(f.CONCURRENT_TRACKS)
+    indexed_openings = Feature(f.INDEXED_OPENINGS)
 
     is_newest = Feature(f.NEWEST)
 

@@ -56,6 +56,7 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         kept = [*undecided, *spare, *champions[-1:]]
         resumable |= dict.fromkeys(model.sha256 for model in kept)
         resumable |= {} if row.champion is None else {row.champion: None}
+        resumable |= {row.cpu_champion: None} if row.cpu_champion else {}
         weights |= dict.fromkeys(filter(None, (row.generator, row.cpu_generator or None)))
         weights |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
         if tables.parameters.current.format >= LEARNING_CONTROLS:

@@ -147,6 +147,18 @@ DECIDED_TALLIES = 16
 EXCUSED_ABSENCES = 16
 """A match that its node had no chance to claim does not count as that node's failure."""
 
+CPU_CHAMPIONS = 16
+"""While the champion needs a GPU, the smaller models compete for a title of their own."""
+
+SHARD_COSTS = 16
+"""Shards record the compute time that they took."""
+
+CONCURRENT_TRACKS = 16
+"""A node can train several tracks of a configuration concurrently."""
+
+INDEXED_OPENINGS = 16
+"""Every node can derive a panel's openings from their indices."""
+
 NEWEST = 16
 """The newest format that this version supports."""
 
@@ -247,6 +259,8 @@ SINCE: dict[str, int] = {
     "passed_checks": KNOWN_ANSWERS,
     "decided_tallies": DECIDED_TALLIES,
     "ReleaseWork.excused": EXCUSED_ABSENCES,
+    "SetCpuChampion": CPU_CHAMPIONS,
+    "ShardFacts.cost_ms": SHARD_COSTS,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

@@ -51,6 +51,8 @@ TEMPLATES: Final[dict[str, str]] = {
     "claim_superseded": "Claim {claim} is stale: work item {item} now has claim {current}.",
     "config_mode_changed": "{config} is now {mode}",
     "config_mode_unchanged": "{config} is already {mode}",
+    "cpu_champion_changed": "the CPU champion of {config} has changed",
+    "cpu_champion_outdated": "The CPU champion of {config} has already been replaced.",
     "dependency_cancelled": "dependency #{item} was cancelled",
     "dependency_failed": "dependency #{item} failed",
     "dependency_unsuccessful": "Cannot depend on work item {item}: its state is {state}.",

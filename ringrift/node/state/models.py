@@ -478,6 +478,9 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     Added in format 13:
         cpu_generator: The self-play model of nodes without a GPU, if `generator` needs a GPU.
+
+    Added in format 16:
+        cpu_champion: The best model that runs on a CPU, if `champion` needs a GPU.
     """
 
     name: ConfigName
@@ -494,6 +497,7 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     training_reset: int | UnsetType = UNSET
     retirement: Retirement | UnsetType = UNSET
     cpu_generator: Sha256 | UnsetType = UNSET
+    cpu_champion: Sha256 | UnsetType = UNSET
 
     def get_selfplay_model(self, *, has_gpu: bool) -> str | None:
         """Return the model that a node plays, or None for an untrained network."""

@@ -35,6 +35,9 @@ MAX_REMEMBERED_BYTES = 1 << 20
 MAX_TOTAL = 2**53
 """Limit on each of a configuration's totals from format 15, so that commands can carry them."""
 
+MAX_SHARD_COST_MS = 86_400_000
+"""A job writes a shard every few minutes, so this also bounds the effect of a false report."""
+
 
 class ShardFacts(
     msgspec.Struct,
@@ -52,6 +55,8 @@ class ShardFacts(
         source: Hash of the self-play model, or "untrained".
         quality: Data quality metrics, if the file has them (format 6).
         stats: How the games ended, if the file records it (format 12).
+        cost_ms: The slot time that its games took on the node's scarcer device (format 16). One
+            second on a GPU counts as one second of all the slots that share it.
     """
 
     sha256: Sha256
@@ -66,6 +71,7 @@ class ShardFacts(
     source: Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{64}|untrained)$")]
     quality: ShardQuality | UnsetType = UNSET
     stats: GameStats | UnsetType = UNSET
+    cost_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_SHARD_COST_MS)] | UnsetType = UNSET
 
 
 class Shard(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=False):

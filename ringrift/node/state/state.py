@@ -119,6 +119,7 @@ TRANSITIONS: dict[type[c.Command], Callable[[Tables, Any, LogPosition], Effect]]
     c.Promote: apply_models.promote,
     c.Reject: apply_models.reject,
     c.SetChampion: apply_models.set_champion,
+    c.SetCpuChampion: apply_models.set_cpu_champion,
     c.ImportGames: apply_files.import_games,
     c.ImportNetwork: apply_files.import_model,
     c.LeaveCluster: apply_members.leave_cluster,
@@ -330,7 +331,7 @@ class ClusterState:
         if member is None or not member.is_schedulable:
             return False
         claimant = build_claimant(self._tables, member, WORK_KINDS)
-        claimant.busy.discard((held.config, held.kind))
+        claimant.forget_claim(held)
         return any(find_rejection(self._tables, claimant, item) is None for item in pending)
 
     def node_mode(self, node: str) -> Literal["active", "draining", "drained"]:

@@ -141,7 +141,12 @@ def check_tables(tables: Tables, index: int) -> None:
 
 
 def _check_config(tables: Tables, row: ConfigRow) -> None:
-    for sha256 in (row.generator, row.champion, row.cpu_generator or None):
+    for sha256 in (
+        row.generator,
+        row.champion,
+        row.cpu_generator or None,
+        row.cpu_champion or None,
+    ):
         model = None if sha256 is None else tables.models.rows.get(sha256)
         assert sha256 is None or (model is not None and model.config == row.name), row
     assert row.games_fitted <= tables.shards.totals_for(row.name).games, row

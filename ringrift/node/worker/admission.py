@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from ringrift.base.format import format_size
 from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.resilience import TIERS, Tier
+from ringrift.node.state.shards import MAX_SHARD_COST_MS
 from ringrift.node.state.work import Kind
 from ringrift.node.worker.kinds import HANDLERS
 from ringrift.wire.views import CircuitState
@@ -28,6 +29,8 @@ class Slots:
 
 JOB_MEMORY_BYTES = 1_000_000_000
 """The approximate memory use of one job process."""
+TRAINING_FLOOR_FACTOR = 1.25
+"""Closer to the disk floor, a window would be too small to train on, so the node only plays."""
 
 
 def plan_slots(cores: int, requested: int, threads: int, memory_bytes: int) -> Slots:
@@ -39,6 +42,12 @@ def plan_slots(cores: int, requested: int, threads: int, memory_bytes: int) -> S
     max_slots = max(1, cores // threads)
     requested = requested or max(1, memory_bytes // JOB_MEMORY_BYTES)
     return Slots(total=min(requested, max_slots), threads=threads)
+
+
+def compute_cost_ms(cpu_s: float, gpu_s: float, slots: Slots, gpus: int) -> int:
+    """Return the slot time that work took on the device of which it used the larger fraction."""
+    seconds = max(cpu_s / slots.threads, gpu_s * slots.total / max(1, gpus))
+    return round(min(MAX_SHARD_COST_MS, max(0.0, 1000 * seconds)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +74,7 @@ def decide_admission(
     disk_free_bytes: int | None,
     disk_floor_bytes: int,
     quarantine: str = "",
+    disk_use: str = "",
 ) -> Admission:
     """Decide which kinds of work may be claimed. Missing measurements block nothing.
 
@@ -75,23 +85,35 @@ def decide_admission(
         tier: Memory pressure. WARNING blocks preemptible work and CRITICAL blocks all work.
             Running jobs continue until EMERGENCY, when `MemoryShedder` stops them one by one.
         disk_free_bytes: The free disk space.
-        disk_floor_bytes: The free disk space required to claim work.
+        disk_floor_bytes: The free disk space required to claim work. Training needs a quarter more.
         quarantine: The problem with this node's replica of the state, if any.
+        disk_use: What takes the most space on the disk, if that is known.
     """
     if quarantine:
         return Admission((), BlockReason(BlockCode.QUARANTINE, quarantine).encode())
     if not active:
         return Admission((), BlockReason(BlockCode.DRAINING).encode(), draining=stop_jobs)
-    if disk_free_bytes is not None and disk_free_bytes < disk_floor_bytes:
-        free = format_size(disk_free_bytes, precise=True)
-        needed = format_size(disk_floor_bytes, precise=True)
-        return Admission((), BlockReason(BlockCode.DISK, f"{free} free, {needed} needed").encode())
+    if reason := _describe_disk_shortage(disk_free_bytes, disk_floor_bytes, disk_use):
+        return Admission((), reason)
+    training_bytes = round(TRAINING_FLOOR_FACTOR * disk_floor_bytes)
+    if reason := _describe_disk_shortage(disk_free_bytes, training_bytes, disk_use):
+        kinds = tuple(kind for kind in kinds if kind != "training")
     if tier is None or TIERS.index(tier) < TIERS.index("WARNING"):
-        return Admission(kinds)
+        return Admission(kinds, reason)
     reason = BlockReason(BlockCode.MEMORY, tier).encode()
     if TIERS.index(tier) >= TIERS.index("CRITICAL"):
         return Admission((), reason)
     return Admission(tuple(kind for kind in kinds if not HANDLERS[kind].preemptible), reason)
+
+
+def _describe_disk_shortage(free_bytes: int | None, needed_bytes: int, use: str) -> str:
+    """Return the encoded `BlockReason` if the free space is too small, or an empty string."""
+    if free_bytes is None or free_bytes >= needed_bytes:
+        return ""
+    free = format_size(free_bytes, precise=True)
+    needed = format_size(needed_bytes, precise=True)
+    detail = f"{free} free, {needed} needed"
+    return BlockReason(BlockCode.DISK, f"{detail}; {use}" if use else detail).encode()
 
 
 def choose_kinds(

@@ -13,8 +13,11 @@ from pathlib import Path
 import structlog
 import trio
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
+from ringrift.base.format import format_size
 from ringrift.node.data.blobs import BlobError
+from ringrift.node.data.disk_budget import DiskBudget
 from ringrift.node.health.stages import FETCH_UNIT
 from ringrift.node.pipeline.cluster.expiry import EVICTION_BATCH_SIZE
 from ringrift.node.raft.replica import CommitResult, Replica
@@ -36,13 +39,27 @@ from ringrift.node.state.commands import (
 from ringrift.node.state.features import Features
 from ringrift.node.state.reports import Violation, check_outcome, check_shard
 from ringrift.node.state.results import Refused
+from ringrift.node.state.shards import ShardFacts
 from ringrift.node.state.work import Item, Payload, SelfplayWork
-from ringrift.node.worker.admission import Slots
+from ringrift.node.worker.admission import Slots, compute_cost_ms
 from ringrift.node.worker.job_log import JobLog, format_fields
 from ringrift.node.worker.kinds import get_handler, list_input_files
-from ringrift.node.worker.kinds.base import INVALID_RESULT, BuildContext, JobError, ResultContext
+from ringrift.node.worker.kinds.base import (
+    DEFAULT_WINDOW_BYTES,
+    INVALID_RESULT,
+    BuildContext,
+    JobError,
+    ResultContext,
+)
 from ringrift.node.worker.model_switch import ModelSwitch
 from ringrift.node.worker.process import JobProcess, ProcessLimits
+from ringrift.node.worker.sample_cache import (
+    SampleCaches,
+    WindowPlan,
+    delete_samples,
+    list_training_configs,
+    scan_sample_caches,
+)
 from ringrift.node.worker.workspace import (
     BlobLostError,
     Fetch,
@@ -124,6 +141,8 @@ class Attempt:
         self._log = JobLog(context.workspace.job_logs, item.id, context.clock, context.blocking)
         self._download: InputDownload | None = None
         self._process: JobProcess | None = None
+        self._inputs: tuple[str, ...] = ()
+        self._window_bytes = DEFAULT_WINDOW_BYTES
         self._verified_inputs: tuple[str, ...] = ()
         self._registered_games = 0
         self._has_unregistered_shards = False
@@ -142,6 +161,10 @@ class Attempt:
     def is_resumable(self) -> bool:
         """Whether the job can submit a partial result that the next attempt continues."""
         return self.handler.resumable and self._features.resumable_matches
+
+    @property
+    def _threads(self) -> int:
+        return min(self.slots * self._context.slots.threads, MAX_THREADS)
 
     @property
     def _features(self) -> Features:
@@ -267,9 +290,7 @@ class Attempt:
             if self._download is not None and self.stop_reason is not None:
                 return self._build_release(self.stop_reason)
             unavailable = () if self._download is None else self._download.failures
-            self._verified_inputs = tuple(
-                sha256 for sha256 in list_input_files(self.item) if sha256 not in unavailable
-            )
+            self._verified_inputs = tuple(it for it in self._inputs if it not in unavailable)
             job = await self._blocking(partial(self._build_job, payload, run_id))
             gpus = await self._blocking(partial(self.handler.count_useful_gpus, job))
         except (BlobError, JobError) as error:
@@ -292,10 +313,9 @@ class Attempt:
         Raises:
             BlobError: A required input is unavailable.
         """
-        payload = self.item.payload
-        missing = await self._blocking(
-            lambda: self._workspace.blobs.scrub(list_input_files(self.item))
-        )
+        payload = await self._fit_window()
+        self._inputs = list_input_files(replace(self.item, payload=payload))
+        missing = await self._blocking(partial(self._workspace.blobs.scrub, self._inputs))
         if not missing:
             return payload
         download = self._download = InputDownload(
@@ -316,6 +336,36 @@ class Attempt:
         await self._forget_shards(lost)
         return self.handler.drop_inputs(payload, failures)
 
+    async def _fit_window(self) -> Payload:
+        """Return the payload with the shards that fit on this node, and make room for them."""
+        payload = self.item.payload
+        state = self._context.replica.state
+        planned = self.handler.list_input_shards(payload)
+        shards = [state.shards.rows[it].facts for it in planned if it in state.shards.rows]
+        if not shards:
+            return payload
+        training = list_training_configs(state, self._workspace.node_id)
+        plan = await self._blocking(partial(self._reserve_window, shards, training))
+        self._window_bytes = plan.max_bytes
+        if len(plan.shards) == len(shards):
+            return payload
+        self._log.write(
+            f"using the newest {len(plan.shards)} of {len(shards)} shards: the others are not "
+            f"cached yet, or exceed the {format_size(plan.max_bytes)} that this node can spare"
+        )
+        return self.handler.keep_shards(payload, tuple(it.sha256 for it in plan.shards))
+
+    def _reserve_window(self, shards: list[ShardFacts], training: set[str]) -> WindowPlan:
+        workspace = self._workspace
+        root = workspace.cache_directory
+        now_s = self._context.clock.wall_ms() / 1000
+        caches = SampleCaches(list(scan_sample_caches(root)), training, now_s)
+        budget = DiskBudget(get_free_disk_bytes(root), workspace.disk_floor_bytes, caches.sizes)
+        memory_bytes = detect_usable_memory().free_bytes
+        plan = caches.plan_window(self.item.config, shards, budget, memory_bytes, self._threads)
+        delete_samples(root, plan.evictions)
+        return plan
+
     async def _forget_shards(self, lost: tuple[str, ...]) -> None:
         """Remove shards with no remaining replica from the index."""
         if self._features.lost_files:
@@ -331,10 +381,9 @@ class Attempt:
             blobs=self._workspace.blobs,
             out_dir=self.claim_dir.out,
             cache_root=self._workspace.cache_directory,
-            threads=min(self.slots * self._context.slots.threads, MAX_THREADS),
-            memory_bytes=detect_usable_memory().free_bytes,
+            threads=self._threads,
             checkpoint=None if self.item.left is UNSET else self.item.left,
-            disk_bytes=get_free_disk_bytes(self._workspace.directory),
+            window_bytes=self._window_bytes,
             features=self._features,
             bfloat16=not devices.available or "bfloat16" not in devices.disabled_features,
         )
@@ -413,6 +462,10 @@ class Attempt:
         if path.parent != self.claim_dir.out:
             raise JobError(f"shard was written to {path.parent}, outside the output directory")
         facts = await self._blocking(partial(add_shard_metrics, facts, path, self._features))
+        if self._features.shard_costs and facts.stats is not UNSET and line.cpu_seconds is not None:
+            gpus = len(self._workspace.devices.available)
+            cost_ms = compute_cost_ms(line.cpu_seconds, line.gpu_seconds, self._context.slots, gpus)
+            facts = replace(facts, cost_ms=cost_ms)
         command = RegisterShard(item=self.item.id, claim=self.claim, shard=facts)
         _require_valid(command, check_shard(facts, self.item.payload))
         await self._store_file(path, line.sha256, line.bytes)

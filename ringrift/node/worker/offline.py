@@ -19,8 +19,8 @@ import trio
 
 from ringrift.base.format import format_duration, format_size
 from ringrift.node.data.blobs import BlobError
+from ringrift.node.pipeline.cluster.scaling import count_selfplay_samples
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
-from ringrift.node.pipeline.training.training_jobs import count_selfplay_samples
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers
 from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock

@@ -414,21 +414,21 @@ class Worker:
                 attempt.preempt("preempted by other work")
                 return
 
-    def _reserve_slots(self, kind: Kind) -> int:
+    def _reserve_slots(self, item: Item) -> int:
         """Reserve slots for an item, preempting jobs if necessary, and return the slot count."""
         total = self.slots.total
         running = [attempt for attempt in self._attempts.values() if attempt.slots]
         protected = sum(attempt.slots for attempt in running if not attempt.handler.preemptible)
-        slots = min(count_required_slots(kind, total), total - protected)
+        slots = min(count_required_slots(item, total), total - protected)
         self.slots.busy += slots
         stopping = sum(attempt.stop_reason is not None for attempt in running)
         preemptible = [attempt for attempt in running if attempt.is_preemptible]
         for attempt in preemptible[: max(0, -self.slots.free - stopping)]:
-            attempt.preempt(f"preempted by {kind}")
+            attempt.preempt(f"preempted by {item.kind}")
         return slots
 
     def _start_attempt(self, nursery: trio.Nursery, item: Item, claim: int) -> None:
-        attempt = Attempt(self._context, item, claim, self._reserve_slots(item.kind))
+        attempt = Attempt(self._context, item, claim, self._reserve_slots(item))
         self._attempts[item.id, claim] = attempt
         self._counts["claimed"] += 1
         nursery.start_soon(self._run_attempt, attempt)

@@ -179,6 +179,7 @@ class Workspace:
         on_job_exit: Called after a job process exits.
         devices: This machine's GPUs.
         check_environment: Returns the reason that no job can run on this node, or None.
+        disk_floor_bytes: The free disk space that caches must leave.
     """
 
     node_id: str
@@ -192,6 +193,7 @@ class Workspace:
     on_job_exit: Callable[[], object] = lambda: None
     devices: GpuAllocator = field(default_factory=lambda: GpuAllocator(()))
     check_environment: Callable[[], Awaitable[str | None]] = _assume_healthy
+    disk_floor_bytes: int = 0
 
     @property
     def cache_directory(self) -> Path:

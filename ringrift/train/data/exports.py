@@ -46,7 +46,8 @@ def export_missing(
     missing: list[tuple[LocalFile, int]] = []
     for shard in reversed(shards):
         if has_export(directory, config, shard):
-            max_bytes -= export_path(directory, shard).stat().st_size
+            with suppress(FileNotFoundError):  # Another track's job has just pruned it.
+                max_bytes -= export_path(directory, shard).stat().st_size
         elif max_bytes > 0:
             missing.append((shard, max_bytes))
     processes = min(processes, len(missing))

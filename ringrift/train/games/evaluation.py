@@ -10,7 +10,12 @@ from ringrift.engine.state import tables_for
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.context import JobContext, ProgressReporter, derive_seed
 from ringrift.train.games.match import Match, merge_matches, play_games, play_match
-from ringrift.train.games.openings import make_value_function, random_openings
+from ringrift.train.games.openings import (
+    Opening,
+    derive_openings,
+    make_value_function,
+    random_openings,
+)
 from ringrift.train.games.player import NetworkPlayer, Player, baseline, match_player
 from ringrift.train.inference.evaluator import Device, Evaluator, load_evaluator
 from ringrift.train.inference.serving.client import SharedEvaluator
@@ -18,6 +23,7 @@ from ringrift.train.search.search import SearchEvaluator
 from ringrift.train.stats.promotion import SequentialTest, find_stopping_point
 from ringrift.wire.job import (
     GAMES_UNIT,
+    INDEXED_SEED_PREFIX,
     EvaluationDone,
     EvaluationJob,
     Finished,
@@ -132,14 +138,12 @@ class _Arena:
     def play_listed_games(self) -> GamesDone | None:
         """Play the games that the job lists, or return None if stopped."""
         games = [divmod(game, self.tables.players) for game in self._job.games]
-        starts = random_openings(
-            self.tables, self._seed, max(games)[0] + 1, judge=self._value_function
-        )
+        starts = self._generate_openings([opening for opening, _ in games])
         results = play_games(
             self.tables,
             self._lone,
             self._others,
-            dict(enumerate(starts)),
+            starts,
             games,
             seed=self._seed,
             stopping=self._context.stopping,
@@ -155,6 +159,13 @@ class _Arena:
             distinct_games=len({result.final for result in results}),
             seconds=self._context.clock() - self._started,
         )
+
+    def _generate_openings(self, indices: list[int]) -> dict[int, Opening]:
+        judge = self._value_function
+        if self._job.seed.startswith(INDEXED_SEED_PREFIX):
+            return derive_openings(self.tables, self._seed, indices, judge=judge)
+        starts = random_openings(self.tables, self._seed, max(indices) + 1, judge=judge)
+        return dict(enumerate(starts))
 
     def _report_progress(
         self, earlier_games: int, earlier_decisions: int, games: int, decisions: int

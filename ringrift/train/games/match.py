@@ -15,7 +15,7 @@ from ringrift.engine.rng import Rng, seed_rng
 from ringrift.engine.state import SEAT, Moves, Row, Tables
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, winning_seat
-from ringrift.train.games.openings import Opening, ValueFunction, random_openings
+from ringrift.train.games.openings import Opening, ValueFunction, derive_openings
 from ringrift.train.games.player import Player, Position
 from ringrift.train.stats.scores import Histogram, Score, build_histogram, check_diversity
 
@@ -145,13 +145,14 @@ def play_match(
     Raises:
         ValueError: Too few suitable openings were found.
     """
-    starts = random_openings(tables, seed, openings, first=first_opening, judge=judge)
-    games = list(product(range(first_opening, first_opening + openings), range(tables.players)))
+    indices = range(first_opening, first_opening + openings)
+    starts = derive_openings(tables, seed, indices, judge=judge)
+    games = list(product(indices, range(tables.players)))
     results = play_games(
         tables,
         lone,
         others,
-        dict(enumerate(starts, first_opening)),
+        starts,
         games,
         seed=seed,
         stopping=stopping,
@@ -165,7 +166,7 @@ def play_match(
     blocks = [results[at * tables.players : (at + 1) * tables.players] for at in range(complete)]
     return Match(
         tuple(sum(game.won for game in block) for block in blocks),
-        tuple(opening.key for opening in starts[:complete]),
+        tuple(starts[index].key for index in indices[:complete]),
         tuple(tuple(game.final for game in block) for block in blocks),
         first_opening,
     )

@@ -1,11 +1,11 @@
 """Generate the openings of evaluation matches.
 
 Players use no noise, so diversity comes from the openings. These consist of seeded random turns,
-are distinct under board symmetry, and can be filtered for balance by a value function. The
-k-th opening of a seed does not depend on how many openings are requested.
+and can be filtered for balance by a value function. The k-th opening of a seed does not depend on
+which other openings are requested.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import count as numbers
 from itertools import islice
@@ -33,6 +33,7 @@ MAX_OPENING_IMBALANCE = 0.3
 
 _MAX_OPENING_TURNS = 3
 _ATTEMPTS_PER_OPENING = 50
+_MAX_ATTEMPTS_PER_INDEX = 1_000
 # Openings are evaluated in fixed batches. Model outputs vary slightly with the batch size, which
 # could otherwise change which openings are kept.
 _OPENING_BATCH_SIZE = 64
@@ -65,12 +66,39 @@ def even_utility(players: int) -> float:
     return 0.5 if players == 2 else WIN_SHARE / players + (1 - WIN_SHARE) / 2
 
 
+def derive_openings(
+    tables: Tables, seed: int, indices: Iterable[int], *, judge: ValueFunction | None = None
+) -> dict[int, Opening]:
+    """Generate the openings with these indices, at a cost that is the same for every index.
+
+    Each has 1 to 3 random turns per seat. They are drawn independently, so a long match repeats
+    about one opening in a thousand. If `judge` is given, unbalanced openings are drawn again.
+
+    Raises:
+        ValueError: No suitable opening was found for an index.
+    """
+    sampler = _OpeningSampler(tables)
+
+    def derive(index: int) -> Opening:
+        for attempt in range(_MAX_ATTEMPTS_PER_INDEX):
+            opening = sampler.draw(derive_seed(seed, "indexed opening", index, attempt))
+            if opening is None:
+                continue
+            # A batch of one, because a model's outputs vary slightly with the batch size.
+            if judge is None or _filter_balanced([opening], judge, tables.players):
+                return opening
+        raise ValueError(f"Found no balanced opening in {_MAX_ATTEMPTS_PER_INDEX} attempts.")
+
+    return {index: derive(index) for index in dict.fromkeys(indices)}
+
+
 def random_openings(
     tables: Tables, seed: int, count: int, *, first: int = 0, judge: ValueFunction | None = None
 ) -> list[Opening]:
     """Generate `count` openings of 1 to 3 random turns per seat, starting at index `first`.
 
-    If `judge` is given, unbalanced openings are skipped.
+    The openings are distinct under board symmetry, so all earlier ones are generated too. If
+    `judge` is given, unbalanced openings are skipped.
 
     Raises:
         ValueError: Too few suitable openings were found.
@@ -85,28 +113,40 @@ def random_openings(
     return found[first:]
 
 
+class _OpeningSampler:
+    """Plays random turns from the initial position."""
+
+    def __init__(self, tables: Tables) -> None:
+        self._tables = tables
+        self._referee = Referee(tables)
+        self._symmetries = symmetries_for(Config(get_board_name(tables), tables.players))
+        self._spare = new_state(tables)
+
+    def draw(self, seed: int) -> Opening | None:
+        """Return a seed's opening, or None if the game ends during it."""
+        tables = self._tables
+        rng = seed_rng(seed)
+        start = new_state(tables)
+        turns = (1 + randbelow(rng, _MAX_OPENING_TURNS)) * tables.players
+        if len(play_random_turns(self._referee, start, turns, rng)[0]) == 0:
+            return None
+        return Opening(start, int(canonical_hash(tables, self._symmetries, start, self._spare)))
+
+
 def _generate_openings(
     tables: Tables, seed: int, value_function: ValueFunction | None, limit: int
 ) -> Iterator[Opening]:
-    referee = Referee(tables)
-    symmetries, spare = (
-        symmetries_for(Config(get_board_name(tables), tables.players)),
-        new_state(tables),
-    )
+    sampler = _OpeningSampler(tables)
     seen: set[int] = set()
     for begin in numbers(0, _OPENING_BATCH_SIZE):
         if begin >= limit:
             return
         unique: list[Opening] = []
         for attempt in range(begin, begin + _OPENING_BATCH_SIZE):
-            rng, start = seed_rng(derive_seed(seed, "opening", attempt)), new_state(tables)
-            turns = (1 + randbelow(rng, _MAX_OPENING_TURNS)) * tables.players
-            if len(play_random_turns(referee, start, turns, rng)[0]) == 0:
-                continue  # the game ended during the opening
-            key = int(canonical_hash(tables, symmetries, start, spare))
-            if key not in seen:
-                seen.add(key)
-                unique.append(Opening(start, key))
+            opening = sampler.draw(derive_seed(seed, "opening", attempt))
+            if opening is not None and opening.key not in seen:
+                seen.add(opening.key)
+                unique.append(opening)
         yield from (
             unique
             if value_function is None or not unique

@@ -28,6 +28,7 @@ from ringrift.train.games.batch import (
     remove_carry,
     write_carry,
 )
+from ringrift.train.games.cost_meter import CostMeter
 from ringrift.train.games.focus import FocusSettings
 from ringrift.train.games.sampler import GameSampler
 from ringrift.train.games.warm_start import WarmStartGames
@@ -37,6 +38,8 @@ from ringrift.train.search.search import Budget, SearchEvaluator
 from ringrift.wire.job import (
     ENDLESS_GAMES,
     GAMES_UNIT,
+    MAX_SHARD_CHOICES,
+    MAX_SHARD_S,
     Finished,
     ModelLoaded,
     SelfplayDone,
@@ -47,13 +50,11 @@ from ringrift.wire.job import (
 
 _LOG = logging.getLogger(__name__)
 _UNTRAINED = "untrained"
-FIRST_SHARD_S, MAX_SHARD_S = 20.0, 160.0
+FIRST_SHARD_S = 20.0
 """Time after which an ongoing job writes a partial shard. It doubles with each shard, so that the
 first games arrive quickly but a long job does not flood the shard index."""
 FIRST_UNTRAINED_SHARD_S = 10.0
 """The same before the first model exists, when a user is waiting to see that the node works."""
-MAX_SHARD_CHOICES = 8_000_000
-"""Policy entries, of 10 bytes each, that fill a shard. Large boards have many per decision."""
 
 
 @dataclass(slots=True)
@@ -113,11 +114,12 @@ def run_selfplay(
         ENDLESS_GAMES if job.ongoing else job.games,
     )
     seed = job.seed or job.run_id
+    meter = CostMeter(time.process_time, evaluator)
     if job.teacher is not None:
         warm_start = WarmStartGames(
             tables, job.teacher, _exploration_settings(job), run_id=seed, games=games
         )
-        return _play_and_write(job, warm_start, world, lambda: 0)
+        return _play_and_write(job, warm_start, world, meter, lambda: 0)
     batch = GameBatch(
         tables,
         evaluator,
@@ -141,10 +143,12 @@ def run_selfplay(
 
     def switch_model(weights: Weights) -> None:
         assert load is not None
-        batch.replace_model(load(weights), weights.sha256)
+        loaded = load(weights)
+        batch.replace_model(loaded, weights.sha256)
+        meter.replace_evaluator(loaded)
 
     switch = switch_model if job.reloadable and load is not None else None
-    return _play_and_write(job, batch, world, lambda: _save_unfinished(job, batch), switch)
+    return _play_and_write(job, batch, world, meter, lambda: _save_unfinished(job, batch), switch)
 
 
 class _GameSource(Protocol):
@@ -163,6 +167,7 @@ def _play_and_write(
     job: SelfplayJob,
     batch: _GameSource,
     context: JobContext,
+    meter: CostMeter,
     save_unfinished: Callable[[], int],
     switch_model: Callable[[Weights], None] | None = None,
 ) -> Finished:
@@ -185,7 +190,7 @@ def _play_and_write(
             if switch_model is not None and weights not in (None, job.weights):
                 assert weights is not None
                 if shard := buffer.flush():
-                    context.emit(_write_shard(job, shard))
+                    context.emit(meter.charge(_write_shard(job, shard)))
                     timer.restart(context.clock())
                 switch_model(weights)
                 job = replace(job, weights=weights)
@@ -200,16 +205,16 @@ def _play_and_write(
             sampler.offer(game)
             shard = buffer.add(game)
             if shard:
-                context.emit(_write_shard(job, shard))
+                context.emit(meter.charge(_write_shard(job, shard)))
                 timer.restart(context.clock())
         if job.ongoing and timer.is_due(context.clock()) and (shard := buffer.flush()):
-            context.emit(_write_shard(job, shard))
+            context.emit(meter.charge(_write_shard(job, shard)))
             timer.restart(context.clock())
         counters = {"decisions": batch.decisions, "evaluations": batch.evaluations}
         reporter.report(done, counters, {"decisions": batch.decisions})
     rest = buffer.flush()
     if rest:
-        context.emit(_write_shard(job, rest))
+        context.emit(meter.charge(_write_shard(job, rest)))
     carried = save_unfinished()
     if failure is not None:
         raise failure

@@ -23,14 +23,17 @@ EvaluatorFactory = Callable[[Weights | None, int, int], Evaluator | SharedEvalua
 
 
 @contextmanager
-def open_inference_backend(config: str) -> Generator[EvaluatorFactory]:
-    """Yield an evaluator factory, and close its server connections on exit."""
+def open_inference_backend(config: str, *, urgent: bool = False) -> Generator[EvaluatorFactory]:
+    """Yield an evaluator factory, and close its server connections on exit.
+
+    If `urgent`, the inference server runs the job's requests before those of other jobs.
+    """
     with ExitStack() as stack:
 
         def make_evaluator(
             weights: Weights | None, seed: int, games: int
         ) -> Evaluator | SharedEvaluator:
-            shared = _connect_to_server(config, weights, seed, games)
+            shared = _connect_to_server(config, weights, seed, games, urgent=urgent)
             if shared is not None:
                 return stack.enter_context(closing(shared))
             parsed = Config.parse(config)
@@ -51,7 +54,7 @@ def open_inference_backend(config: str) -> Generator[EvaluatorFactory]:
 
 
 def _connect_to_server(
-    config: str, weights: Weights | None, seed: int, games: int
+    config: str, weights: Weights | None, seed: int, games: int, *, urgent: bool
 ) -> SharedEvaluator | None:
     """Connect to the inference server of this job's GPU, or return None to run in process.
 
@@ -63,7 +66,9 @@ def _connect_to_server(
     if not gpu or weights is None or not benefits_from_gpu(path := Path(weights.path)):
         return None
     weights = replace(weights, path=str(path.absolute()))
-    hello = Hello(config, -(-games // GROUPS), weights, seed, packed=has_lookahead(path))
+    hello = Hello(
+        config, -(-games // GROUPS), weights, seed, packed=has_lookahead(path), urgent=urgent
+    )
     try:
         return SharedEvaluator(Path("..", socket_name(gpu)), hello)
     except ServerUnavailableError as error:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import Literal, cast
+from typing import Literal, cast, get_args
 
 import numpy as np
 import torch
@@ -63,6 +63,10 @@ def resolve_device(name: Device) -> torch.device:
     Raises:
         DeviceError: The device is unavailable. An explicit GPU request never falls back to the CPU.
     """
+    if name not in get_args(Device):
+        raise DeviceError(f"Unknown device {name!r}: expected {', '.join(get_args(Device))}.")
+    if name == "cpu":
+        return torch.device(name)  # Asking for CUDA would load its driver.
     available = {"cuda": torch.cuda.is_available(), "mps": torch.backends.mps.is_available()}
     if name == "auto":
         name = "cuda" if available["cuda"] else "cpu"

@@ -43,6 +43,7 @@ from ringrift.train.network.winograd import (
     transform_inputs,
     transform_weights,
 )
+from ringrift.wire.presets import LARGE_MODEL_BYTES
 
 _RELU, _LINEAR = 0.0, -np.inf
 """Activation functions, expressed as a lower bound on the output."""
@@ -100,6 +101,11 @@ class _Workspace(NamedTuple):
     patches: Integers
     at_points: Floats
     vectors: Floats  # [3, width] inputs and outputs of the linear layers
+
+
+def is_small(network: Network) -> bool:
+    """Return whether PyTorch's overhead outweighs its threads and bfloat16 for a network."""
+    return 4 * sum(tensor.numel() for tensor in network.parameters()) < LARGE_MODEL_BYTES
 
 
 def can_fuse(a: Architecture) -> bool:

@@ -15,7 +15,7 @@ from torch import Tensor
 from ringrift.engine.by_address import pin
 from ringrift.train.network.features import compute_features, new_lookahead_scratch
 from ringrift.train.network.flat_state import FlatState
-from ringrift.train.network.fused import can_fuse
+from ringrift.train.network.fused import can_fuse, is_small
 from ringrift.train.network.loss_kernels import LOSSES, Targets, compute_losses
 from ringrift.train.network.network import Network
 from ringrift.train.network.sparse_stem import apply_sparse_stem, build_sparse_stem
@@ -34,13 +34,14 @@ AllReduce = Callable[[list[Tensor]], None]
 Doubles = NDArray[np.float64]
 
 _MAX_THREADS = 4
-"""The kernels use one thread, so PyTorch is faster if it has more threads than this."""
+"""The kernels use one thread, so PyTorch trains a large network faster with more than this."""
 
 
 def can_fuse_training(network: Network, device: torch.device) -> bool:
     """Return whether `FusedTraining` supports a network on a device and is faster than PyTorch."""
     is_plain = device.type == "cpu" and network.policy.weight.dtype == torch.float32
-    return is_plain and can_fuse(network.architecture) and torch.get_num_threads() <= _MAX_THREADS
+    is_faster = is_small(network) or torch.get_num_threads() <= _MAX_THREADS
+    return is_plain and can_fuse(network.architecture) and is_faster
 
 
 class FusedTraining:

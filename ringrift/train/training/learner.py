@@ -149,8 +149,11 @@ class LossMonitor:
         return None
 
 
-# Half-life of the weight average, in samples. It is shorter early in training.
+# Half-life of the weight average, in samples. It is shorter early in training, and longer in long
+# jobs, where it is a fraction of the job up to a number of steps.
 AVERAGE_HALF_LIFE_ROWS = 16_000
+HALF_LIFE_JOB_FRACTION = 1 / 8
+MAX_HALF_LIFE_STEPS = 1_000
 EARLY_HALF_LIFE_FRACTION = 0.05  # fraction of the samples trained on so far
 # Minimum length of a new optimizer's learning rate warm-up, in samples and in steps.
 WARM_UP_ROWS, WARM_UP_STEPS = 2_048, 32
@@ -162,6 +165,12 @@ _ADAM_EPSILON = 1e-5
 
 Precision = Literal["float32", "bfloat16"]
 _MOMENTS = ("exp_avg", "exp_avg_sq")
+
+
+def choose_average_half_life(samples: int, batch_size: int) -> float:
+    """Return the weight average's half-life, in samples, for a job that draws `samples`."""
+    longer = min(HALF_LIFE_JOB_FRACTION * samples, MAX_HALF_LIFE_STEPS * batch_size)
+    return max(AVERAGE_HALF_LIFE_ROWS, longer)
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,6 +194,7 @@ class Learner:
         self, network: Network, team: ProcessGroup, precision: Precision, *, fine_tune: bool = False
     ) -> None:
         self.team = team
+        self.average_half_life: float = AVERAGE_HALF_LIFE_ROWS
         if team.device.type == "cuda":
             enable_tf32()
         # PyTorch's type stubs lack the `memory_format` overload of `to`.
@@ -365,7 +375,7 @@ class Learner:
         self.rows = rows
 
     def _update_average(self, rows: int) -> None:
-        half_life = min(AVERAGE_HALF_LIFE_ROWS, EARLY_HALF_LIFE_FRACTION * self.rows)
+        half_life = min(self.average_half_life, EARLY_HALF_LIFE_FRACTION * self.rows)
         decay = 0.5 ** (rows / half_life)
         pairs = self._averaged_pairs
         if self._fused is not None:  # NumPy has less overhead for these three flat tensors

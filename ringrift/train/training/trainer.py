@@ -31,7 +31,9 @@ from ringrift.train.data.loader import BatchLoader, BatchPlan
 from ringrift.train.data.sample_cache import SampleKind, prune_exports
 from ringrift.train.data.window import MappedWindow, open_window
 from ringrift.train.inference.evaluator import has_native_bfloat16, is_out_of_memory
-from ringrift.train.network import initial_network
+from ringrift.train.network import Network, initial_network
+from ringrift.train.network.fused import is_small
+from ringrift.train.network.fused_training import can_fuse_training
 from ringrift.train.network.weights import (
     CheckpointError,
     CheckpointInfo,
@@ -45,7 +47,14 @@ from ringrift.train.network.weights import (
     save_weights,
 )
 from ringrift.train.training.distributed import ProcessGroup, single_process_group
-from ringrift.train.training.learner import TERMS, Learner, LossMonitor, StepLosses
+from ringrift.train.training.learner import (
+    TERMS,
+    Learner,
+    LossMonitor,
+    Precision,
+    StepLosses,
+    choose_average_half_life,
+)
 from ringrift.train.training.validation import ModelCheckError, check_model
 from ringrift.train.training.value_targets import choose_value_recipe
 from ringrift.wire.job import (
@@ -197,6 +206,7 @@ class _TrainingLoop:
             self.drawn, job.batch_size, recipe.td_share, self._seed, group.rank, group.size
         )
         self.steps = self._plan.steps
+        learner.average_half_life = choose_average_half_life(budget, job.batch_size)
         if group.device.type == "cuda":
             prepare = partial(prepare_for_gpu, window.config, learner.network.architecture.outlook)
             threads = job.threads if group.folder is None else job.threads // group.size
@@ -211,9 +221,10 @@ class _TrainingLoop:
         self._next_step = self._resume()
 
     def train(self) -> bool:
-        """Run the remaining steps. Return False if stopped early."""
+        """Run the remaining steps, or as many as the time limit allows. Return False if stopped."""
         clock, group = self._context.clock, self._context.team
         started_at = reported = saved = clock()
+        limit_s = self.job.max_seconds or math.inf
         first = self._next_step
         for step in range(first, self.steps):
             if group.any(self._context.stop()):
@@ -221,15 +232,23 @@ class _TrainingLoop:
                 return False
             step_losses = self._step(step)
             self._next_step = step + 1
-            if step >= self.steps - max(1, int(_REPORTED_SHARE * self.steps)):
+            now = clock()
+            time_used = (now - started_at) / limit_s
+            is_out_of_time = self.job.max_seconds is not None and group.any(time_used >= 1)
+            is_late = step >= self.steps - max(1, int(_REPORTED_SHARE * self.steps))
+            if is_late or is_out_of_time or time_used >= 1 - _REPORTED_SHARE:
                 self._sums.append(step_losses.sums)
                 self._counts.append(step_losses.counts)
-            now = clock()
+            if is_out_of_time:
+                self.steps = self._next_step
+                self.drawn = self.drawn[: self.steps * self.job.batch_size]
             if group.is_main and (
                 now - reported >= _REPORT_INTERVAL_S or self._next_step == self.steps
             ):
                 reported = now
                 self._context.report(self._build_progress(step_losses, first, now - started_at))
+            if is_out_of_time:
+                break
             if now - saved >= CHECKPOINT_INTERVAL_S:
                 saved = now
                 self._save_checkpoint()
@@ -356,16 +375,14 @@ class _TrainingLoop:
 
 
 def _create_learner(job: TrainingJob, config: Config, group: ProcessGroup) -> Learner:
-    precision = job.precision
-    if precision == "auto":
-        precision = "bfloat16" if has_native_bfloat16(group.device) else "float32"
     if job.parent is None:
         seed, heads = int(job.run_id, 16), dict.fromkeys(job.heads, True)
         # A network can derive its scalar inputs only from lookahead features.
         inputs = {"outlook": True} if job.lookahead else {"scalars": 0}
         network = initial_network(config, seed, job.preset, **inputs, **heads)
-        return Learner(network, group, precision)
+        return Learner(network, group, _choose_precision(job, network, group.device))
     network = load_weights(Path(job.parent.path), config, job.parent.sha256)[1]
+    precision = _choose_precision(job, network, group.device)
     learner = Learner(network, group, precision, fine_tune=job.fine_tune)
     if job.parent_state is not None:
         path = job.parent_state.path
@@ -382,6 +399,14 @@ def _create_learner(job: TrainingJob, config: Config, group: ProcessGroup) -> Le
                 f"parent_state {path} does not match the parent's architecture."
             ) from error
     return learner
+
+
+def _choose_precision(job: TrainingJob, network: Network, device: torch.device) -> Precision:
+    if job.precision != "auto":
+        return job.precision
+    if is_small(network) and can_fuse_training(network, device):
+        return "float32"
+    return "bfloat16" if has_native_bfloat16(device) else "float32"
 
 
 def _load_window(job: TrainingJob, config: Config, context: TrainingContext) -> MappedWindow | None:

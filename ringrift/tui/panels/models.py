@@ -6,7 +6,7 @@ from typing import Final
 from ringrift.base.format import plural
 from ringrift.present import certification, text
 from ringrift.present.model_index import ModelIndex, was_champion
-from ringrift.present.models import format_status, format_value_loss
+from ringrift.present.models import format_role, format_status, format_value_loss
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Content,
@@ -35,6 +35,13 @@ MODEL_STATUSES: Final = {
     for status, symbol in _STATUS_SYMBOLS.items()
 }
 CHECK_SYMBOLS: Final = {True: good("✓"), False: bad("✗"), None: dim("○")}
+
+
+def format_model_status(model: ModelView) -> Span:
+    """Return a model's status with its symbol."""
+    if model.is_cpu_champion and model.status != "champion":
+        return Span(f"☆ {format_role(model)}", theme.CHAMPION)
+    return MODEL_STATUSES[model.status]
 
 
 def format_score(match: MatchView | None) -> Line:

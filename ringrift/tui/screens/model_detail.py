@@ -21,10 +21,10 @@ from ringrift.tui.page import Frame, Page
 from ringrift.tui.panels.configs import format_rating
 from ringrift.tui.panels.curves import draw_elo_panel
 from ringrift.tui.panels.models import (
-    MODEL_STATUSES,
     describe_panel_members,
     describe_training,
     describe_verdict,
+    format_model_status,
     format_score,
 )
 from ringrift.tui.queries import query_model
@@ -44,7 +44,7 @@ def draw(frame: Frame) -> list[Line]:
     frame.subjects |= {"model": model.sha256, "config": model.config}
     title = join(dim(" Models › "), strong(f"{model.config} generation {model.generation}"))
     title += join(
-        "  ", MODEL_STATUSES[model.status], "  ", format_rating(model.rating), dim(" Elo (95%)")
+        "  ", format_model_status(model), "  ", format_rating(model.rating), dim(" Elo (95%)")
     )
     heading = [spread(title, dim(f"{model.sha256[:16]} · {text.about(model.age_s)} old "), width)]
     matches = frame.draw(frame.arrange(_build_match_table(models, model)), width, frame.height // 3)

@@ -26,9 +26,9 @@ from ringrift.tui.page import Frame, Page, PageKey
 from ringrift.tui.panels.configs import format_rating
 from ringrift.tui.panels.curves import draw_elo_panel
 from ringrift.tui.panels.models import (
-    MODEL_STATUSES,
     describe_training,
     describe_verdict,
+    format_model_status,
     format_score,
 )
 from ringrift.tui.state import ClusterData
@@ -112,7 +112,7 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
         columns=[
             Column("GEN", lambda m: str(m.generation), lambda m: m.generation, right=True),
             Column("MODEL", lambda model: dim(text.player(model.sha256))),
-            Column("STATUS", lambda model: MODEL_STATUSES[model.status]),
+            Column("STATUS", format_model_status),
             Column("PROMOTION", _format_promotion),
             Column("ELO", lambda m: format_rating(m.rating), lambda m: m.rating.elo, right=True),
             Column(
@@ -137,7 +137,7 @@ def _build_table(data: ClusterData, config: str) -> Table[ModelView]:
         empty="No models yet" if is_loaded else data.explain_missing(queries.MODELS),
         subjects=lambda model: {"model": model.sha256, "config": model.config},
         search=lambda m: (
-            f"{m.generation} {m.sha256} {MODEL_STATUSES[m.status].text} {get_architecture(m)}"
+            f"{m.generation} {m.sha256} {format_model_status(m).text} {get_architecture(m)}"
         ),
     )
 

@@ -79,6 +79,7 @@ PromotionTestState = Literal[
 
 class PromotionTestView(View, frozen=True):
     """The progress of a model that has no verdict yet.
+        cpu_champion: The hash of the champion or, if that needs a GPU, of the best small model.
 
     Attributes:
         sha256: The model's hash.
@@ -144,6 +145,7 @@ class ConfigView(View, frozen=True):
     waits_for: str | None = None
     fine_tuning_games_due: int | None = None
     candidates: tuple[PromotionTestView, ...] = ()
+    cpu_champion: str | None = None
 
     @property
     def current_games_per_s(self) -> float | None:

@@ -4,6 +4,7 @@ from typing import Literal
 
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.panels import Certificate
+from ringrift.wire.presets import GPU_ONLY_PRESETS, find_preset
 from ringrift.wire.views.base import View
 from ringrift.wire.views.panels import PanelView
 
@@ -201,6 +202,7 @@ class ModelView(View, frozen=True):
         certified: Whether a panel certified its promotion, even if the certificate is archived or
             omitted. None before the verdict, and from older nodes.
         evaluators: Each node's results against the champion, in a current or recent test.
+        cpu_champion: Whether it is the best model that needs no GPU. None from older nodes.
     """
 
     sha256: str
@@ -227,6 +229,19 @@ class ModelView(View, frozen=True):
     endorsement: Endorsement | None = None
     certified: bool | None = None
     evaluators: tuple[EvaluatorView, ...] = ()
+    cpu_champion: bool | None = None
+
+    @property
+    def is_cpu_champion(self) -> bool:
+        """Like `cpu_champion`, but an older node's champion counts if it needs no GPU."""
+        if self.cpu_champion is not None:
+            return self.cpu_champion
+        return self.status == "champion" and find_preset(self.architecture) not in GPU_ONLY_PRESETS
+
+    @property
+    def is_current(self) -> bool:
+        """Whether it is a champion, a CPU champion or a self-play model."""
+        return self.status in ("champion", "generator") or self.is_cpu_champion
 
     @property
     def is_certified(self) -> bool:
@@ -267,7 +282,7 @@ class ModelQuery(View, frozen=True):
         model: Only models whose hash starts with this prefix.
         before: Only earlier generations. For the next page, pass the oldest generation received.
         limit: Only the newest matching models of each game configuration, up to this number.
-        current: Also return each champion and self-play model, even if it does not match.
+        current: Also return each champion, CPU champion and self-play model.
         details: Whether to include each model's panel, certificate, endorsement and checks.
     """
 

@@ -260,7 +260,7 @@ def test_error_budget_against_a_restored_champion_is_unchanged(aged: Cluster) ->
     def compute_error() -> float:
         current = aged.state.configs.rows[CONFIG].champion
         aged.do(c.SetChampion(config=CONFIG, model=aged.first, reason="again", by="n"))
-        error = build_champion_test(aged.state, aged.state.models.rows[candidate]).error
+        error = build_champion_test(aged.state, aged.state.models.rows[candidate], aged.first).error
         aged.do(c.SetChampion(config=CONFIG, model=current, reason="back", by="n"))
         return error
 

@@ -165,7 +165,7 @@ def test_gpu_views_list_running_jobs() -> None:
 @pytest.mark.parametrize(
     ("preset", "new_rows", "batch_size", "gpus"),
     [
-        ("scout", 100_000, 1024, 1),
+        ("scout", 100_000, 1024, 0),
         ("v3", 15_000, 1024, 1),
         ("v3", 1_000_000, 256, 2),
         ("v3", 1_000_000, 1024, 8),

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from ringrift.node.worker.kinds.selfplay import SelfplayHandler
+from ringrift.node.worker.kinds.training import TrainingHandler
 from tests.support.node.state.cluster import training
 from tests.support.node.worker import harness
 from tests.support.node.worker.harness import FAKE_JOB, open_node
@@ -18,7 +19,7 @@ runpy.run_path({fake!r})
 """
 
 
-async def test_small_training_job_gets_one_gpu_and_untrained_selfplay_gets_none(
+async def test_small_training_job_and_untrained_selfplay_get_no_gpu(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     output, script = tmp_path / "output", tmp_path / "script.py"
@@ -31,7 +32,7 @@ async def test_small_training_job_gets_one_gpu_and_untrained_selfplay_gets_none(
             await sleep_until(lambda: node.item(games).state == "completed")
             training_item = await node.add(training(tuple(node.state.shards.rows)))
             await sleep_until(lambda: node.item(training_item).state == "completed")
-    assert output.read_text().splitlines() == ["", "0"]
+    assert output.read_text().splitlines() == ["", ""]
 
 
 FAIL_TRAINING = """
@@ -50,7 +51,8 @@ os.dup2(read_fd, 0)
 async def test_gpu_is_not_assigned_after_cuda_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(SelfplayHandler, "count_useful_gpus", lambda *_: 1)
+    for handler in (SelfplayHandler, TrainingHandler):
+        monkeypatch.setattr(handler, "count_useful_gpus", lambda *_: 1)
     output, script = tmp_path / "output", tmp_path / "script.py"
     script.write_text(FAIL_TRAINING + RECORD_GPUS.format(output=str(output), fake=str(FAKE_JOB)))
     monkeypatch.setattr(harness, "FAKE_JOB", script)

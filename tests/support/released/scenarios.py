@@ -17,7 +17,7 @@ from ringrift.node.state.models import Check, Verdict
 from ringrift.node.state.work import EvaluationWork, Needs, Payload, TransferOutcome, TransferWork
 from ringrift.wire.endorsements import Endorsement
 from ringrift.wire.hashgraph import Event
-from ringrift.wire.job import ShardQuality
+from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.votes import sign_vote
 from tests.support.node.state.cluster import (
     CONFIG,
@@ -760,6 +760,36 @@ def rating_anchors(log: Transcript) -> None:
 @since(15)
 def recorded_actions(log: Transcript) -> None:
     log.do(c.RecordAction(text="fleet watch: gpu-1: restarted", by="n"))
+
+
+@since(16)
+def cpu_champions(log: Transcript) -> None:
+    def change(model: str | None, previous: str | None, config: str = CONFIG) -> None:
+        log.do(c.SetCpuChampion(config=config, model=model, previous=previous, reason="R"))
+
+    publish(log, A)
+    publish(log, B)
+    log.do(promote(B, against=None))
+    change(A, None, config="hex8_3p")
+    change(C, None)
+    change(A, None)
+    change(None, None)
+    publish(log, C, parent=A)
+    item = log.add(EvaluationWork(C, A, 20, 32, first_opening=0))
+    log.do(c.CompleteWork(item=item, claim=log.claim().claim, outcome=match(2, 8, 10)))
+    change(C, A)
+    change(None, C)
+    change(C, None)
+    measured = replace(
+        shard(7),
+        quality=ShardQuality(12.0, 0.5, 32),
+        stats=GameStats((16, 16), (32, 0, 0, 0, 0), 480),
+    )
+    log.do(c.RegisterShard(item=0, claim=0, shard=replace(measured, cost_ms=9_000)))
+    main = training((sha(1),), parent=C)
+    log.do(add_work(main))
+    log.do(add_work(main.with_track("gpu")))
+    log.claim(slots=2)
 
 
 @since(16)

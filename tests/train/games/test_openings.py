@@ -10,6 +10,7 @@ from ringrift.engine.notation import format_state
 from ringrift.engine.state import PHASE, RING_PLACEMENT, TURN, new_state, tables_for
 from ringrift.train.games.openings import (
     MAX_OPENING_IMBALANCE,
+    derive_openings,
     even_utility,
     make_value_function,
     random_openings,
@@ -95,3 +96,28 @@ def test_too_few_balanced_openings_is_an_error():
     judge = make_value_function(t, ConstantEvaluator(t, [0.9, 0.1]))
     with pytest.raises(ValueError, match="only 0 of 2"):
         random_openings(t, 7, 2, judge=judge)
+
+
+def test_derived_opening_and_its_cost_depend_only_on_its_index():
+    t = tables("hex8_2p")
+    judged = []
+
+    def judge(states):
+        judged.extend(states)
+        return make_value_function(t, HashEvaluator(t))(states)
+
+    together = derive_openings(t, 3, [*range(30), 900_000], judge=judge)
+    assert len({opening.key for opening in together.values()}) == 31
+    values = judge([opening.start for opening in together.values()])
+    assert np.abs(values - 0.5).max() <= MAX_OPENING_IMBALANCE
+    judged.clear()
+    assert derive_openings(t, 3, [900_000], judge=judge)[900_000].key == together[900_000].key
+    assert len(judged) < 20
+
+
+def test_derived_opening_fails_if_none_is_balanced():
+    def judge(states):
+        return np.array([[1.0, 0.0]] * len(states), np.float32)
+
+    with pytest.raises(ValueError, match="balanced"):
+        derive_openings(tables("hex8_2p"), 3, [0], judge=judge)

@@ -52,3 +52,16 @@ def test_requests_run_oldest_first_in_single_model_batches(requests: list[tuple[
         assert left[0] in taken and len({each.network for each in taken}) == 1
         assert len(taken) == 1 or sum(each.rows for each in taken) <= POLICY.most_rows
         left = [each for i, each in enumerate(left) if i not in batch]
+
+
+@pytest.mark.parametrize(("selfplay_since", "first"), [(9.5, (1,)), (8.5, (0,))])
+def test_match_overtakes_selfplay_unless_that_has_waited_long(selfplay_since, first):
+    waiting = [PendingRequest("a", 100, selfplay_since), PendingRequest("b", 5, 10.0, True)]
+    assert next_batch(waiting, {"a": 9, "b": 1}, 10.0, POLICY) == BatchPlan(first)
+
+
+@pytest.mark.parametrize(("row_s", "requests"), [(None, 5), (0.0005, 2), (1.0, 1)])
+def test_batches_are_short_while_a_match_may_arrive(row_s, requests):
+    waiting = pending(*[("a", 10, 0.0)] * 5)
+    plan = next_batch(waiting, {}, 10.0, POLICY, row_s and {"a": row_s})
+    assert len(plan.batch) == requests

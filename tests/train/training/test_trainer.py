@@ -1,6 +1,7 @@
 """Training jobs: convergence, determinism, checkpoints and failure handling."""
 
 import hashlib
+import itertools
 import os
 import re
 from collections.abc import Callable
@@ -24,7 +25,12 @@ from ringrift.train.network.weights import (
     load_weights,
     save_weights,
 )
-from ringrift.train.training.learner import WARM_UP_ROWS, Learner, StepLosses
+from ringrift.train.training.learner import (
+    WARM_UP_ROWS,
+    Learner,
+    StepLosses,
+    choose_average_half_life,
+)
 from ringrift.train.training.trainer import TrainingContext, TrainingError, train_model
 from ringrift.wire.job import EXPORT_UNIT, SHARDS_UNIT, Progress, TrainingDone, TrainingJob, Weights
 from tests.support.replacing import ConstantPatcher
@@ -467,3 +473,28 @@ def test_fine_tuning_keeps_normalization_statistics(job: MakeJob, small_parent: 
     assert statistics
     assert unchanged & statistics == (statistics if fine_tune else set())
     assert not any(name.endswith("norm.weight") for name in unchanged)
+
+
+def test_job_that_runs_out_of_time_publishes_what_it_has_trained(job: MakeJob) -> None:
+    ticks = itertools.count()
+    context = make_context(clock=lambda: float(next(ticks)))
+    done = train_model(job(max_seconds=4), context)
+    assert done is not None and done.parameters_changed
+    assert (done.steps, done.rows_drawn) == (4, 4 * 64)
+    assert done.reuse == done.rows_drawn / 300
+    assert done.policy_loss > 0
+
+
+@pytest.mark.parametrize(
+    ("samples", "batch_size", "half_life"),
+    [(120_000, 128, 16_000), (800_000, 1_024, 100_000), (30_000_000, 1_024, 1_024_000)],
+)
+def test_weight_average_is_longer_in_long_jobs(samples, batch_size, half_life) -> None:
+    assert choose_average_half_life(samples, batch_size) == half_life
+
+
+def test_small_network_uses_the_fused_kernels_on_any_cpu(job: MakeJob, monkeypatch) -> None:
+    expected = run(job()).sha256
+    monkeypatch.setattr("ringrift.train.training.trainer.has_native_bfloat16", lambda _: True)
+    monkeypatch.setattr(torch, "get_num_threads", lambda: 16)
+    assert run(job(precision="auto")).sha256 == expected

@@ -12,7 +12,7 @@ def list_required_files(state: ClusterState) -> set[str]:
     active = {
         sha256
         for row in state.configs.rows.values()
-        for sha256 in (row.champion, row.generator, row.cpu_generator)
+        for sha256 in (row.champion, row.generator, row.cpu_generator, row.cpu_champion)
     }
     return {
         file.sha256

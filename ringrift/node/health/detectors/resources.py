@@ -28,7 +28,7 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
         soft = scan.observed.get_soft_state(row.id)
         name = scan.names[row.id]
         if shortage := _describe_disk_shortage(soft):
-            yield kinds.DISK_FULL.build(shortage, row.id, name)
+            yield _build_disk_problem(soft, shortage, row.id, name)
         if soft.memory_tier in MEMORY_EFFECTS:
             usage = "high" if soft.memory_percent is None else f"{soft.memory_percent:.0f}%"
             yield kinds.MEMORY_SHORT.build(
@@ -41,6 +41,14 @@ def detect(scan: Scan) -> Iterator[ProblemView]:
         if soft.loop_lag_ms is not None and soft.loop_lag_ms >= MAX_LAG_MS:
             because = f"its event loop was blocked for {soft.loop_lag_ms:.0f} ms"
             yield kinds.LOOP_LAGS.build(because, row.id, name)
+
+
+def _build_disk_problem(soft: SoftState, shortage: str, node: str, name: str) -> ProblemView:
+    reasons = {kind: BlockReason.decode(text) for kind, text in soft.hindered or ()}
+    if [kind for kind, reason in reasons.items() if reason.code is BlockCode.DISK] == ["training"]:
+        effect = "it does not train"
+        return kinds.DISK_FULL.build(shortage, node, name, so=effect, severity="warning")
+    return kinds.DISK_FULL.build(shortage, node, name)
 
 
 def _describe_disk_shortage(soft: SoftState) -> str:

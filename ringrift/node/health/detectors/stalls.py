@@ -87,7 +87,7 @@ def _can_run_selfplay(state: ClusterState, observed: Observation, row: Member) -
     abilities = row.boot_record.abilities
     hindered = dict(observed.get_soft_state(row.id).hindered or ())
     others = (item for item in state.work.claimed_by(row.id) if item.kind != "selfplay")
-    taken = sum(count_required_slots(item.kind, abilities.slots) for item in others)
+    taken = sum(count_required_slots(item, abilities.slots) for item in others)
     return "selfplay" in abilities.kinds and "selfplay" not in hindered and taken < abilities.slots
 
 

@@ -167,7 +167,7 @@ class _Worker:
 
     def take(self, item: Item, kind: Kind) -> None:
         """Account for an item that the node is about to claim."""
-        self.free_slots -= count_required_slots(kind, self.slots)
+        self.free_slots -= count_required_slots(item, self.slots)
         self.claimant.record_claim(item)
         if kind in self.trials:
             self.faults[kind] = _AWAITING_TRIAL
@@ -358,10 +358,10 @@ class QueueExplainer:
         slots = 0 if row.boot_record is None else row.boot_record.abilities.slots
         claimant = Claimant(row, WORK_KINDS)
         selfplay = self._running.count_selfplay(row.id)
-        used = selfplay * count_required_slots("selfplay", slots)
+        used = selfplay
         for item in self._running.others_by_node.get(row.id, ()):
             claimant.record_claim(item)
-            used += count_required_slots(item.kind, slots)
+            used += count_required_slots(item, slots)
         received = self._observed.get_report(row.id)
         gates = self._read_gossiped_gates(row) if received is None else received.report.gates
         return _Worker(

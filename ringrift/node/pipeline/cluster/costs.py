@@ -11,14 +11,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from ringrift.engine.config import Config
-from ringrift.node.pipeline.cluster.devices import LARGE_MODEL_BYTES, has_gpu_node
+from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.state.capacity import compute_gflop_limit, find_missing_capability
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Kind, Needs, TrainingWork
-from ringrift.wire.presets import PARAMETERS, TRAINING_FLOPS_FACTOR
+from ringrift.wire.presets import LARGE_MODEL_BYTES, PARAMETERS, TRAINING_FLOPS_FACTOR
 
 CUDA_CONTEXT_BYTES: Final = 1_000_000_000
 """GPU memory that a process uses before it loads a model, rounded up."""

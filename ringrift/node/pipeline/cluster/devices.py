@@ -9,14 +9,13 @@ from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, Kind, Needs, TrainingWork
 from ringrift.wire.job import Preset
-from ringrift.wire.presets import LOOKAHEAD_BOARDS, LOOKAHEAD_PRESETS
-
-LARGE_MODEL_BYTES: Final = 2_000_000
-"""Model size at which CPU training becomes slow. `tiny` is 0.6 to 0.9 MB; `v2` is over 3 MB."""
-GPU_ONLY_PRESETS: Final[frozenset[Preset]] = frozenset(
-    {"v3", "v4", "v5", "v5-heavy", "v5-heavy-large"}
+from ringrift.wire.presets import (
+    GPU_ONLY_PRESETS,
+    LARGE_MODEL_BYTES,
+    LOOKAHEAD_BOARDS,
+    LOOKAHEAD_PRESETS,
 )
-"""Presets whose first training job requires a GPU, because it covers the whole window."""
+
 CORE_FLOPS: Final = 1e11
 """Assumed training FLOPS per CPU core: half the rate measured for `v3` inference."""
 

@@ -165,17 +165,18 @@ class LeaseTable:
     ) -> list[Command]:
         """Return commands that relax the placement constraints of items that stay unclaimed.
 
-        Targets and exclusions are dropped after `unclaimed_s`. So is a GPU requirement if no GPU
-        node is reachable; otherwise it lasts `BUSY_GPU_TIMEOUT_S`. Training jobs that would time
-        out on a CPU keep their GPU requirement. An item that depends on a node's speed or GPU is
-        cancelled if no reachable node has been able to run it for `unclaimed_s`.
+        Targets and exclusions are dropped after `unclaimed_s`, and a training job's unavailable
+        target immediately. A GPU requirement is dropped after `unclaimed_s` if no GPU node is
+        reachable; otherwise it lasts `BUSY_GPU_TIMEOUT_S`. Training jobs that would time out on a
+        CPU keep their GPU requirement. An item that depends on a node's speed or GPU is cancelled
+        if no reachable node has been able to run it for `unclaimed_s`.
         """
         self._observe_term(term)
         # A panel has its own timeout, and its tasks cannot move to another node.
         ready = [it for it in state.work.pending() if not it.waits_for and not it.panel_task]
         unclaimed_s = self.timeouts.unclaimed_s
         constrained = {
-            item.id: unclaimed_s
+            item.id: 0.0 if item.kind == "training" and item.target in unreachable else unclaimed_s
             for item in ready
             # No node can claim paused work, so its target must not be blamed for the wait.
             if (item.target or item.excluded) and state.configs.is_active(item.config)

@@ -11,9 +11,12 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
+from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import TrainingWork
+from ringrift.train.stats.schedule import long_game_factor
 from ringrift.wire.job import ENDLESS_GAMES, Preset
 
 BASE_DECISIONS_PER_S: Final = 1_200.0
@@ -23,6 +26,16 @@ MAX_WINDOW_START: Final = 250_000
 """KataGo's initial window, which was tuned for dozens of GPUs."""
 SCALE_PER_SEARCH_DOUBLING: Final = 8
 """Most extra throughput becomes more games: the search doubles once per factor of this size."""
+TARGET_TRAINING_LOAD: Final = 0.8
+"""The search deepens until training needs at most this fraction of its time."""
+MAX_SURPLUS_SIMULATIONS: Final = 384
+"""KataGo averages about 400 simulations per move."""
+WIDE_ROOT_MOVES: Final = 16
+MIN_WIDE_SIMULATIONS: Final = 48
+"""A search of this size considers `WIDE_ROOT_MOVES`, as MiniZero's does at 50 simulations."""
+TIMED_JOBS: Final = 10
+MIN_TIMED_JOB_S: Final = 30.0
+"""A shorter training job mostly measures its own startup."""
 MIN_SPAN_S: Final = 60
 MAX_SPAN_S: Final = 600
 """The period over which throughput is measured."""
@@ -46,14 +59,12 @@ def _is_enabled(state: ClusterState, settings: PipelineSettings) -> bool:
     return settings.scale_with_throughput and state.features.measured_speeds
 
 
-def measure_scale(state: ClusterState, config: str, settings: PipelineSettings) -> int:
-    """Return the throughput as a multiple of the base rate, rounded down to a power of two."""
-    if not _is_enabled(state, settings):
-        return 1
+def _measure_simulation_rate(state: ClusterState, config: str) -> float:
+    """Return the recent simulations per second of full searches, or 0 if that is unknown."""
     recent = islice(state.shards.newest_first(config, archive=False), MAX_SKIPPED_IMPORTS)
     newest = next((shard for shard in recent if shard.item), None)
     if newest is None:
-        return 1
+        return 0.0
     sample, step = state.shards.sample_before(newest, 1000 * MAX_SPAN_S, MAX_SAMPLED_SHARDS)
     span_s = simulations = latest = 0.0
     for shard in sample:
@@ -64,43 +75,88 @@ def measure_scale(state: ClusterState, config: str, settings: PipelineSettings) 
         simulations += step * latest
         quality = shard.facts.quality
         latest = shard.facts.full_rows * (0 if quality is UNSET else quality.simulations or 0)
-    if span_s < MIN_SPAN_S:
-        return 1
-    decisions = simulations / (settings.full_simulations * settings.full_fraction)
-    ratio = decisions / span_s / BASE_DECISIONS_PER_S
+    return simulations / span_s if span_s >= MIN_SPAN_S else 0.0
+
+
+def _convert_to_scale(simulation_rate: float, settings: PipelineSettings) -> int:
+    decisions = simulation_rate / (settings.full_simulations * settings.full_fraction)
+    ratio = decisions / BASE_DECISIONS_PER_S
     return min(MAX_SCALE, 1 << max(0, int(ratio).bit_length() - 1))
+
+
+def measure_scale(state: ClusterState, config: str, settings: PipelineSettings) -> int:
+    """Return the throughput as a multiple of the base rate, rounded down to a power of two."""
+    if not _is_enabled(state, settings):
+        return 1
+    return _convert_to_scale(_measure_simulation_rate(state, config), settings)
+
+
+def measure_training_capacity(state: ClusterState, config: str) -> float | None:
+    """Return the samples per second that the self-play model's track trains on, if it is known."""
+    generator = state.models.rows.get(state.configs.rows[config].generator or "")
+    if generator is None:
+        return None
+    models = islice(iter_track(state, config, find_track(state, generator)), TIMED_JOBS)
+    jobs = (model.training for model in models if model.training is not None)
+    rates = (job.rows_drawn / job.seconds for job in jobs if job.seconds >= MIN_TIMED_JOB_S)
+    return max(rates, default=None) or None
 
 
 def scale_settings(
     state: ClusterState, config: str, settings: PipelineSettings
 ) -> PipelineSettings:
     """Return the settings with the cadence, window, item size and search budget scaled."""
-    scale = measure_scale(state, config, settings)
+    rate = _measure_simulation_rate(state, config) if _is_enabled(state, settings) else 0.0
+    scale = _convert_to_scale(rate, settings)
     if scale == 1:
         return settings
     search = 2 ** int(math.log2(scale) / math.log2(SCALE_PER_SEARCH_DOUBLING))
-    samples = scale // search
+    counted, _ = count_selfplay_samples(state, config, settings)
+    simulations = scale_search_budget(settings, config, counted).full_simulations
+    if (capacity := measure_training_capacity(state, config)) is not None:
+        # Games that training cannot use are better spent on deeper searches.
+        needed = rate * settings.max_reuse / (TARGET_TRAINING_LOAD * capacity)
+        while simulations * search < min(needed, MAX_SURPLUS_SIMULATIONS):
+            search *= 2
+    samples = max(1, scale // search)
     window = settings.window_start_rows
+    is_wide = search > 1 and simulations * search >= MIN_WIDE_SIMULATIONS
     return replace(
         settings,
         fit_most_rows=settings.fit_most_rows * samples,
         window_start_rows=max(window, min(MAX_WINDOW_START, window * samples)),
         selfplay_games_per_item=min(ENDLESS_GAMES, settings.selfplay_games_per_item * samples),
+        games_per_shard=min(ENDLESS_GAMES, settings.games_per_shard * samples),
         full_simulations=min(MAX_SIMULATIONS, settings.full_simulations * search),
+        full_considered=max(settings.full_considered, WIDE_ROOT_MOVES if is_wide else 0),
         cheap_simulations=min(MAX_SIMULATIONS, settings.cheap_simulations * search),
     )
 
 
+def count_selfplay_samples(
+    state: ClusterState, config: str, settings: PipelineSettings
+) -> tuple[int, float]:
+    """Return the samples that count towards thresholds, and the actual samples per counted one."""
+    totals = state.shards.selfplay_totals_for(config)
+    factor = long_game_factor(totals.full_rows, totals.games, settings.max_samples_per_game)
+    return round(totals.full_rows / factor), factor
+
+
 def scale_learning_rate(
-    state: ClusterState, settings: PipelineSettings, work: TrainingWork, preset: Preset | None
+    state: ClusterState,
+    settings: PipelineSettings,
+    work: TrainingWork,
+    preset: Preset | None,
+    plateaus: int,
 ) -> TrainingWork:
     """Adapt the learning rate, which is tuned for `scout`, to a job's batch size and network.
 
     Adam's best rate grows with the square root of the batch size (Malladi et al. 2022) and falls in
-    proportion to the network's width (Yang et al. 2022).
+    proportion to the network's width (Yang et al. 2022). It also halves after each plateau.
     """
     if not _is_enabled(state, settings):
         return work
     factor = math.sqrt(work.batch_size / settings.batch_size)
     factor *= _TUNED_WIDTH / _WIDTHS.get(preset, _TUNED_WIDTH)
+    factor /= 2**plateaus
     return replace(work, learning_rate=min(1.0, work.learning_rate * factor))

@@ -12,13 +12,13 @@ from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from ringrift.node.pipeline.cluster.devices import GPU_ONLY_PRESETS, has_gpu_node
+from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import GPU_TRACK, MAIN_TRACK, Item, training_track
 from ringrift.wire.job import Preset
-from ringrift.wire.presets import find_preset
+from ringrift.wire.presets import GPU_ONLY_PRESETS, find_preset
 
 DEFAULT_GPU_PRESET: Final[Preset] = "v3"
 GPU_MODEL_BYTES: Final = 10_000_000

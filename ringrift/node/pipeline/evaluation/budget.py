@@ -1,7 +1,6 @@
 """Limit evaluation to its share of each configuration's compute time."""
 
 from collections.abc import Set as AbstractSet
-from functools import cache, partial
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -9,12 +8,12 @@ from msgspec import UNSET
 from ringrift.node.pipeline.cluster.deadlines import compute_evaluation_deadline_s
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
-from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes
+from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes, find_cpu_opponent
 from ringrift.node.pipeline.training.training_jobs import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Item, Kind
+from ringrift.node.state.work import EvaluationWork, Item
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.scores import Score
@@ -110,13 +109,12 @@ def measure_core_time(
     """
     rating_s = evaluation_s = other_s = 0.0
     for kind in WORK_KINDS:
-        count_cores = cache(partial(_cores_per_item, state, kind=kind))
         for item in state.work.select("completed", kind, config):
             if item.claim is None or item.ended_at_ms is None:
                 continue
             if nodes is None or item.claim.node in nodes:
                 seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
-                core_s = seconds * count_cores(item.claim.node)
+                core_s = seconds * _count_cores(state, item.claim.node, item)
                 if is_automatic_rating_match(item):
                     rating_s += core_s
                 elif _is_promotion_match(item):
@@ -143,7 +141,8 @@ def _is_overdue_winner(state: ClusterState, model: Model) -> bool:
     A small cluster that is always over its budget plays one chunk per deadline, so the test would
     take hours. A large gain needs few more games, which later tests make up for.
     """
-    played = model.matches.get(state.configs.rows[model.config].champion or "")
+    opponent = find_cpu_opponent(state, model) or state.configs.rows[model.config].champion
+    played = model.matches.get(opponent or "")
     newest = next(state.shards.newest_first(model.config), None)
     if played is None or newest is None:
         return False
@@ -169,10 +168,10 @@ def _is_near_deadline(state: ClusterState, config: str) -> bool:
     return waited_ms >= 1000 * DEADLINE_FRACTION * compute_evaluation_deadline_s(state, config)
 
 
-def _cores_per_item(state: ClusterState, node: str, kind: Kind) -> float:
-    """Return the number of cores that a node uses per item, or 1 for an unknown node."""
+def _count_cores(state: ClusterState, node: str, item: Item) -> float:
+    """Return the number of cores that a node uses for an item, or 1 for an unknown node."""
     member = state.members.rows.get(node)
     if member is None or member.boot_record is None:
         return 1
     abilities = member.boot_record.abilities
-    return count_required_slots(kind, abilities.slots) * abilities.cores / abilities.slots
+    return count_required_slots(item, abilities.slots) * abilities.cores / abilities.slots

@@ -17,11 +17,22 @@ from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.tracks import find_track
 from ringrift.node.pipeline.evaluation.evaluators import EvaluatorHistory, Evaluators
-from ringrift.node.pipeline.evaluation.matches import build_undecided_verdict
+from ringrift.node.pipeline.evaluation.matches import (
+    build_undecided_verdict,
+    find_cpu_opponent,
+    list_promotion_matches,
+)
 from ringrift.node.pipeline.evaluation.panel_timers import PanelTimers
 from ringrift.node.pipeline.evaluation.panels import PanelSource
-from ringrift.node.pipeline.evaluation.uncertified import UncertifiedSource, list_promotion_matches
-from ringrift.node.state.commands import AddWork, CancelWork, Command, Promote, Reject
+from ringrift.node.pipeline.evaluation.uncertified import UncertifiedSource
+from ringrift.node.state.commands import (
+    AddWork,
+    CancelWork,
+    Command,
+    Promote,
+    Reject,
+    SetCpuChampion,
+)
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import MAX_PENDING
@@ -159,6 +170,8 @@ class Candidates:
         )
 
     def _choose_source(self, model: Model) -> EvidenceSource:
+        if (cpu_champion := find_cpu_opponent(self._state, model)) is not None:
+            return UncertifiedSource(self._evaluators, model, cpu_champion)
         if self._needs_panel(model):
             return PanelSource(self._evaluators, model, self._timers, self._rng, self._now_ms)
         return UncertifiedSource(self._evaluators, model)
@@ -182,12 +195,28 @@ class Candidates:
         """Cancel a candidate's remaining matches and record its verdict."""
         matches = list_promotion_matches(self._state, model)
         cancels = [CancelWork(item=item.id, by=NAME) for item, _ in matches if item.live]
+        if verdict.decision == "promoted" and find_cpu_opponent(self._state, model):
+            return [*cancels, *self._replace_cpu_champion(model, verdict)]
         panel = self._state.panels.rows.get(model.sha256)
         if panel is not None and verdict.evidence is UNSET and not verdict.checks:
             evidence = collect_evidence(panel.terms, panel.stages, panel.excluded)
             verdict = verdict.with_evidence(evidence)
         command = Promote if verdict.decision == "promoted" else Reject
         return [*cancels, command(config=model.config, model=model.sha256, verdict=verdict)]
+
+    def _replace_cpu_champion(self, winner: Model, verdict: Verdict) -> list[Command]:
+        """Transfer the title. The winner remains a candidate, and the loser's candidacy ends."""
+        loser = self._state.models.rows[verdict.against or ""]
+        change = SetCpuChampion(
+            config=winner.config,
+            model=winner.sha256,
+            previous=loser.sha256,
+            reason=str(verdict.reason),
+        )
+        if loser.verdict is not None:
+            return [change]
+        reason = f"replaced as CPU champion by generation {winner.generation}"
+        return [change, *self._record(loser, build_undecided_verdict(self._state, loser, reason))]
 
     def _limit_to_queue(self, commands: list[Command]) -> list[Command]:
         """Omit the items that do not fit in the queue. A later run adds them."""
@@ -198,10 +227,15 @@ class Candidates:
 
 
 def group_candidates(state: ClusterState, config: str) -> list[list[Model]]:
-    """Return each track's models that have no verdict, oldest first."""
-    tracks: dict[str, list[Model]] = {}
+    """Return each track's models that have no verdict, oldest first.
+
+    The CPU champion is a group of its own, so that its slow match does not delay its successors.
+    """
+    cpu_champion = state.configs.rows[config].cpu_champion
+    tracks: dict[str | None, list[Model]] = {}
     for candidate in state.models.with_verdict(config, None):
-        tracks.setdefault(find_track(state, candidate), []).append(candidate)
+        track = None if candidate.sha256 == cpu_champion else find_track(state, candidate)
+        tracks.setdefault(track, []).append(candidate)
     return list(tracks.values())
 
 

@@ -12,6 +12,7 @@ from ringrift.node.pipeline.cluster.costs import size_match
 from ringrift.node.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
+    find_cpu_opponent,
 )
 from ringrift.node.runtime.circuits import BackoffPolicy
 from ringrift.node.runtime.settings import Settings
@@ -75,7 +76,8 @@ class Evaluators:
         """
         state = self.state
         pipeline = self.settings.pipeline
-        opponent = state.configs.rows[model.config].champion or HEURISTIC
+        champion = state.configs.rows[model.config].champion
+        opponent = find_cpu_opponent(state, model) or champion or HEURISTIC
         simulations = choose_match_simulations(state, model.config, pipeline)
         work = EvaluationWork(model.sha256, opponent, pipeline.evaluation_openings, simulations)
         item = build_evaluation_item(model.config, work, pipeline, pipeline.timeout_factor)

@@ -4,12 +4,15 @@
 the reasons for every verdict remain available.
 """
 
+from msgspec import UNSET
+
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, truncate_reason
 from ringrift.node.state.models import Check, Model, Verdict
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EVALUATION_PRIORITY, EvaluationWork
+from ringrift.node.state.work import EVALUATION_PRIORITY, EvaluationWork, Item
 from ringrift.train.base.boards import is_large_board
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.promotion import SequentialTest, promotion_test
@@ -19,18 +22,48 @@ MIN_REDUCED_SIMULATIONS = 8
 """The reduced search budget is close to that of self-play."""
 
 
+def list_promotion_matches(state: ClusterState, model: Model) -> list[tuple[Item, EvaluationWork]]:
+    """Return a candidate's ordinary promotion matches in any state, with their payloads."""
+    return [
+        (item, item.payload)
+        for item in state.work.matching(model.config, "evaluation")
+        if isinstance(item.payload, EvaluationWork)
+        and item.payload.candidate == model.sha256
+        and not item.payload.rating
+        and item.payload.task is UNSET
+    ]
+
+
+def find_cpu_opponent(state: ClusterState, model: Model) -> str | None:
+    """Return the CPU champion if a candidate must beat it before it may play the champion."""
+    row = state.configs.rows[model.config]
+    if not row.cpu_champion or row.cpu_champion == model.sha256 or is_gpu_model(state, model):
+        return None
+    # A test that started before there was a CPU champion runs to its end.
+    has_played_champion = (
+        row.champion in model.matches
+        or model.sha256 in state.panels.rows
+        or any(
+            item.live and work.opponent == row.champion
+            for item, work in list_promotion_matches(state, model)
+        )
+    )
+    return None if has_played_champion else row.cpu_champion
+
+
 def choose_test(state: ClusterState) -> SequentialTest:
     """Return the most sensitive promotion test that every node supports."""
     is_supported = state.features.small_gains
     return rules.SMALL_GAIN_TEST if is_supported else rules.LARGE_GAIN_TEST
 
 
-def build_champion_test(state: ClusterState, model: Model, restarts: int = 0) -> SequentialTest:
+def build_champion_test(
+    state: ClusterState, model: Model, champion: str | None, restarts: int = 0
+) -> SequentialTest:
     """Build the sequential test, which gets stricter with each test against the same champion.
 
     Abandoned panels count as tests, and so do `restarts` of this candidate's match.
     """
-    champion = state.configs.rows[model.config].champion
     earlier = (m for m in state.models.for_config(model.config) if m.generation < model.generation)
     abandoned = state.panels.rows.get(model.sha256)
     restarts += 0 if abandoned is None else abandoned.terms.attempt

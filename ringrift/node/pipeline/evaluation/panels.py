@@ -33,6 +33,7 @@ from ringrift.train.stats.panel.verdict import (
     find_next_opponent,
 )
 from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.wire.job import INDEXED_SEED_PREFIX
 from ringrift.wire.panels import (
     MAX_STAGES,
     MIN_PANEL_SIZE,
@@ -152,6 +153,8 @@ class PanelSource:
         if not may_start_match(state, model, pipeline):
             return []
         seed = f"{self._rng.getrandbits(128):032x}"
+        if state.features.indexed_openings:
+            seed = INDEXED_SEED_PREFIX + seed[len(INDEXED_SEED_PREFIX) :]
         nodes = self._evaluators.list_seatable(model, seed)
         # Failing nodes rank last, and are seated only to reach the minimum size.
         healthy = sum(not self._evaluators.is_failing(row.id) for row in nodes)
@@ -170,7 +173,7 @@ class PanelSource:
                 PanelMember(node=row.id, key=row.panel_key) for row in nodes[:size] if row.panel_key
             ),
             attempt=self._count_attempts() + 1,
-            error=matches.build_champion_test(state, model, restarts).error,
+            error=matches.build_champion_test(state, model, self._champion, restarts).error,
             simulations=baseline_simulations if champion is None else test_simulations,
             openings=pipeline.evaluation_openings,
             champion_baseline=None if baseline is None else baseline.histogram,

@@ -21,11 +21,11 @@ from ringrift.node.pipeline.cluster.costs import place_matches, size_match
 from ringrift.node.pipeline.evaluation import matches
 from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
+from ringrift.node.pipeline.evaluation.matches import list_promotion_matches
 from ringrift.node.state.commands import AddWork, Command, ReleaseWork
 from ringrift.node.state.members import Member
 from ringrift.node.state.models import Check, Model, Verdict
-from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import MIN_MATCH_OPENINGS, EvaluationOutcome, EvaluationWork, Item
+from ringrift.node.state.work import MIN_MATCH_OPENINGS, EvaluationOutcome, EvaluationWork
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.confirmation import run_confirmation
 from ringrift.train.stats.promotion import HEURISTIC, RANDOM, SequentialResult, SequentialTest
@@ -43,28 +43,24 @@ MAX_CHUNK_OPENINGS: Final = 200
 """The limit on that growth, which rests on the durations that the nodes report."""
 
 
-def list_promotion_matches(state: ClusterState, model: Model) -> list[tuple[Item, EvaluationWork]]:
-    """Return a candidate's ordinary promotion matches in any state, with their payloads."""
-    return [
-        (item, item.payload)
-        for item in state.work.matching(model.config, "evaluation")
-        if isinstance(item.payload, EvaluationWork)
-        and item.payload.candidate == model.sha256
-        and not item.payload.rating
-        and item.payload.task is UNSET
-    ]
-
-
 class UncertifiedSource:
-    """The evidence of a candidate's ordinary matches. Valid until the state changes."""
+    """The evidence of a candidate's ordinary matches. Valid until the state changes.
 
-    def __init__(self, evaluators: Evaluators, model: Model) -> None:
+    If `cpu_champion` is given, the candidate competes for that model's title instead.
+    """
+
+    def __init__(
+        self, evaluators: Evaluators, model: Model, cpu_champion: str | None = None
+    ) -> None:
         self.model = model
         self._evaluators = evaluators
         self._state = evaluators.state
         self._pipeline = evaluators.settings.pipeline
         self._features = self._state.features
-        self._champion = self._state.configs.rows[model.config].champion
+        self._champion = cpu_champion or self._state.configs.rows[model.config].champion
+        # No panel tests for the CPU title, so a second node confirms it in either mode.
+        mode = evaluators.settings.promotion.consensus
+        self._wants_confirmation = mode == "auto" or (mode == "required" and bool(cpu_champion))
         self._seats = Config.parse(model.config).players
         self._matches = list_promotion_matches(self._state, model)
         self._live = [(item, work) for item, work in self._matches if item.live]
@@ -177,7 +173,7 @@ class UncertifiedSource:
     def _is_assigned(self) -> bool:
         """Whether the leader chooses the node for each match."""
         return (
-            self._evaluators.settings.promotion.consensus == "auto"
+            self._wants_confirmation
             and self._features.panel_refills
             and bool(self._nodes)
             and (
@@ -192,7 +188,7 @@ class UncertifiedSource:
 
     @cached_property
     def _test(self) -> SequentialTest:
-        test = matches.build_champion_test(self._state, self.model)
+        test = matches.build_champion_test(self._state, self.model, self._champion)
         # Assigned chunks end in any order, so their sum rarely falls on a scheduled analysis.
         return replace_test(test, every=1) if self._is_assigned else test
 
@@ -211,7 +207,7 @@ class UncertifiedSource:
         is_required = (
             self._pooled_result is not None
             and self._pooled_result.verdict == "accepted"
-            and self._evaluators.settings.promotion.consensus == "auto"
+            and self._wants_confirmation
             and self._features.panel_refills
             and self._evaluators.can_confirm(self.model)
         )

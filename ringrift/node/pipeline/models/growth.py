@@ -7,7 +7,7 @@ better model. A mere doubling without a promotion can happen by chance.
 
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from typing import Final
 
 from msgspec import UNSET
@@ -29,6 +29,10 @@ NEXT_LARGER_PRESET: Final[dict[Preset, Preset]] = {
 PLATEAU_GAMES_RATIO: Final = 4.0
 """Strength grows with each doubling of the games, so two doublings without a gain are a plateau."""
 MIN_CHALLENGERS: Final = 10
+ANNEALING_SAMPLES_RATIO: Final = 1.5
+MIN_ANNEALING_SAMPLES: Final = 10_000_000
+"""The learning rate halves if at least this many samples grow by that ratio with no promotion."""
+MAX_ANNEALINGS: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +94,19 @@ def measure_plateau(
     ):
         larger = None
     return Plateau(unsuccessful[0], ratio, larger)
+
+
+def count_plateaus(state: ClusterState, config: str, track: str, samples: int) -> int:
+    """Count a track's long gaps between promotions, including the gap up to `samples` samples."""
+    winners = state.models.with_verdict(config, "promoted")
+    if cpu_champion := state.configs.rows[config].cpu_champion:
+        winners.append(state.models.rows[cpu_champion])
+    milestones = sorted(it.rows_seen for it in winners if find_track(state, it) == track)
+    plateaus = sum(
+        start >= MIN_ANNEALING_SAMPLES and end >= ANNEALING_SAMPLES_RATIO * start
+        for start, end in pairwise([*milestones, samples])
+    )
+    return min(MAX_ANNEALINGS, plateaus)
 
 
 def _has_failed(state: ClusterState, config: str, preset: Preset) -> bool:

@@ -126,12 +126,14 @@ def choose_parent(
     available = state.available_models(unreachable)
     candidates = [model for model in models if model.sha256 in available]
     newest = next(reversed(list_eligible_models(candidates, row)), None)
-    if newest is None or row.champion is None or row.champion == newest.sha256 or not may_revert:
+    is_cpu_line = any(model.sha256 == row.cpu_champion for model in candidates)
+    champion = row.cpu_champion if row.cpu_champion and is_cpu_line else row.champion
+    if newest is None or champion is None or champion == newest.sha256 or not may_revert:
         return newest, None
-    _, reason = check_regression(state, row.champion, newest.at_ms)
-    if reason is None or all(model.sha256 != row.champion for model in candidates):
+    _, reason = check_regression(state, champion, newest.at_ms)
+    if reason is None or all(model.sha256 != champion for model in candidates):
         return newest, None
-    return state.models.rows[row.champion], reason
+    return state.models.rows[champion], reason
 
 
 def _list_models_for_regression(

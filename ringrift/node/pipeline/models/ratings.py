@@ -15,6 +15,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.engine.config import CONFIGS
+from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
 from ringrift.node.pipeline.models.panel_views import build_panel_view
 from ringrift.node.pipeline.models.verdict_views import add_verdict
 from ringrift.node.state.models import Model, Status
@@ -62,6 +63,7 @@ class RegistrySnapshot:
         panels: The open panels, by candidate.
         names: The names of the nodes that can be panel members, by ID.
         tallies: The champion and each evaluator's results against it, for the recent tests.
+        cpu_champions: The hashes of the CPU champions.
     """
 
     models: dict[str, tuple[Model, ...]]
@@ -71,6 +73,7 @@ class RegistrySnapshot:
     panels: dict[str, Panel]
     names: dict[str, str]
     tallies: dict[str, tuple[str | None, tuple[Tally, ...]]]
+    cpu_champions: frozenset[str] = frozenset()
 
 
 def snapshot_registry(
@@ -89,7 +92,11 @@ def snapshot_registry(
     tallies = {candidate: (test.champion, test.tallies) for candidate, test in tests}
     for candidate, panel in panels.items():
         tallies[candidate] = panel.terms.champion, state.list_tallies(state.models.rows[candidate])
-    return RegistrySnapshot(models, status, promoted, teachers, panels, names, tallies)
+    holders = (find_cpu_champion(state, row) for row in rows)
+    cpu_champions = frozenset(model.sha256 for model in holders if model is not None)
+    return RegistrySnapshot(
+        models, status, promoted, teachers, panels, names, tallies, cpu_champions
+    )
 
 
 def build_models_view(registry: RegistrySnapshot, now_ms: int, *, rated: bool = True) -> ModelsView:
@@ -240,6 +247,7 @@ def _add_current_status(
     return replace(
         view,
         status=registry.status[model.sha256],
+        cpu_champion=model.sha256 in registry.cpu_champions,
         age_s=max(0.0, (now_ms - model.at_ms) / 1000),
         promoted_s=tuple([max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted]),
     )

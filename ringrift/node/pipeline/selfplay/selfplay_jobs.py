@@ -6,13 +6,14 @@ from collections.abc import Set as AbstractSet
 from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.node.pipeline.cluster.scaling import scale_settings
+from ringrift.node.pipeline.cluster.scaling import count_selfplay_samples, scale_settings
 from ringrift.node.pipeline.feedback.feedback_loops import compute_temperature_boost
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
-from ringrift.node.pipeline.selfplay.allocation import FairShareScheduler, Shares
+from ringrift.node.pipeline.selfplay.allocation import Shares
 from ringrift.node.pipeline.selfplay.containment import compute_queue_allowances
+from ringrift.node.pipeline.selfplay.fair_share import FairShareScheduler
 from ringrift.node.pipeline.shared import scale_search_budget
-from ringrift.node.pipeline.training.training_jobs import count_selfplay_samples, needs_warm_start
+from ringrift.node.pipeline.training.training_jobs import needs_warm_start
 from ringrift.node.runtime.settings import MAX_TEMPERATURE, PipelineSettings
 from ringrift.node.state.commands import AddWork, Command, SetConfigMode
 from ringrift.node.state.state import ClusterState
@@ -86,7 +87,7 @@ class SelfplayScheduler:
         if missing <= 0 or not shares.views:
             return commands
         scaled = {config: scale_settings(state, config, settings) for config in shares.views}
-        max_games = max(each.selfplay_games_per_item for each in scaled.values())
+        max_games = {config: each.selfplay_games_per_item for config, each in scaled.items()}
         turns = FairShareScheduler(state, shares, max_games, slots)
         allowances = compute_queue_allowances(state, shares.views, slots, blocked_slots)
         for config in shares.views.keys() & list_configs_awaiting_builtin(state, settings):

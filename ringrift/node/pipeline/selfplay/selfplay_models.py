@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
@@ -62,7 +63,11 @@ def _choose_for_hardware(
     if champion is not None and is_gpu_model(state, champion):
         # Small models are expected to lose to this champion.
         main = [model for model in small if find_track(state, model) == MAIN_TRACK]
-        for_cpus = next(reversed(main or small), None)
+        if row.cpu_champion:
+            cpu_row = replace(row, champion=row.cpu_champion)
+            for_cpus = _find_newest_eligible(state, cpu_row, main or small)
+        else:
+            for_cpus = next(reversed(main or small), None)
     else:
         for_cpus = _find_newest_eligible(state, row, _filter_proven(state, row, small))
     if not large or (for_cpus is not None and not has_gpu_node(state, "selfplay", unreachable)):

@@ -12,14 +12,18 @@ from ringrift.node.pipeline.cluster.devices import (
     is_gpu_only,
 )
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
-from ringrift.node.pipeline.cluster.scaling import scale_learning_rate, scale_settings
+from ringrift.node.pipeline.cluster.scaling import (
+    count_selfplay_samples,
+    scale_learning_rate,
+    scale_settings,
+)
 from ringrift.node.pipeline.cluster.tracks import (
     iter_track,
     list_active_tracks,
     list_training_items,
 )
 from ringrift.node.pipeline.feedback.intensity import adjust_training_job
-from ringrift.node.pipeline.models.growth import architecture_name
+from ringrift.node.pipeline.models.growth import architecture_name, count_plateaus
 from ringrift.node.pipeline.models.parents import can_start_training, choose_parent, select_lineage
 from ringrift.node.pipeline.training.archive import (
     ArchiveSelection,
@@ -34,6 +38,7 @@ from ringrift.node.pipeline.training.fine_tuning import (
     is_suitable,
 )
 from ringrift.node.pipeline.training.track_weights import compute_track_weight
+from ringrift.node.pipeline.training.trainers import choose_trainer
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.models import MAX_MODELS, ConfigRow, Model
@@ -43,13 +48,13 @@ from ringrift.node.state.work import (
     MAIN_TRACK,
     TRAINING_PRIORITY,
     EvaluationWork,
-    Kind,
+    Item,
     Needs,
     TrainingWork,
+    training_track,
 )
 from ringrift.train.stats.schedule import (
     WARM_START_SAMPLES,
-    long_game_factor,
     training_core_count,
     training_threshold,
     window_rows,
@@ -63,6 +68,8 @@ MIN_GPU_STEPS = 1_000
 
 With few new samples, a GPU has time to spare, and a model learns more from many small steps.
 """
+MAX_SMALL_MODEL_SLOTS = 2
+"""A small model trains on one thread. The second slot speeds up the replay of new shards."""
 MAX_JOBS_PER_ROUND = 3
 """Each job lists its whole window of shards, so more would block the event loop."""
 MAX_SHARDS_PER_ROUND = 500
@@ -109,9 +116,13 @@ def schedule_training(
     return jobs
 
 
-def count_required_slots(kind: Kind, slots: int) -> int:
-    """Return the slots that an item occupies: a quarter of the node for training, otherwise 1."""
-    return training_core_count(slots) if kind == "training" else 1
+def count_required_slots(item: Item, slots: int) -> int:
+    """Return the slots that an item occupies: up to a quarter of a node for training, else 1."""
+    if item.kind != "training":
+        return 1
+    quarter = training_core_count(slots)
+    is_small = not item.needs.gpu and item.needs.gflop is UNSET
+    return min(quarter, MAX_SMALL_MODEL_SLOTS) if is_small else quarter
 
 
 def count_new_samples(state: ClusterState, config: str) -> int:
@@ -213,15 +224,6 @@ def _compute_threshold(state: ClusterState, config: str, settings: PipelineSetti
     return round(threshold * factor)
 
 
-def count_selfplay_samples(
-    state: ClusterState, config: str, settings: PipelineSettings
-) -> tuple[int, float]:
-    """Return the samples that count towards thresholds, and the actual samples per counted one."""
-    totals = state.shards.selfplay_totals_for(config)
-    factor = long_game_factor(totals.full_rows, totals.games, settings.max_samples_per_game)
-    return round(totals.full_rows / factor), factor
-
-
 def plan_training_job(
     state: ClusterState,
     row: ConfigRow,
@@ -299,7 +301,8 @@ def plan_training_job(
         largest = max(settings.batch_size, settings.card_batch_size)
         job = replace(job, batch_size=min(largest, max(settings.batch_size, samples)))
     network = (job.preset or None) if parent is None else find_preset(architecture_name(parent))
-    job = scale_learning_rate(state, settings, job, network)
+    plateaus = count_plateaus(state, row.name, training_track(job), job.rows_seen)
+    job = scale_learning_rate(state, settings, job, network, plateaus if job.parent else 0)
     required = _compute_threshold(state, row.name, settings)
     work = AddWork(
         config=row.name,
@@ -309,7 +312,8 @@ def plan_training_job(
         payload=adjust_training_job(state, row.name, settings, job, required),
         needs=needs,
     )
-    return [size_training_job(state, work, unreachable | blocked)]
+    work = size_training_job(state, work, unreachable | blocked)
+    return [replace(work, target=choose_trainer(state, work, unreachable | blocked))]
 
 
 def _select_window(

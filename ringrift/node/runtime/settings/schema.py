@@ -300,6 +300,13 @@ class PipelineSettings(Section, frozen=True):
     opponent_share: Annotated[
         Share, Meta(description="fraction of self-play games that include the opponent")
     ] = 0.0
+    initial_configs: Annotated[
+        Literal["default", "all"],
+        Meta(
+            description="all makes a new cluster train all twelve game configurations, unless "
+            "configs is set; an existing cluster keeps its configurations"
+        ),
+    ] = "default"
     initial_models: Annotated[
         Literal["random", "builtin"],
         Meta(

@@ -16,5 +16,5 @@ operator    operator actions
 safety      invariants that hold after every entry
 progress    invariants about what must happen in time
 inspection  snapshots, views and health
-coverage    what a run exercised
+hardware    the same tier on modeled hosts, with all twelve configurations
 """

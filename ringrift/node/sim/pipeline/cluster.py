@@ -94,6 +94,7 @@ class Node:
         self.panel_key = SigningKey(name.encode())
         self.proposer = Proposer(name, 0)
         self.disk_free_bytes = FREE_DISK_BYTES
+        self.disk_floor_bytes = cluster.settings.node.disk_floor_bytes
         self.stopped_at: float | None = cluster.now
         self._is_ephemeral = bool(abilities.kinds)
         self._restart_generation = 0
@@ -163,7 +164,7 @@ class Node:
             stop_jobs=row.mode == "draining",
             tier=None,
             disk_free_bytes=self.disk_free_bytes,
-            disk_floor_bytes=self.cluster.settings.node.disk_floor_bytes,
+            disk_floor_bytes=self.disk_floor_bytes,
         )
 
     def is_blocked(self, kind: Kind) -> bool:

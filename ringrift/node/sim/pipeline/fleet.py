@@ -180,7 +180,10 @@ class Fleet:
         if not cluster.state.features.replica_tracking:
             return
         running = {node.name for node in cluster.list_running()}
-        placement = ReplicaPlacement.from_state(cluster.state, cluster.nodes.keys() - running)
+        full = {
+            it.name for it in cluster.list_running() if it.disk_free_bytes < 2 * it.disk_floor_bytes
+        }
+        placement = ReplicaPlacement.from_state(cluster.state, cluster.nodes.keys() - running, full)
         received = defaultdict[str, list[str]](list)
         for sha256, holder in self._new_files.items():
             for target in placement.choose_targets(sha256, [holder]) if holder in running else ():

@@ -26,13 +26,13 @@ MAX_REFUSED_S: Final = 600.0
 
 
 class Leader:
-    """The controllers of one term.
+    """The controllers of one term, which refresh the shares every `shares_interval_s`.
 
     Attributes:
         models: The latest ratings.
     """
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, shares_interval_s: float = SHARES_INTERVAL_S) -> None:
         self.models: ModelsView | None = None
         self._cluster = cluster
         self._leases = create_lease_table(cluster.settings)
@@ -40,6 +40,7 @@ class Leader:
         self._controllers = build_controllers(cluster.settings, self._leases, rng)
         self._allocator = ShareAllocator()
         self._shares = NO_SHARES
+        self._shares_interval_s = shares_interval_s
         self._shares_key: object = None
         self._last_runs: dict[str, tuple[float, int]] = {}
         self._refused_since: dict[str, float] = {}
@@ -49,7 +50,8 @@ class Leader:
         cluster = self._cluster
         state = cluster.state
         active = [name for name in state.configs.rows if state.configs.is_active(name)]
-        key = cluster.now // SHARES_INTERVAL_S, active
+        interval_s = self._shares_interval_s
+        key = cluster.now // interval_s if interval_s else state.index, active
         if key != self._shares_key:
             self._shares_key = key
             profile = cluster.settings.pipeline
@@ -67,6 +69,11 @@ class Leader:
             if not only_due or self._is_due(controller):
                 self._run(controller, context)
                 self._last_runs[controller.name] = cluster.now, cluster.state.index
+
+    def run_controller(self, name: str) -> None:
+        """Run one controller, whether or not it is due."""
+        controller = next(it for it in self._controllers if it.name == name)
+        self._run(controller, self._build_context())
 
     def _is_due(self, controller: Controller) -> bool:
         cluster = self._cluster

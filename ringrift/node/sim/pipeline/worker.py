@@ -36,6 +36,7 @@ class Job:
     claim: int
     started_at: float
     ends_at: float
+    slots: int = 1
 
 
 class Worker(Node):
@@ -91,14 +92,14 @@ class Worker(Node):
         """Stop every job in an orderly way, which keeps its finished games."""
         while self.running:
             job = self.running.pop()
-            self._register_shards(job)
+            self.register_shards(job)
             self.propose(c.ReturnWork(item=job.item.id, claim=job.claim, reason=reason))
 
     def claim_work(self, workers: int, urgent: list[Item]) -> None:
         """Fill the free slots, and preempt self-play for the pending items in `urgent`."""
-        if len(self.running) >= self.abilities.slots:
+        if self.count_free_slots() <= 0:
             self._preempt(workers, urgent)
-        while (free := self.abilities.slots - len(self.running)) > 0:
+        while (free := self.count_free_slots()) > 0:
             kinds, is_single = self._choose_kinds(self.check_admission().kinds)
             if not kinds:
                 return
@@ -107,10 +108,16 @@ class Worker(Node):
             result = self.propose(c.ClaimWork(node=self.name, boot=boot, kinds=kinds, slots=slots))
             if not isinstance(result, Claimed) or not result.items:
                 return
-            now = self.cluster.now
             for number in result.items:
-                item = self.cluster.state.work.rows[number]
-                self.running.append(Job(item, result.claim, now, now + self.measure_job_s(item)))
+                job = self.start_job(self.cluster.state.work.rows[number], result.claim)
+                self.running.append(job)
+
+    def count_free_slots(self) -> int:
+        return self.abilities.slots - sum(job.slots for job in self.running)
+
+    def start_job(self, item: Item, claim: int) -> Job:
+        now = self.cluster.now
+        return Job(item, claim, now, now + self.measure_job_s(item))
 
     def _choose_kinds(self, admitted: tuple[Kind, ...]) -> tuple[tuple[Kind, ...], bool]:
         claimable = self.cluster.state.filter_claimable_kinds(self.name, admitted)
@@ -130,14 +137,16 @@ class Worker(Node):
         if self._waiting_since is None:
             self._waiting_since = now
         delay_s = 0.0 if self.name in targets else PREEMPTION_DELAY_S * (workers - 1)
-        preemptible = [
-            job
-            for job in self.running
-            if job.item.kind == "selfplay" and job.ends_at < float("inf")
-        ]
-        if preemptible and now - self._waiting_since >= delay_s:
-            self.running.remove(preemptible[0])
-            self.finish(preemptible[0])
+        if now - self._waiting_since >= delay_s:
+            self.preempt_one()
+
+    def preempt_one(self) -> None:
+        """Stop the oldest self-play job that does not hang, if there is one."""
+        for job in self.running:
+            if job.item.kind == "selfplay" and job.ends_at < float("inf"):
+                self.running.remove(job)
+                self.finish(job)
+                return
 
     def measure_job_s(self, item: Item) -> float:
         return self._slowdown * self.jobs.estimate_duration_s(item)
@@ -148,7 +157,7 @@ class Worker(Node):
         seconds = min(self.cluster.now, job.ends_at) - job.started_at
         match item.payload:
             case SelfplayWork():
-                games = self._register_shards(job)
+                games = self.register_shards(job)
                 if not games:
                     self.propose(c.ReturnWork(item=item.id, claim=job.claim, reason="preempted"))
                     return
@@ -161,7 +170,7 @@ class Worker(Node):
                 outcome = summarize_games(item.config, work, self.play(item, work), seconds)
         self.complete(job, outcome)
 
-    def _register_shards(self, job: Job) -> int:
+    def register_shards(self, job: Job) -> int:
         """Register the games that a self-play job has finished, and return their number."""
         work = job.item.payload
         if not isinstance(work, SelfplayWork):

@@ -17,6 +17,7 @@ JobT = TypeVar("JobT", bound=JobSpec)
 ResultT = TypeVar("ResultT")
 
 
+DEFAULT_WINDOW_BYTES = 4 << 30
 INVALID_RESULT = "job returned an invalid result"
 """The start of every such error. Other nodes recognize it, and suggest the matching repair."""
 
@@ -44,9 +45,8 @@ class BuildContext:
         out_dir: The job's output directory.
         cache_root: The parent of every configuration's `cache_dir`.
         threads: The number of compute threads.
-        memory_bytes: The memory that is currently free.
         checkpoint: The hash of an earlier attempt's checkpoint. It may be missing from `blobs`.
-        disk_bytes: The free disk space, if it is known.
+        window_bytes: The limit on the samples that the job maps from the cache.
         features: The cluster's features.
         bfloat16: Whether the job may use bfloat16.
     """
@@ -57,9 +57,8 @@ class BuildContext:
     out_dir: Path
     cache_root: Path
     threads: int
-    memory_bytes: int = 8 << 30
     checkpoint: str | None = None
-    disk_bytes: int | None = None
+    window_bytes: int = DEFAULT_WINDOW_BYTES
     features: Features = field(default_factory=Features)
     bfloat16: bool = True
 
@@ -151,6 +150,10 @@ class WorkHandler(ABC, Generic[WorkT, JobT, ResultT]):
     def list_input_shards(self, work: WorkT, /) -> Sequence[str]:
         """Return the optional inputs to remove from the shard index if they are lost."""
         return ()
+
+    def keep_shards(self, work: WorkT, shards: tuple[str, ...], /) -> WorkT:
+        """Return the work with only these of its input shards."""
+        return work
 
     def drop_inputs(self, work: WorkT, failures: Mapping[str, BlobError], /) -> WorkT:
         """Remove inputs that could not be fetched. Raise `BlobError` if too few remain."""

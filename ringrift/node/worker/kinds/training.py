@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from ringrift.engine.config import Config
 from ringrift.node.data.blobs import BlobError
 from ringrift.node.state.work import TrainingOutcome, TrainingWork
-from ringrift.node.worker.cache_eviction import scan_sample_cache
 from ringrift.node.worker.kinds.base import (
     BuildContext,
     JobError,
@@ -21,11 +20,18 @@ from ringrift.node.worker.kinds.base import (
 )
 from ringrift.train.base.header import read_architecture
 from ringrift.wire.job import Preset, TrainingDone, TrainingJob
-from ringrift.wire.presets import LOOKAHEAD_TRUNKS, PARAMETERS, TRAINING_FLOPS_FACTOR
+from ringrift.wire.presets import (
+    LARGE_MODEL_BYTES,
+    LOOKAHEAD_TRUNKS,
+    PARAMETERS,
+    TRAINING_FLOPS_FACTOR,
+)
 
 MIN_SAMPLES_PER_GPU = 128
 MIN_FLOP_PER_GPU = 1e15
 """The work that justifies another GPU: about 20 s, which outweighs starting its process."""
+MAX_TRAINING_S = 600.0
+"""A longer job would hold back its model, and the games since its start would leave the window."""
 
 
 class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
@@ -54,6 +60,9 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         parent_state = None if work.parent_state in failures else work.parent_state
         return replace(work, shards=shards, parent_state=parent_state)
 
+    def keep_shards(self, work: TrainingWork, shards: tuple[str, ...]) -> TrainingWork:
+        return replace(work, shards=shards)
+
     def build_job(self, work: TrainingWork, context: BuildContext) -> TrainingJob:
         checkpoint = None
         if context.checkpoint is not None and context.blobs.has(context.checkpoint):
@@ -66,7 +75,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             new_rows=work.new_rows,
             parent=None if work.parent is None else context.resolve(work.parent),
             parent_state=None if work.parent_state is None else context.resolve(work.parent_state),
-            checkpoint_dir=str(context.cache_dir / "fit"),
+            checkpoint_dir=str(context.cache_dir / "fit" / (work.track or "")),
             export_dir=str(context.cache_dir),
             precision="auto" if context.bfloat16 else "float32",
             threads=context.threads,
@@ -78,9 +87,10 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             weighting=work.weighting or "uniform",
             source_elos=work.source_elos or (),
             window_rows=work.window_rows,
-            dataset_bytes=_choose_window_bytes(context),
+            dataset_bytes=context.window_bytes,
             checkpoint=checkpoint,
             fine_tune=work.fine_tune is True,
+            max_seconds=MAX_TRAINING_S,
         )
 
     def build_outcome(
@@ -116,17 +126,10 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
         parameters = PARAMETERS.get(cast(Preset, job.preset), 0)
         if job.parent is not None:
             parameters = Path(job.parent.path).stat().st_size // 4
+        if 4 * parameters < LARGE_MODEL_BYTES:
+            return 0  # The fused CPU kernels are faster than the GPU's kernel launches.
         cells = Config.parse(job.config).board_spec.cells
         flop = TRAINING_FLOPS_FACTOR * 2 * parameters * cells * job.max_reuse * job.new_rows
         # Each GPU has its own process, which needs a core.
         limits = job.threads, job.batch_size // MIN_SAMPLES_PER_GPU, int(flop / MIN_FLOP_PER_GPU)
         return max(1, min(limits))
-
-
-def _choose_window_bytes(context: BuildContext) -> int:
-    """Limit the window to half of the free memory and half of the disk space available to it."""
-    limit = context.memory_bytes // 2
-    if context.disk_bytes is not None:
-        cached = sum(file.size for file in scan_sample_cache(context.cache_root, context.config))
-        limit = min(limit, (cached + context.disk_bytes) // 2)
-    return max(1, limit)

@@ -38,7 +38,11 @@ class ServerLostError(ValueError):
 
 
 class SharedEvaluator:
-    """A `search.PipelinedEvaluator` backed by an inference server."""
+    """A `search.PipelinedEvaluator` backed by an inference server.
+
+    Attributes:
+        gpu_seconds: The time that the server's device has spent on this client's positions.
+    """
 
     def __init__(self, path: Path, hello: Hello) -> None:
         """Connect to the socket at `path`, or raise ServerUnavailableError."""
@@ -61,6 +65,7 @@ class SharedEvaluator:
         shape = (GROUPS, hello.rows, tables.actions)
         self._logits = np.zeros(shape, dtype=np.float32)
         self._ready = [False] * GROUPS
+        self.gpu_seconds = 0.0
 
     def ask(self, group: int, rows: int, wanted: int) -> None:
         """Submit a group's positions. Raise ServerLostError if the server has exited."""
@@ -91,6 +96,7 @@ class SharedEvaluator:
                 self._ready[done] = True
         self._ready[group] = False
         shared, logits = self._groups[group], self._logits[group]
+        self.gpu_seconds += float(shared.busy_s[0])
         rows, wanted = shared.asked.tolist()
         logits.reshape(-1)[shared.wanted[:wanted]] = shared.logits[:wanted]
         return logits[:rows], shared.values[:rows]

@@ -31,7 +31,7 @@ class Hello(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     `rows` is the maximum number of positions per group. If `weights` is None, the server uses an
     untrained model initialized from `seed`. If `packed`, the client computes the model's lookahead
-    features and sends them with the planes.
+    features and sends them with the planes. The requests of an `urgent` client are served first.
     """
 
     config: ConfigName
@@ -39,6 +39,7 @@ class Hello(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     weights: Weights | None
     seed: int
     packed: bool = False
+    urgent: bool = False
 
     @property
     def model_key(self) -> str:
@@ -63,6 +64,7 @@ class GroupBuffers:
         wanted: Indices into the flattened [position, action] logits.
         logits: Output logits at those indices.
         values: Output utilities.
+        busy_s: The request's share of its batch's time on the device.
     """
 
     asked: NDArray[np.int64]
@@ -70,6 +72,7 @@ class GroupBuffers:
     wanted: NDArray[np.int64]
     logits: NDArray[np.float32]
     values: NDArray[np.float32]
+    busy_s: NDArray[np.float64]
 
 
 def _buffer_layout(
@@ -82,6 +85,7 @@ def _buffer_layout(
         yield np.int64, (max_logits,)
         yield np.float32, (max_logits,)
         yield np.float32, (rows, t.players)
+        yield np.float64, (1,)
 
 
 def _page_aligned_size(dtype: type[np.generic], shape: tuple[int, ...]) -> int:

@@ -4,6 +4,7 @@ A model is loaded when its first client connects. Older models stay loaded while
 """
 
 import logging
+import math
 import os
 import selectors
 import socket
@@ -42,6 +43,7 @@ class _Client:
     network: str
     groups: tuple[GroupBuffers, ...]
     actions: int
+    is_urgent: bool
     in_flight: set[int] = field(default_factory=set[int])
     """Groups with a queued or running request."""
     release: list[Callable[[], None]] = field(default_factory=list[Callable[[], None]])
@@ -59,6 +61,7 @@ class _Request:
 @dataclass(frozen=True, slots=True)
 class _RunningBatch:
     requests: list[_Request]
+    started_at: float
     wait_for_outputs: Callable[[], tuple[Tensor, Tensor]]
 
 
@@ -81,6 +84,8 @@ class InferenceServer:
         self._clients: dict[socket.socket, _Client] = {}
         self._pending: list[_Request] = []
         self._running: _RunningBatch | None = None
+        self._idle_since = -math.inf
+        self._seconds_per_row: dict[str, float] = {}
         self._selector = selectors.DefaultSelector()
 
     def serve(self, listener: socket.socket, parent: int, idle_s: float) -> None:
@@ -113,8 +118,13 @@ class InferenceServer:
         searching = Counter[str]()
         for client in self._clients.values():
             searching[client.network] += len(client.groups) - len(client.in_flight)
-        waiting = [PendingRequest(r.client.network, r.rows, r.since) for r in self._pending]
-        plan = next_batch(waiting, searching, self._clock(), self._policy)
+        waiting = [
+            PendingRequest(r.client.network, r.rows, r.since, r.client.is_urgent)
+            for r in self._pending
+        ]
+        has_urgent = any(client.is_urgent for client in self._clients.values())
+        speeds = self._seconds_per_row if has_urgent else None
+        plan = next_batch(waiting, searching, self._clock(), self._policy, speeds)
         previous, self._running = self._running, None
         if plan.batch:
             self._running = self._start_batch([self._pending[i] for i in plan.batch])
@@ -137,15 +147,24 @@ class InferenceServer:
             indices.append(wanted + rows * request.client.actions)
             rows += request.rows
         network = self._evaluators[requests[0].client.network]
-        return _RunningBatch(requests, network.start(planes, torch.cat(indices)))
+        return _RunningBatch(requests, self._clock(), network.start(planes, torch.cat(indices)))
 
     def _send_results(self, started: _RunningBatch) -> None:
         logits, values = (output.numpy() for output in started.wait_for_outputs())
+        now = self._clock()
+        # A pipelined batch waits for the previous batch before the device runs it.
+        seconds_per_row = (now - max(started.started_at, self._idle_since)) / len(values)
+        self._idle_since = now
+        # The minimum, because a small batch's overhead would otherwise keep the next ones small.
+        network = started.requests[0].client.network
+        best = self._seconds_per_row.get(network, math.inf)
+        self._seconds_per_row[network] = min(best, seconds_per_row)
         row = offset = 0
         for request in started.requests:
             client, group = request.client, request.client.groups[request.group]
             group.values[: request.rows] = values[row : row + request.rows]
             group.logits[: request.wanted] = logits[offset : offset + request.wanted]
+            group.busy_s[0] = seconds_per_row * request.rows
             row, offset = row + request.rows, offset + request.wanted
             client.in_flight.discard(request.group)
             with suppress(OSError):  # a disconnect is handled on the next read
@@ -216,11 +235,14 @@ class InferenceServer:
             self._evaluators = {
                 name: evaluator for name, evaluator in self._evaluators.items() if name in used
             }
+            self._seconds_per_row = {
+                name: row_s for name, row_s in self._seconds_per_row.items() if name in used
+            }
             evaluator = self._load(hello)
             if hello.packed and not evaluator.architecture.outlook:
                 raise ValueError("The client sends lookahead features, but the model has none.")
             self._evaluators[hello.model_key] = evaluator
-        client = _Client(connection, hello.model_key, groups, tables.actions)
+        client = _Client(connection, hello.model_key, groups, tables.actions, hello.urgent)
         if self._pin is not None:
             client.release += [self._pin(group.planes) for group in groups]
         return client

@@ -170,7 +170,7 @@ class Fleet:
                 self.begin(node, state.work.rows[number], result.claim)
 
     def slots_used(self, node: str, item: Item) -> int:
-        return training_jobs.count_required_slots(item.kind, self.slots[node])
+        return training_jobs.count_required_slots(item, self.slots[node])
 
     def begin(self, node: str, item: Item, claim: int) -> None:
         now, seconds = self.events.now, {"selfplay": 600.0, "evaluation": 120.0}.get(item.kind)

@@ -73,6 +73,8 @@ def start_job(cluster: FeedbackCluster, controller: str) -> JobSpec:
     async def run(directory: Path) -> bytes:
         harness, spec = LedgerWorker(cluster, directory), directory / "spec.json"
         assert cluster.run_controller(controller)
+        for item in list(cluster.state.work.pending()):
+            cluster.ledger.do(c.ReleaseWork(item=item.id))  # Only this worker runs.
         with trio.fail_after(60):
             async with harness.run_worker(harness.worker("good", 0.0)):
                 await sleep_until(spec.exists)

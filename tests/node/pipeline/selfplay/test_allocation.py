@@ -15,6 +15,7 @@ from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.work import SelfplayWork
 from ringrift.train.feedback.shares import MAX_SCORE, MIN_SHARE, AllocationInputs, score
+from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.views import RatingView, ShareView
 from tests.support.node.state.cluster import SELFPLAY_DONE, Ledger, shard
 
@@ -224,15 +225,15 @@ def test_weak_champion_raises_the_share_and_unrated_champion_is_neutral() -> Non
 def test_imported_games_do_not_count_as_usage() -> None:
     ledger, allocation = make_ledger(), ShareAllocator()
     ledger.register(5, item=1)
-    assert allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_games[
+    assert allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_cost_s[
         SMALL
     ] == pytest.approx(32, 0.01)
     ledger.register(6, item=0)
     ledger.register(7, item=2)
-    assert allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_games[
+    assert allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_cost_s[
         SMALL
     ] == pytest.approx(64, 0.01)
-    assert allocation.compute(ledger.state, PIPELINE, None, 2 * HOUR_MS).weighted_games[SMALL] == 0
+    assert allocation.compute(ledger.state, PIPELINE, None, 2 * HOUR_MS).weighted_cost_s[SMALL] == 0
 
 
 def test_shares_are_cached_until_the_active_configurations_change() -> None:
@@ -243,3 +244,19 @@ def test_shares_are_cached_until_the_active_configurations_change() -> None:
     assert allocation.compute(ledger.state, PIPELINE, None, 9_000).views.keys() == {SMALL, THIRD}
     alone = replace(PIPELINE, configs=(SMALL,))
     assert allocation.compute(ledger.state, alone, None, 9_000).views[SMALL].wanted == 1
+
+
+def test_past_games_keep_their_recorded_cost_when_games_get_slower() -> None:
+    ledger, allocation = make_ledger(), ShareAllocator()
+    measured = {
+        "quality": ShardQuality(12.0, 0.5, 32),
+        "stats": GameStats((16, 16), (32, 0, 0, 0, 0), 480),
+    }
+    for number, (config, cost_ms) in enumerate([(SMALL, 10_000), (SMALL, 50_000), (THIRD, 20_000)]):
+        facts = replace(shard(10 + number), config=config, cost_ms=cost_ms, **measured)
+        if config == THIRD:
+            facts = replace(facts, stats=replace(facts.stats, seat_wins=(16, 8, 8)))
+        ledger.do(c.RegisterShard(item=1, claim=1, shard=facts))
+    allocation.compute(ledger.state, PIPELINE, None, 1_000)
+    views = allocation.compute(ledger.state, PIPELINE, None, 20_000).views
+    assert (views[SMALL].got, views[THIRD].got, views[LARGE].got) == (0.75, 0.25, 0)

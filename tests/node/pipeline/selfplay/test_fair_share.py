@@ -5,12 +5,8 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from ringrift.node.pipeline.selfplay.allocation import (
-    TARGET_ITEM_S,
-    FairShareScheduler,
-    ShareAllocator,
-    Shares,
-)
+from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
+from ringrift.node.pipeline.selfplay.fair_share import TARGET_ITEM_S, FairShareScheduler
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
@@ -18,6 +14,7 @@ from tests.support.node.state.cluster import Ledger
 
 # With transfers, the other configurations would wait for the first champion.
 SETTINGS = PipelineSettings(configs=("hex8_2p", "hexagonal_4p"), transfer=False)
+MAX_GAMES = dict.fromkeys(SETTINGS.configs, 128)
 
 
 def shares(wanted: float, seconds: dict[str, float]) -> tuple[ClusterState, Shares]:
@@ -33,7 +30,10 @@ def shares(wanted: float, seconds: dict[str, float]) -> tuple[ClusterState, Shar
 @pytest.mark.parametrize("wanted", [0.1, 0.5, 0.8])
 def test_time_shares_are_independent_of_game_duration(wanted: float) -> None:
     seconds = {"hex8_2p": 0.7, "hexagonal_4p": 60.0}
-    scheduler, spent = FairShareScheduler(*shares(wanted, seconds), 128, slots=64), Counter[str]()
+    scheduler, spent = (
+        FairShareScheduler(*shares(wanted, seconds), MAX_GAMES, slots=64),
+        Counter[str](),
+    )
     for _ in range(2_000):
         config, games = scheduler.next()
         assert games * seconds[config] <= TARGET_ITEM_S
@@ -42,7 +42,7 @@ def test_time_shares_are_independent_of_game_duration(wanted: float) -> None:
 
 
 def test_unmeasured_large_board_starts_with_small_items() -> None:
-    scheduler = FairShareScheduler(*shares(0.5, {}), 128, slots=64)
+    scheduler = FairShareScheduler(*shares(0.5, {}), MAX_GAMES, slots=64)
     games = dict(scheduler.next() for _ in range(200))
     assert games["hex8_2p"] == 128
     assert 1 <= games["hexagonal_4p"] <= 20
@@ -50,7 +50,7 @@ def test_unmeasured_large_board_starts_with_small_items() -> None:
 
 def test_item_size_has_a_lower_bound() -> None:
     scheduler = FairShareScheduler(
-        *shares(0.5, {"hex8_2p": 1_200.0, "hexagonal_4p": 1_200.0}), 128, slots=64
+        *shares(0.5, {"hex8_2p": 1_200.0, "hexagonal_4p": 1_200.0}), MAX_GAMES, slots=64
     )
     assert scheduler.next()[1] == 8
 
@@ -59,12 +59,21 @@ def test_single_configuration_gets_full_size_items() -> None:
     ledger = Ledger.bootstrap()
     alone = ShareAllocator().compute(ledger.state, PipelineSettings(), None, 1_000)
     slow = Shares(alone.views, {}, {"hex8_2p": 100.0})
-    assert FairShareScheduler(ledger.state, slow, 128, slots=64).next() == ("hex8_2p", 128)
+    assert FairShareScheduler(ledger.state, slow, MAX_GAMES, slots=64).next() == ("hex8_2p", 128)
 
 
 def test_large_board_gets_short_turns_on_a_single_slot() -> None:
     state, known = shares(0.02, {"hex8_2p": 0.1, "hexagonal_4p": 4.0})
     # The small board has had all the self-play time of the last hour.
-    busy = Shares(known.views, {"hex8_2p": 12_000}, known.seconds_per_game)
-    scheduler = FairShareScheduler(state, busy, 128, slots=1)
+    busy = Shares(known.views, {"hex8_2p": 1_200.0}, known.seconds_per_game)
+    scheduler = FairShareScheduler(state, busy, MAX_GAMES, slots=1)
     assert [scheduler.next(), scheduler.next()] == [("hexagonal_4p", 16), ("hex8_2p", 128)]
+
+
+def test_shares_are_charged_in_the_recorded_cost_instead_of_slot_time() -> None:
+    state, known = shares(0.5, {"hex8_2p": 1.0, "hexagonal_4p": 1.0})
+    costs = {"hex8_2p": 1.0, "hexagonal_4p": 9.0}
+    priced = Shares(known.views, {}, known.seconds_per_game, cost_per_game=costs)
+    scheduler = FairShareScheduler(state, priced, MAX_GAMES, slots=64)
+    items = Counter(scheduler.next()[0] for _ in range(1_000))
+    assert items == {"hex8_2p": 900, "hexagonal_4p": 100}

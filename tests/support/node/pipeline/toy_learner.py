@@ -217,7 +217,7 @@ class ToyLearner:
 
     def claim(self) -> None:
         free = SLOTS - sum(
-            training_jobs.count_required_slots(it.kind, SLOTS)
+            training_jobs.count_required_slots(it, SLOTS)
             for it in self.ledger.state.work.claimed_by("n")
         )
         kinds = ("training", "evaluation", "selfplay")

@@ -1,0 +1,65 @@
+"""The assumed learning curves: 80 Elo for each doubling of the samples that a lineage trains on."""
+
+import math
+from typing import Final
+
+from msgspec.structs import replace
+
+from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.node.sim.pipeline.cluster import Cluster
+from ringrift.node.sim.pipeline.jobs import Jobs
+from ringrift.node.state.work import GPU_TRACK, TrainingOutcome, TrainingWork, training_track
+
+BUILTIN_ELO: Final = 1650.0
+ELO_PER_DOUBLING: Final = 80.0
+NOISE_ELO: Final = 8.0
+PARITY_SAMPLES: Final = 3e6
+"""The training samples after which `v3` equals a built-in model."""
+BUILTIN_SAMPLES: Final = 5e6
+MAX_SCOUT_GAIN_ELO: Final = 150.0
+BREAKTHROUGH_ELO: Final = 50.0
+
+
+class Learning:
+    """Gives trained models their true Elo.
+
+    Attributes:
+        earlier_samples: The samples with which each configuration's `v3` lineage starts.
+    """
+
+    def __init__(self, cluster: Cluster, jobs: Jobs) -> None:
+        self.earlier_samples: dict[str, float] = {}
+        self._cluster = cluster
+        self._jobs = jobs
+        self._trained_samples: dict[str, float] = {}
+        self._floors: dict[str, float] = {}
+
+    def break_through(self) -> None:
+        """Make the next `v3` models 50 Elo stronger than the champion, if that is a `v3` model."""
+        state = self._cluster.state
+        for config, row in state.configs.rows.items():
+            if row.champion is not None and is_gpu_model(state, state.models.rows[row.champion]):
+                self._floors[config] = self._jobs.get_elo(row.champion) + BREAKTHROUGH_ELO
+
+    def train(self, config: str, work: TrainingWork, drawn: int, seconds: float) -> TrainingOutcome:
+        """Return the outcome of a job that drew `drawn` samples."""
+        is_large = training_track(work) == GPU_TRACK
+        first = self.earlier_samples.get(config, 0.0) if is_large else 0.0
+        samples = self._trained_samples.get(work.parent or "", first) + drawn
+        if is_large:
+            gain = ELO_PER_DOUBLING * math.log2(samples / PARITY_SAMPLES)
+        else:
+            gain = ELO_PER_DOUBLING * math.log2(1 + samples / BUILTIN_SAMPLES)
+            gain = min(MAX_SCOUT_GAIN_ELO, gain)
+        elo = BUILTIN_ELO + gain + self._cluster.rng.gauss(0, NOISE_ELO)
+        if is_large:
+            elo = max(elo, self._floors.get(config, -math.inf))
+        model = self._jobs.create_model(elo)
+        self._trained_samples[model] = samples
+        return replace(
+            self._jobs.train(config, work, seconds),
+            model=model,
+            rows_drawn=drawn,
+            steps=math.ceil(drawn / work.batch_size),
+            reuse=min(work.max_reuse, drawn / max(1, work.new_rows)),
+        )

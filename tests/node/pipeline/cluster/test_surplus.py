@@ -1,0 +1,61 @@
+"""Compute that training cannot use buys deeper searches, and plateaus lower the learning rate."""
+
+import pytest
+from msgspec.structs import replace
+
+from ringrift.node.pipeline.cluster.scaling import scale_settings
+from ringrift.node.pipeline.models.growth import count_plateaus
+from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
+from ringrift.node.runtime.settings import PipelineSettings
+from ringrift.node.state import commands as c
+from ringrift.wire.job import ShardQuality
+from tests.support.node.pipeline.tracks import Cluster
+from tests.support.node.state.cluster import CONFIG
+
+
+def plan_search(cluster, simulations):
+    """Play 120,000 simulations per second for ten minutes, and return the next item's search."""
+    for _ in range(25):
+        cluster.ledger.clock_offset_ms += 30_000
+        rows = 30 * 120_000 // simulations
+        quality = ShardQuality(simulations, 0.5, 0)
+        cluster.play(games=10_000, full_rows=rows, decisions=rows, quality=quality)
+    settings = scale_settings(cluster.state, CONFIG, PipelineSettings(deep_search_samples=1))
+    work = build_selfplay_item(CONFIG, settings, samples=1).payload
+    return work.full_simulations, work.full_considered
+
+
+def set_training_speed(cluster, samples_per_s, seconds):
+    model = cluster.state.models.rows[cluster.row.champion]
+    training = replace(model.training, rows_drawn=samples_per_s * seconds, seconds=seconds)
+    cluster.state.models.rows[model.sha256] = replace(model, training=training)
+    cluster.do(c.SetGenerator(config=CONFIG, model=model.sha256, reason="test"))
+
+
+@pytest.mark.parametrize(
+    ("samples_per_s", "seconds", "simulations"),
+    [(50_000, 600, 48), (4_000, 600, 192), (10, 600, 384), (10, 5, 48)],
+)
+def test_search_deepens_until_training_keeps_up(samples_per_s, seconds, simulations):
+    cluster = Cluster()
+    set_training_speed(cluster, samples_per_s, seconds)
+    assert plan_search(cluster, 24) == (simulations, 16)
+    # The deeper search yields fewer samples, which must not undo it.
+    assert plan_search(cluster, simulations) == (simulations, 16)
+
+
+def test_learning_rate_halves_after_a_plateau_and_stays_low():
+    cluster = Cluster()
+
+    def add_samples(millions):
+        for _ in range(millions // 10):
+            cluster.play(games=10**6, full_rows=10**7, decisions=10**7)
+
+    add_samples(20)
+    cluster.promote(cluster.train()[""])
+    normal = cluster.plan()[""].payload.learning_rate
+    add_samples(20)
+    assert cluster.plan()[""].payload.learning_rate == normal / 2
+    cluster.promote(cluster.train()[""])
+    assert cluster.plan()[""].payload.learning_rate == normal / 2
+    assert count_plateaus(cluster.state, CONFIG, "gpu", 10**9) == 0

@@ -1,0 +1,112 @@
+"""The CPU champion follows the best small model while the champion needs a GPU."""
+
+import pytest
+from msgspec import UNSET
+
+from ringrift.node.pipeline.models.cpu_champions import appoint_cpu_champions, find_cpu_champion
+from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
+from ringrift.node.state import commands as c
+from ringrift.node.state.results import Refused
+from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
+from tests.support.node.pipeline.tracks import Cluster
+from tests.support.node.state.cluster import CONFIG, match
+
+SETTINGS = PipelineSettings(evaluation_share=1.0)
+GPU_GONE = frozenset({"gpu"})
+
+
+@pytest.fixture
+def cluster():
+    """A cluster whose `v3` model has just replaced the `scout` champion, `first`."""
+    cluster = Cluster()
+    cluster.first = cluster.row.champion
+    cluster.add_gpu()
+    cluster.promote(cluster.train()["gpu"])
+    assert get_cpu_champion(cluster) == cluster.first  # even before the controller has run
+    appoint(cluster)
+    return cluster
+
+
+def get_cpu_champion(cluster):
+    return find_cpu_champion(cluster.state, cluster.row).sha256
+
+
+def appoint(cluster):
+    for command in appoint_cpu_champions(cluster.state, frozenset()):
+        assert not isinstance(cluster.do(command), Refused)
+    assert appoint_cpu_champions(cluster.state, frozenset()) == []
+
+
+def evaluate(cluster, beaten):
+    """Test every candidate. It clearly beats the opponents in `beaten`, and the baselines."""
+    opponents = []
+    for _ in range(100):
+        state = cluster.state
+        for command in schedule_evaluations(state, SETTINGS):
+            assert not isinstance(cluster.do(command), Refused), command
+        for item in list(state.work.pending()):
+            work = item.payload
+            opponents.append(work.opponent)
+            wins = work.opponent in beaten or len(work.opponent) < 64
+            outcome = match(0, 0, work.openings) if wins else match(work.openings, 0, 0)
+            claim = cluster.ledger.claim(node="gpu").claim
+            cluster.do(c.CompleteWork(item=item.id, claim=claim, outcome=outcome))
+        for command in decide_promotions(state, PromotionSettings()):
+            assert not isinstance(cluster.do(command), Refused), command
+        appoint(cluster)
+        state.check()
+        if not state.models.with_verdict(CONFIG, None):
+            return list(dict.fromkeys(it for it in opponents if len(it) == 64))
+    raise AssertionError("a candidate got no verdict")
+
+
+def test_small_champion_is_also_the_cpu_champion():
+    cluster = Cluster()
+    appoint(cluster)
+    assert get_cpu_champion(cluster) == cluster.row.champion
+    assert cluster.row.cpu_champion is UNSET
+
+
+def test_weaker_small_model_neither_serves_nor_plays(cluster):
+    assert evaluate(cluster, beaten=()) == [cluster.first]
+    assert get_cpu_champion(cluster) == cluster.first
+    assert cluster.claim_selfplay("n") == cluster.first
+
+
+def test_stronger_small_model_takes_the_title_and_keeps_it_after_losing_to_the_champion(cluster):
+    champion = cluster.row.champion
+    (candidate,) = cluster.state.models.with_verdict(CONFIG, None)
+    assert evaluate(cluster, beaten={cluster.first}) == [cluster.first, champion]
+    assert (cluster.row.champion, get_cpu_champion(cluster)) == (champion, candidate.sha256)
+    successor = cluster.train(GPU_GONE)[""]
+    assert evaluate(cluster, beaten={candidate.sha256})[0] == candidate.sha256
+    assert get_cpu_champion(cluster) == successor
+
+
+def test_small_model_can_still_become_champion(cluster):
+    (candidate,) = cluster.state.models.with_verdict(CONFIG, None)
+    evaluate(cluster, beaten={cluster.first, cluster.row.champion})
+    assert cluster.row.champion == get_cpu_champion(cluster) == candidate.sha256
+    assert cluster.row.cpu_champion is UNSET
+
+
+def test_file_outlasts_many_later_champions(cluster):
+    for _ in range(12):
+        cluster.promote(cluster.train()["gpu"])
+    cluster.do(c.RetireModels(models=(cluster.first,)))
+    assert get_cpu_champion(cluster) == cluster.first
+    assert cluster.first in {file.sha256 for file in cluster.state.needed_files()}
+
+
+def test_lost_cpu_champion_is_replaced_by_the_selfplay_model(cluster):
+    playing = cluster.claim_selfplay("n")
+    for node in ("n", "gpu"):
+        cluster.do(c.ReportFiles(node=node, lacks=(cluster.first,)))
+    appoint(cluster)
+    assert get_cpu_champion(cluster) == playing != cluster.first
+
+
+def test_outdated_change_is_refused(cluster):
+    change = c.SetCpuChampion(config=CONFIG, model=None, previous=None, reason="late")
+    assert isinstance(cluster.do(change), Refused)
+    assert cluster.row.cpu_champion == cluster.first

@@ -1,0 +1,54 @@
+"""Only a new cluster with a server profile trains all twelve game configurations."""
+
+import pytest
+
+from ringrift.node.pipeline.shared import (
+    awaits_initial_configs,
+    effective_section,
+    share_leader_profile,
+)
+from ringrift.node.runtime.profile import load_settings
+from ringrift.node.state import commands as c
+from ringrift.node.state.formats import NEWEST
+from tests.support.node.state.cluster import CONFIG, Ledger, join_command
+
+
+def create_empty_ledger():
+    ledger = Ledger()
+    ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
+    ledger.do(join_command("n"))
+    ledger.do(c.RaiseFormat(format=NEWEST, by="n"))
+    return ledger
+
+
+def list_configs(ledger, profile, **env):
+    settings = load_settings(profile, env)
+    while commands := share_leader_profile(ledger.state, settings):
+        ledger.do(commands[0])
+    assert not awaits_initial_configs(ledger.state, settings.pipeline)
+    return effective_section(ledger.state, settings.pipeline).configs
+
+
+@pytest.mark.parametrize(("profile", "count"), [("h100", 12), ("voter", 12), ("laptop", 1)])
+def test_new_cluster_keeps_its_default_when_a_second_node_joins(profile, count):
+    ledger = create_empty_ledger()
+    assert len(list_configs(ledger, profile)) == count
+    ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
+    ledger.do(join_command("m"))
+    assert len(list_configs(ledger, profile)) == count
+    assert len(list_configs(ledger, "laptop")) == count
+
+
+def test_existing_cluster_keeps_its_configuration():
+    ledger = Ledger.bootstrap()
+    assert list_configs(ledger, "h100") == (CONFIG,)
+    ledger.do(join_command("m"))
+    assert list_configs(ledger, "h100") == (CONFIG,)
+
+
+def test_standalone_node_follows_an_explicit_setting_at_any_time():
+    ledger = create_empty_ledger()
+    chosen = {"RINGRIFT_PIPELINE_CONFIGS": "square8_2p"}
+    assert list_configs(create_empty_ledger(), "cpu", **chosen) == ("square8_2p",)
+    assert len(list_configs(ledger, "cpu")) == 12
+    assert list_configs(ledger, "cpu", **chosen) == ("square8_2p",)
