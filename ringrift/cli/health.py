@@ -82,7 +82,8 @@ def format_health_score(health: HealthView) -> str:
     """Format a health score out of 100, followed by its health level."""
     if health.score is None or health.level is None:
         return "not known yet"
-    return f"{text.health(health)} of 100: {health.level.lower()}"
+    cap = " (capped by a problem)" if health.is_capped else ""
+    return f"{text.health(health)} of 100{cap}: {health.level.lower()}"
 
 
 circuits = App(name="circuits", help="List or reset any node's circuit breakers.")

@@ -3,9 +3,11 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from ringrift.base.format import plural
 from ringrift.present import text
+from ringrift.present.nodes import is_up
 from ringrift.present.problems import format_retry, format_tier
-from ringrift.tui.draw.lines import Line, Span, bad, dim, join, separate, strong, warn
+from ringrift.tui.draw.lines import Content, Line, Span, bad, dim, join, separate, strong, warn
 from ringrift.tui.draw.table import Column, Folding, Table
 from ringrift.tui.state import ClusterData
 from ringrift.wire.views import CircuitView, LoopView
@@ -37,6 +39,12 @@ def _describe_fold(data: ClusterData, node: str, listed: int, total: int, state:
     return dim(f"+ {max(total, listed):,} {state}{elsewhere}")
 
 
+def _find_lost_peer(data: ClusterData, circuit: CircuitView) -> str | None:
+    """Return the unreachable node that a breaker such as `link to n-1` protects against."""
+    peer = data.nodes.get(circuit.name.rpartition(" ")[2])
+    return peer.id if peer is not None and not is_up(peer) else None
+
+
 def build_circuit_table(
     data: ClusterData,
     rows: Sequence[NodeCircuit],
@@ -51,6 +59,19 @@ def build_circuit_table(
     """
     tripped = sum(row.view.state != "closed" for row in rows) + unlisted
     is_known, count = total is not None or bool(rows), max(total or 0, len(rows))
+
+    def group(row: NodeCircuit) -> str | None:
+        if row.view.state == "closed":
+            return "closed"
+        return _find_lost_peer(data, row.view) if show_node else None
+
+    def summarize(hidden: Sequence[NodeCircuit]) -> Content:
+        first = hidden[0]
+        if first.view.state == "closed":
+            return _describe_fold(data, first.node, len(hidden), count - tripped, "closed")
+        peer = data.get_name(group(first) or "")
+        nodes = plural(len({row.node for row in hidden}), "node")
+        return join(bad(f"+ {len(hidden):,} open"), f" on {nodes}: {peer} is unreachable")
 
     columns: list[Column[NodeCircuit]] = [
         Column("NODE", lambda row: data.get_name(row.node)),
@@ -84,13 +105,7 @@ def build_circuit_table(
         empty="No circuit breakers are open" if is_known else "Not reported",
         subjects=lambda row: {"circuit": f"{row.node}/{row.view.name}", "node": row.node},
         is_fault=lambda row: row.view.state != "closed",
-        folding=Folding(
-            lambda row: "closed" if row.view.state == "closed" else None,
-            0,
-            lambda hidden: _describe_fold(
-                data, hidden[0].node, len(hidden), count - tripped, "closed"
-            ),
-        ),
+        folding=Folding(group, 0, summarize),
         headings=tripped > 0,
     )
 

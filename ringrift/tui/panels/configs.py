@@ -69,6 +69,12 @@ def format_config_name(data: ClusterData, config: ConfigView) -> Line:
     return join(Span(config.name, get_problem_style(data.worst_problems.get(config.name))))
 
 
+def format_bottleneck(config: ConfigView) -> Span:
+    """Name the limiting stage. Self-play is dim, because a healthy pipeline waits for games."""
+    stage = config.bottleneck
+    return Span(stage) if stage in ("training", "evaluation") else dim(stage or text.UNKNOWN)
+
+
 def format_rating(rating: RatingView | None) -> Line:
     """Format a rating with a dim 95% margin."""
     elo, _, rest = text.elo(rating).partition(" ")

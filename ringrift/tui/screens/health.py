@@ -81,7 +81,8 @@ def _draw_score(
         history = draw_sparkline(window.select(series), width - 13, 1, _SCORE_RAMP)
         lines.append(join(dim(f"{text.about(window.duration_s):<10}"), history))
     score = (strong if view.level == "HEALTHY" else warn)(text.health(view))
-    return panel(title, lines, width, join(score, dim(" of 100")))
+    cap = warn(", capped by a problem" if view.is_capped else "")
+    return panel(title, lines, width, join(score, dim(" of 100"), cap))
 
 
 def _format_component(part: ScoreComponentView, bar_width: int) -> list[Content]:

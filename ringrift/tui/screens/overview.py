@@ -158,15 +158,16 @@ def _build_config_table(data: ClusterData) -> Table[ConfigView]:
             Column(
                 "24 H ", format_gain, lambda c: gains[c.name].elo if c.name in gains else None, True
             ),
-            Column("TREND", draw_trend, drop=2),
+            Column("TREND", draw_trend, drop=3),
             Column(
                 "GAMES/H",
                 lambda config: nodes.format_optional(text.hourly(config.current_games_per_s)),
                 lambda config: config.current_games_per_s,
                 right=True,
-                drop=1,
+                drop=2,
             ),
             Column("S T E P", draw_stages),
+            Column("BOTTLENECK", configs.format_bottleneck, drop=1),
         ],
         rows=data.status.configs,
         key=lambda config: config.name,

@@ -7,6 +7,7 @@ from ringrift.wire.views.learning import ShareView
 from ringrift.wire.views.models import RatingView
 
 ConfigMode = Literal["active", "paused"]
+Bottleneck = Literal["self-play", "training", "evaluation"]
 
 
 class StageAgeView(View, frozen=True):
@@ -79,7 +80,6 @@ PromotionTestState = Literal[
 
 class PromotionTestView(View, frozen=True):
     """The progress of a model that has no verdict yet.
-        cpu_champion: The hash of the champion or, if that needs a GPU, of the best small model.
 
     Attributes:
         sha256: The model's hash.
@@ -122,6 +122,7 @@ class ConfigView(View, frozen=True):
         fine_tuning_games_due: The estimated games still to be played before an imported or
             transferred model is trained, or None if training does not wait for that.
         candidates: The models that have no verdict yet.
+        cpu_champion: The hash of the champion or, if that needs a GPU, of the best small model.
     """
 
     name: str
@@ -151,3 +152,20 @@ class ConfigView(View, frozen=True):
     def current_games_per_s(self) -> float | None:
         """The speed to display: the live estimate, or the registered rate from an older node."""
         return self.games_per_s if self.live_games_per_s is None else self.live_games_per_s
+
+    @property
+    def bottleneck(self) -> Bottleneck | None:
+        """The stage that limits progress, or None if the pipeline is idle or the stage unknown.
+
+        A stage is the bottleneck while its input accumulates. Otherwise it waits for self-play.
+        """
+        if self.mode == "paused" or self.waits_for is not None:
+            return None
+        if self.new_rows is None or self.rows_due is None:
+            return None
+        # `new_rows` includes the samples of the running training job.
+        if self.new_rows >= 2 * self.rows_due:
+            return "training"
+        if any(test.state in ("behind", "budget", "no_evaluator") for test in self.candidates):
+            return "evaluation"
+        return "self-play"

@@ -178,3 +178,9 @@ class HealthView(View, frozen=True):
     score: float | None
     level: str | None
     parts: tuple[ScoreComponentView, ...]
+
+    @property
+    def is_capped(self) -> bool:
+        """Whether a problem or a lost quorum holds the score below the sum of its components."""
+        total = sum(part.weight * (part.value or 0.0) for part in self.parts)
+        return self.score is not None and round(100 * self.score) < round(100 * total)
