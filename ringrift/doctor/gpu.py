@@ -20,6 +20,7 @@ SHARED_MEMORY = Path("/dev/shm")
 MIN_SHARED_MEMORY_BYTES = 1_000_000_000
 _HEX8_CELLS = 61
 _DIAGNOSTIC_FIXES: dict[Stage, str] = {
+    "hex_speed": "stop other programs that use the GPU, then run this check again",
     "precision": "unset NVIDIA_TF32_OVERRIDE if it is set; otherwise inference stays slower",
     "graph_memory": "stop other programs that use the GPU, or set RINGRIFT_GPU_GRAPHS=false",
     "sharing": "run `sudo nvidia-smi -c DEFAULT`, or request GPUs in the default compute mode",
@@ -70,6 +71,11 @@ def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:
         flops = min(report.flops.values())
         positions = flops / (2 * PARAMETERS["v3"] * _HEX8_CELLS)
         value += f"; v3 on hex8: {positions:,.0f} positions/s ({flops / 1e12:.2g} TFLOPS) per GPU"
+    if report.hex_seconds:
+        timings = (
+            f"{name} {1e6 * seconds:,.1f} µs" for name, seconds in report.hex_seconds.items()
+        )
+        value += f"; hex convolution per position: {', '.join(timings)}"
     if report.unusable:
         return failed(
             value,

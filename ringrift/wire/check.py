@@ -21,6 +21,7 @@ Stage = Literal[
     "precision",
     "graph_memory",
     "sharing",
+    "hex_speed",
 ]
 Cause = Literal["wrong_answer", "gpu_busy", "crash"]
 """Why a stage failed. Only a wrong answer proves that the machine's results are unreliable."""
@@ -35,7 +36,7 @@ STORED_STAGES: Final[tuple[Stage, ...]] = (
 """The stages that run on the CPU and compare with stored answers. The others test a GPU."""
 REQUIRED_STAGES: Final[tuple[Stage, ...]] = ("inference", "training")
 """A GPU that fails one of these stages when the node starts is not used."""
-DIAGNOSTIC_STAGES: Final[tuple[Stage, ...]] = ("precision", "graph_memory", "sharing")
+DIAGNOSTIC_STAGES: Final[tuple[Stage, ...]] = ("hex_speed", "precision", "graph_memory", "sharing")
 """Only `ringrift doctor` runs these stages, and their failure disables nothing."""
 
 
@@ -47,9 +48,11 @@ class StageResult(msgspec.Struct, frozen=True, tag="stage", tag_field="line"):
         error: Why it failed, or an empty string if it passed.
         flops: The floating-point operations per second that the `speed` stage measured.
         cause: The kind of failure, if `error` is set.
+        seconds: The duration of each convolution method that the `hex_speed` stage measured.
     """
 
     stage: Stage
     error: str = ""
     flops: float | None = None
     cause: Cause = "crash"
+    seconds: dict[str, float] | None = None

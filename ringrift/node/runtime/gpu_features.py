@@ -26,12 +26,14 @@ class GpuCheckReport:
         fallbacks: The error of each feature that failed on a usable GPU.
         flops: The measured speed of each usable GPU.
         warnings: The error of each diagnostic stage that failed on a usable GPU.
+        hex_seconds: The duration of each hexagonal convolution method on the first usable GPU.
     """
 
     unusable: Mapping[str, str] = field(default_factory=dict[str, str])
     fallbacks: Mapping[GpuFeature, str] = field(default_factory=dict[GpuFeature, str])
     flops: Mapping[str, float] = field(default_factory=dict[str, float])
     warnings: Mapping[Stage, str] = field(default_factory=dict[Stage, str])
+    hex_seconds: Mapping[str, float] = field(default_factory=dict[str, float])
 
 
 def list_disabled_features(settings: GpuSettings) -> tuple[GpuFeature, ...]:
@@ -44,6 +46,7 @@ def summarize_results(results: Mapping[str, Sequence[StageResult]]) -> GpuCheckR
     """Combine each GPU's stage results."""
     unusable, fallbacks, flops = dict[str, str](), dict[GpuFeature, str](), dict[str, float]()
     warnings = dict[Stage, str]()
+    hex_seconds = dict[str, float]()
     for gpu, stages in results.items():
         errors = {result.stage: result.error for result in stages if result.error}
         if required := [stage for stage in REQUIRED_STAGES if stage in errors]:
@@ -53,4 +56,6 @@ def summarize_results(results: Mapping[str, Sequence[StageResult]]) -> GpuCheckR
         warnings |= {stage: errors[stage] for stage in DIAGNOSTIC_STAGES if stage in errors}
         if speeds := [result.flops for result in stages if result.flops]:
             flops[gpu] = speeds[0]
-    return GpuCheckReport(unusable, fallbacks, flops, warnings)
+        if not hex_seconds:
+            hex_seconds = next((result.seconds for result in stages if result.seconds), hex_seconds)
+    return GpuCheckReport(unusable, fallbacks, flops, warnings, hex_seconds)

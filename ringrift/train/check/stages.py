@@ -10,6 +10,7 @@ from ringrift.train.base.context import JobContext
 from ringrift.train.base.cuda import is_out_of_memory
 from ringrift.train.check import gpu
 from ringrift.train.check.answers import MismatchError, compare_answers, read_answers
+from ringrift.train.check.hex_speed import time_hex_convolutions
 from ringrift.train.check.workloads import RunJob, Workloads
 from ringrift.wire.check import STORED_STAGES, Cause, Stage, StageResult
 from ringrift.wire.job import CheckJob, Finished, Progress
@@ -34,6 +35,8 @@ def run_stage(stage: Stage, run_job: RunJob, *, bfloat16: bool = False) -> Stage
     try:
         if stage == "speed":
             return StageResult(stage, flops=gpu.measure_flops(bfloat16=bfloat16))
+        if stage == "hex_speed":
+            return StageResult(stage, seconds=time_hex_convolutions())
         if stage in STORED_STAGES:
             with TemporaryDirectory(prefix="ringrift-", dir=Path.cwd()) as directory:
                 answers = Workloads(run_job, Path(directory)).compute(stage)

@@ -27,6 +27,7 @@ from ringrift.train.network import Network, Outputs, initial_network
 from ringrift.train.network.features import new_lookahead_scratch
 from ringrift.train.network.folding import can_pack, fold_batch_norm, pack_weights
 from ringrift.train.network.fused import FusedNetwork, can_fuse
+from ringrift.train.network.hex_winograd import use_winograd
 from ringrift.train.network.inputs import pack_inputs, packed_size
 from ringrift.train.network.scalars import needs_external_scalars
 from ringrift.train.network.weights import load_weights
@@ -414,7 +415,10 @@ def _create_torch_backend(
     network: Network, device: torch.device, precision: Precision, graphs: bool = True
 ) -> _TorchBackend:
     """Create a PyTorch backend, using bfloat16 if it is requested or beneficial."""
-    exact = _TorchBackend(fold_batch_norm(network), torch.float32, device, graphs)
+    folded = fold_batch_norm(network)
+    if device.type == "cpu":
+        folded = use_winograd(folded)
+    exact = _TorchBackend(folded, torch.float32, device, graphs)
     if precision == "float32" or (precision == "auto" and not has_native_bfloat16(device)):
         return exact
     rounded = fold_batch_norm(network, torch.bfloat16)

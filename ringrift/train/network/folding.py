@@ -35,7 +35,7 @@ class FoldedConvolution(nn.Module):
 
     def forward(self, x: Tensor, residual: Tensor | None = None) -> Tensor:
         out = from_grid(self.convolution(to_grid(x, self.board)))
-        return _apply_residual_and_relu(out, residual, self.relu)
+        return apply_residual_and_relu(out, residual, self.relu)
 
 
 class FoldedLinear(nn.Module):
@@ -54,7 +54,7 @@ class FoldedLinear(nn.Module):
 
     def forward(self, x: Tensor, residual: Tensor | None = None) -> Tensor:
         inputs = x if self.near is None else gather_neighbours(x, self.near)
-        return _apply_residual_and_relu(self.product(inputs), residual, self.relu)
+        return apply_residual_and_relu(self.product(inputs), residual, self.relu)
 
 
 def fold_batch_norm(network: Network, dtype: torch.dtype = torch.float32) -> Network:
@@ -74,7 +74,7 @@ def _fold_layer(unit: BoardConvolution) -> nn.Module:
     return FoldedLinear(unit, unit.filter)
 
 
-def _apply_residual_and_relu(out: Tensor, residual: Tensor | None, relu: bool) -> Tensor:
+def apply_residual_and_relu(out: Tensor, residual: Tensor | None, relu: bool) -> Tensor:
     if residual is not None:
         out = out.add_(residual)
     return functional.relu_(out) if relu else out

@@ -63,10 +63,24 @@ def build_board(tables: Tables) -> Board:
 
 def gather_neighbours(x: Tensor, near: Tensor) -> Tensor:
     """Gather the neighbors `near` [cells, K] into `[B, cells, K * C]`, with 0 off the board."""
+    return gather_rows(x, near) if x.is_cuda else gather_cells(x, near)
+
+
+def gather_cells(x: Tensor, near: Tensor) -> Tensor:
+    """Implement `gather_neighbours` with one index for all positions."""
     batch, cells, channels = x.shape
     # Append a zero cell for off-board neighbors.
     padded = functional.pad(x, (0, 0, 0, 1))
     return padded.index_select(1, near.flatten()).reshape(batch, cells, near.shape[1] * channels)
+
+
+def gather_rows(x: Tensor, near: Tensor) -> Tensor:
+    """Implement `gather_neighbours` on the rows of a matrix, which CUDA's fast kernel requires."""
+    batch, cells, channels = x.shape
+    rows = functional.pad(x, (0, 0, 0, 1)).flatten(0, 1)
+    starts = torch.arange(0, len(rows), cells + 1, device=near.device)
+    gathered = rows.index_select(0, (starts[:, None] + near.flatten()).flatten())
+    return gathered.reshape(batch, cells, near.shape[1] * channels)
 
 
 class _HexConvFunction(torch.autograd.Function):

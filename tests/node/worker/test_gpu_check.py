@@ -5,11 +5,13 @@ import sys
 import pytest
 
 from ringrift.doctor.gpu import check_shared_memory, describe_report
+from ringrift.node.runtime.gpu_features import summarize_results
 from ringrift.node.runtime.settings import GpuSettings
 from ringrift.node.worker import check_job
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.gpu_check import check_gpus
 from ringrift.node.worker.gpu_monitor import describe_gpu_faults
+from ringrift.wire.check import StageResult
 from ringrift.wire.job import TrainingJob
 
 SCRIPT = """
@@ -97,3 +99,9 @@ async def test_diagnostic_stage_runs_only_in_doctor_and_disables_nothing(stage):
 )
 def test_small_shared_memory_is_reported_only_with_several_gpus(gpus, free_bytes, state):
     assert check_shared_memory(lambda: gpus, lambda _: free_bytes).state == state
+
+
+def test_doctor_prints_the_hex_convolution_timings():
+    timed = StageResult("hex_speed", seconds={"rows": 2e-6, "grid": 3.5e-6})
+    finding = describe_report(["a"], summarize_results({"a": [timed]}))
+    assert finding.state == "ok" and "rows 2.0 µs, grid 3.5 µs" in finding.value

@@ -166,3 +166,11 @@ async def test_doctor_stage_detects_exclusive_process_mode(faults, tmp_path):
         with_variables(SPAWN_COMMAND, variables), ["sharing"], tmp_path, "0"
     )
     assert ("second process cannot" in result.error) if faults else not result.error
+
+
+@pytest.mark.extended
+def test_doctor_times_every_hex_convolution():
+    with simulate_cuda():
+        result = run_stage("hex_speed", run_job)
+    assert result.error == "" and set(result.seconds) == {"rows", "cells", "grid"}
+    assert all(seconds > 0 for seconds in result.seconds.values())
