@@ -44,11 +44,14 @@ _ELAPSED_TIME: Final = re.compile(r"(?:(\d+)-)?(?:(\d+):)?(\d+):(\d+)")
 
 _RUN_NODE: Final = """\
 data=$(mktemp -d {scratch}/ringrift-XXXXXX)
+set +e
+node=
+is_stopping=
+trap 'is_stopping=1; kill -TERM $node 2>/dev/null' TERM INT
 # Jobs that share a machine need different ports.
 {node} --data "$data" --port-offset $((100 + SLURM_JOB_ID % 900 * 25)) &
 node=$!
-set +e
-trap 'kill -TERM $node 2>/dev/null' TERM INT
+[ -z "$is_stopping" ] || kill -TERM $node
 wait $node
 code=$?
 while kill -0 $node 2>/dev/null; do
