@@ -113,3 +113,16 @@ def test_lineage_is_limited_and_ends_at_an_unknown_ancestor() -> None:
     view = replace(dashboard.MODELS, models=models)
     assert [it.generation for it in build_export_metadata(models[2], view).lineage] == [2, 1, None]
     assert len(build_export_metadata(models[-1], view).lineage) == MAX_ANCESTORS
+
+
+def test_cpu_champion_is_the_marked_model_and_champion_keeps_its_meaning() -> None:
+    large = replace(make_model("hex8_2p", 2, "b", "champion"), cpu_champion=False)
+    small = replace(make_model("hex8_2p", 1, "a"), cpu_champion=True)
+    assert select_model(parse_reference("hex8_2p:cpu-champion"), [small, large]) is small
+    assert select_model(parse_reference("hex8_2p:champion"), [small, large]) is large
+    with pytest.raises(ModelReferenceError):
+        select_model(parse_reference("cpu-champion"), [large])
+
+
+def test_cpu_champion_of_an_older_node_is_its_small_champion() -> None:
+    assert select("cpu-champion") is MODELS[0]

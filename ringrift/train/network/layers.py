@@ -63,7 +63,7 @@ def build_board(tables: Tables) -> Board:
 
 def gather_neighbours(x: Tensor, near: Tensor) -> Tensor:
     """Gather the neighbors `near` [cells, K] into `[B, cells, K * C]`, with 0 off the board."""
-    return gather_rows(x, near) if x.is_cuda else gather_cells(x, near)
+    return gather_rows(x, near) if x.device.type == "cuda" else gather_cells(x, near)
 
 
 def gather_cells(x: Tensor, near: Tensor) -> Tensor:

@@ -168,7 +168,7 @@ def test_model_reports_architecture_if_known() -> None:
     named = replace(plain, training=replace(plain.training, architecture="v3"))
     result = [
         build_models_view(
-            RegistrySnapshot({CONFIG: (model,)}, {plain.sha256: "candidate"}, {}, {}, {}, {}),
+            RegistrySnapshot({CONFIG: (model,)}, {plain.sha256: "candidate"}, *[{}] * 5),
             10_000,
         )
         for model in (plain, named)

@@ -1,0 +1,82 @@
+"""Players keep a fast, improving model after a GPU model is promoted. Needs Linux and root."""
+
+import json
+
+import torch
+
+from ringrift.builtin import get_model_path
+from ringrift.engine.config import Config
+from ringrift.player.levels import get_level
+from ringrift.train.network import initial_network
+from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
+from tests.support.integration.cluster import StandaloneNode
+from tests.support.integration.hosts import RINGRIFT, Network, wait_for
+from tests.support.simulated_gpu import build_environment
+
+CONFIG = Config("hexagonal", 2)
+TIMEOUT_S = 3600.0
+URL = "http://127.0.0.1:8780"
+
+
+def save_model(directory, network):
+    info = WeightsInfo(
+        config=CONFIG.name,
+        architecture=network.architecture,
+        parent=None,
+        run_id="0" * 32,
+        budget="",
+    )
+    return save_weights(directory, network, info)
+
+
+def build_damaged_scout(seed):
+    """Return the built-in model with noise that makes it much weaker."""
+    _, network = load_weights(get_model_path(CONFIG.name), CONFIG, None)
+    generator = torch.Generator().manual_seed(seed)
+    with torch.no_grad():
+        for weights in network.parameters():
+            noise = torch.randn(weights.shape, generator=generator)
+            weights.add_(0.5 * weights.square().mean().sqrt() * noise)
+    return network
+
+
+def test_cpu_champion_stays_fast_and_follows_only_stronger_models(network: Network) -> None:
+    host = network.add_host("node")
+    host.env |= build_environment() | {
+        "RINGRIFT_WORKER_KINDS": "evaluation",
+        "RINGRIFT_PIPELINE_CONFIGS": CONFIG.name,
+        "RINGRIFT_PIPELINE_INITIAL_MODELS": "random",
+        "RINGRIFT_PIPELINE_EVALUATION_SHARE": "1",
+    }
+    node = StandaloneNode(host, "cuda")
+    first, weak = (save_model(host.home, build_damaged_scout(seed)) for seed in range(2))
+    large = save_model(host.home, initial_network(CONFIG, 0, "v3", outlook=True))
+    for model in (first, large):
+        node.command("import", str(model.path))
+        node.command("promote", CONFIG.name, model.sha256)
+    host.start(RINGRIFT, "serve", "cpu-champion", "--profile", "cuda")
+    request = {"config": CONFIG.name, "simulations": get_level(9).get_simulations(CONFIG.name)}
+
+    def get_served_model() -> str | None:
+        curl = f"curl -fs {URL}/move -d '{json.dumps(request)}' || true"
+        if not (response := host.run("sh", "-c", curl)):
+            return None
+        move = json.loads(response)
+        assert not move["timed_out"]
+        return move["model"]["sha256"]
+
+    assert wait_for("a move is served", get_served_model) == first.sha256
+    node.command("import", f"{CONFIG.name}:builtin")
+    [strong] = node.state().models.rows.keys() - {first.sha256, large.sha256}
+    wait_for(
+        "the stronger model wins",
+        lambda: node.state().configs.rows[CONFIG.name].cpu_champion == strong,
+        TIMEOUT_S,
+    )
+    wait_for("it is served", lambda: get_served_model() == strong)
+    node.command("import", str(weak.path))
+    wait_for(
+        "the weaker model loses", lambda: node.state().models.rows[weak.sha256].verdict, TIMEOUT_S
+    )
+    assert node.state().configs.rows[CONFIG.name].champion == large.sha256
+    assert get_served_model() == strong
