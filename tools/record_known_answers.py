@@ -24,7 +24,7 @@ def encode_answer(answer: Answer) -> str:
 
 def main() -> None:
     os.environ["CUDA_VISIBLE_DEVICES"] = ""
-    stages = []
+    stages: list[str] = []
     for stage in STORED_STAGES:
         with TemporaryDirectory() as directory:
             answers = Workloads(run_job, Path(directory)).compute(stage)

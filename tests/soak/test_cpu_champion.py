@@ -51,6 +51,7 @@ def test_cpu_champion_stays_fast_and_follows_only_stronger_models(network: Netwo
     node = StandaloneNode(host, "cuda")
     first, weak = (save_model(host.home, build_damaged_scout(seed)) for seed in range(2))
     large = save_model(host.home, initial_network(CONFIG, 0, "v3", outlook=True))
+    node.command("drain")  # Matches on the simulated GPU would take the move server's core.
     for model in (first, large):
         node.command("import", str(model.path))
         node.command("promote", CONFIG.name, model.sha256)
@@ -67,16 +68,20 @@ def test_cpu_champion_stays_fast_and_follows_only_stronger_models(network: Netwo
 
     assert wait_for("a move is served", get_served_model) == first.sha256
     node.command("import", f"{CONFIG.name}:builtin")
+    node.command("undrain")
     [strong] = node.state().models.rows.keys() - {first.sha256, large.sha256}
     wait_for(
         "the stronger model wins",
         lambda: node.state().configs.rows[CONFIG.name].cpu_champion == strong,
         TIMEOUT_S,
     )
+    node.command("drain")
     wait_for("it is served", lambda: get_served_model() == strong)
+    node.command("undrain")
     node.command("import", str(weak.path))
     wait_for(
         "the weaker model loses", lambda: node.state().models.rows[weak.sha256].verdict, TIMEOUT_S
     )
+    node.command("drain")
     assert node.state().configs.rows[CONFIG.name].champion == large.sha256
     assert get_served_model() == strong
