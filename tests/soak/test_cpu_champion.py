@@ -4,6 +4,7 @@ import json
 
 import torch
 
+from ringrift import load_model
 from ringrift.builtin import get_model_path
 from ringrift.engine.config import Config
 from ringrift.player.levels import get_level
@@ -40,6 +41,15 @@ def build_damaged_scout(seed):
     return network
 
 
+def play_opening():
+    """Return a position after the first turn, which costs several times the budget."""
+    model = load_model("builtin", config=CONFIG.name)
+    game = model.new_game()
+    for _ in range(20):
+        game.play(model.best_move(game, simulations=2))
+    return game.state
+
+
 def test_cpu_champion_stays_fast_and_follows_only_stronger_models(network: Network) -> None:
     host = network.add_host("node")
     host.env |= build_environment() | {
@@ -56,7 +66,8 @@ def test_cpu_champion_stays_fast_and_follows_only_stronger_models(network: Netwo
         node.command("import", str(model.path))
         node.command("promote", CONFIG.name, model.sha256)
     host.start(RINGRIFT, "serve", "cpu-champion", "--profile", "cuda")
-    request = {"config": CONFIG.name, "simulations": get_level(9).get_simulations(CONFIG.name)}
+    simulations = get_level(9).get_simulations(CONFIG.name)
+    request = {"position": play_opening(), "simulations": simulations}
 
     def get_served_model() -> str | None:
         curl = f"curl -fs {URL}/move -d '{json.dumps(request)}' || true"

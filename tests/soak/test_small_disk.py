@@ -5,7 +5,7 @@ import subprocess
 from collections import Counter
 
 from ringrift.node.worker.sample_cache import scan_sample_caches
-from tests.support.integration.cluster import StandaloneNode
+from tests.support.integration.cluster import StandaloneNode, data_directory
 from tests.support.integration.hosts import Network, wait_for
 
 DISK_BYTES, FLOOR_BYTES = 200_000_000, 50_000_000
@@ -34,8 +34,7 @@ def test_node_keeps_working_within_its_disk(network: Network) -> None:
 
     def has_outgrown_the_disk() -> bool:
         assert shutil.disk_usage(host.home).free > FLOOR_BYTES
-        [root] = host.home.rglob("work")
-        files = list(scan_sample_caches(root / "kept"))
+        files = list(scan_sample_caches(data_directory(host) / "work" / "kept"))
         written.update({file.shard: file.size for file in files})
         largest_cache["bytes"] = max(largest_cache["bytes"], sum(file.size for file in files))
         state = node.state()
