@@ -9,11 +9,14 @@ from ringrift.deploy.fleet import POLL_INTERVAL_S, Fleet
 from ringrift.deploy.host import HostError, HostState, UnreachableError, find_cluster_status
 from ringrift.deploy.node_health import (
     Shortfall,
+    check_attempts,
     check_controllers,
     check_games,
+    check_loop_rates,
     check_node,
     check_problems,
     check_work,
+    find_failed_attempts,
 )
 from ringrift.wire.actions import TransferLeadership
 from ringrift.wire.rolling import choose_successor, is_available
@@ -81,7 +84,9 @@ class NodeTrial:
     def verify_health(self) -> None:
         """Wait until the node's loops are healthy, and its API and file transfers work."""
 
-        def probe(state: HostState, _: StatusView) -> Shortfall | None:
+        def probe(state: HostState, status: StatusView) -> Shortfall | None:
+            if (spinning := check_loop_rates(self._baseline.status, status)) is not None:
+                return spinning
             probes = probe_node(self._fleet, self._host, state)
             regression = find_regression(self._baseline.probes, probes)
             return None if regression is None else Shortfall(regression, is_fault=True)
@@ -99,11 +104,13 @@ class NodeTrial:
         before = self._baseline.status or start
         fleet.runtime.log(f"{self._host}: leading on trial")
         leading_since = None
+        latest = start
+        errors: dict[str, str] = {}
         lost_terms = 0
         request = _TransferRequest(fleet, self._node_id)
 
         def lead(_: HostState, status: StatusView) -> Shortfall | None:
-            nonlocal leading_since, lost_terms, start
+            nonlocal leading_since, lost_terms, start, latest
             now = fleet.runtime.now()
             if status.leader_id != self._node_id:
                 lost_terms += leading_since is not None
@@ -113,7 +120,11 @@ class NodeTrial:
                 return Shortfall(f"it has not become the leader{request.repeat()}", is_fault=True)
             if leading_since is None:
                 leading_since = now
-                start = status
+                start = latest = status
+            errors.update(find_failed_attempts(latest, status))
+            latest = status
+            if (lost := check_attempts(before, start, errors)) is not None:
+                return lost
             if now - leading_since < LEADER_TRIAL_S:
                 return Shortfall("its trial as the leader has not ended")
             return (

@@ -3,7 +3,7 @@
 Each requirement is relative to the time before the change, so that an old fault blocks nothing.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -17,6 +17,9 @@ MIN_REPEATED_FAILURES: Final = 2
 SETTLED_UPTIME_S: Final = 60.0
 """A node that has claimed nothing by this age is blocked, for example by a full disk."""
 MAX_PROGRESS_AGE_S: Final = 60.0
+MAX_RUNS_PER_S: Final = 20.0
+MAX_RATE_FACTOR: Final = 100.0
+"""A loop spins if it exceeds both that rate and this multiple of its earlier rate."""
 WORKER_LOOP: Final = "worker"
 FOLLOWER_REASON: Final = "not the leader"
 """What a controller reports while it is idle on a follower."""
@@ -102,6 +105,28 @@ def _find_own_node(status: StatusView | None, *, quarantined: bool) -> NodeView 
     return next((node for node in own if node.quarantined == quarantined), None)
 
 
+def check_loop_rates(before: StatusView | None, status: StatusView) -> Shortfall | None:
+    """Require that no loop spins, which reveals a wrong interval or timeout.
+
+    A leader is exempt, because its controllers run on every change of the state.
+    """
+    if before is None or status.leader_id == status.node_id:
+        return None
+    earlier = {loop.name: _measure_rate(loop, before) for loop in before.loops if loop.runs}
+    for loop in status.loops:
+        rate = _measure_rate(loop, status)
+        if loop.name in earlier and rate > max(
+            MAX_RUNS_PER_S, MAX_RATE_FACTOR * earlier[loop.name]
+        ):
+            rates = f"{rate:.0f} times per second, against {earlier[loop.name]:.2g} before"
+            return Shortfall(f"its {loop.label} loop runs {rates}", is_fault=True)
+    return None
+
+
+def _measure_rate(loop: LoopView, status: StatusView) -> float:
+    return loop.runs / max(1.0, status.uptime_s)
+
+
 def check_work(before: StatusView | None, status: StatusView) -> Shortfall | None:
     """Require that the cluster has accepted a result from the node, if the node has work to do."""
     node = _find_own_node(status, quarantined=False)
@@ -135,6 +160,36 @@ def check_controllers(status: StatusView) -> Shortfall | None:
     """Require that every controller of a leader has run."""
     idle = next((loop for loop in status.loops if loop.reason == FOLLOWER_REASON), None)
     return None if idle is None else Shortfall(f"its {idle.label} loop does not run on the leader")
+
+
+def find_failed_attempts(earlier: StatusView, status: StatusView) -> dict[str, str]:
+    """Return the error of each live node whose attempt failed between two observations."""
+    alive = {node.id for node in status.nodes if node.alive}
+    running = {item.id: item for item in earlier.work if item.state == "claimed"}
+    errors: dict[str, str] = {}
+    for item in status.work:
+        attempt = running.get(item.id)
+        if attempt is None or attempt.node is None or item.state in ("completed", "cancelled"):
+            continue
+        failures = item.attempts - (item.state == "claimed")
+        if failures >= attempt.attempts and attempt.node in alive:
+            errors[attempt.node] = item.error or "no error was recorded"
+    return errors
+
+
+def check_attempts(
+    before: StatusView, start: StatusView, errors: Mapping[str, str]
+) -> Shortfall | None:
+    """Require that most nodes that were healthy `before` and working at `start` lose no job.
+
+    A job that is interrupted saves its games, so new games alone do not show that work finishes.
+    """
+    sick = {problem.about for problem in before.problems or () if problem.subject == "node"}
+    working = {item.node for item in start.work if item.state == "claimed"} - sick
+    failed = sorted(node for node in errors if node in working)
+    if 2 * len(failed) <= len(working):
+        return None
+    return Shortfall(f"most workers lose jobs while it leads: {errors[failed[0]]}", is_final=True)
 
 
 def check_games(before: StatusView, start: StatusView, status: StatusView) -> Shortfall | None:

@@ -3,12 +3,14 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from ringrift.deploy.agent.checks import SIMULATED_SEEDS
 from ringrift.deploy.api_probe import ProbeReport, find_regression
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
 from ringrift.deploy.host import UnreachableError
 from ringrift.deploy.host_rollout import BadChangeError
+from ringrift.deploy.node_health import check_attempts, find_failed_attempts
 from ringrift.deploy.status import read_fleet_status
 from ringrift.present.fleet_hosts import format_status
 from tests.deploy.test_fleet_deploy import deploy
@@ -30,10 +32,12 @@ def list_batches(world: World) -> list[str]:
         ("never promotes", ""),
         ("failing jobs", "x"),
         ("hung jobs", "x"),
+        ("spins", "x"),
         ("broken route", "x"),
         ("corrupts files", "x"),
         ("crashes as leader", "bxy"),
         ("failing controller", "bxy"),
+        ("revokes claims", "bxy"),
         ("starves together", "abcxy"),
     ],
 )
@@ -41,10 +45,42 @@ def test_broken_release_is_rolled_back_without_an_outage(defect: str, disturbed:
     world = World.deployed()
     world.defects.add((NEW.name, defect))
     for _ in range(2):
+        world.sleep(60)
         upgrade(world, raises=BadChangeError, max_workers=9)
         assert list_running(world) == {OLD.name}
         assert not any(host.held or host.trial or host.previous for host in world)
     assert (set(world.restarts), world.outages) == (set(disturbed), [])
+
+
+@pytest.mark.parametrize(
+    ("state", "attempts", "has_failed"),
+    [
+        ("claimed", 1, False),
+        ("completed", 1, False),
+        ("cancelled", 1, False),
+        ("pending", 0, False),  # It was released.
+        ("pending", 1, True),
+        ("claimed", 2, True),
+        ("failed", 1, True),
+    ],
+)
+def test_only_a_failed_attempt_counts_against_the_leader(state, attempts, has_failed) -> None:
+    world = World.deployed(workers="x")
+    world.sleep(60)
+    start = world.describe(world["a"])
+    later = replace(start, work=(replace(start.work[0], state=state, attempts=attempts),))
+    shortfall = check_attempts(start, start, find_failed_attempts(start, later))
+    assert (shortfall is not None) == has_failed
+
+
+def test_one_of_two_workers_may_lose_a_job() -> None:
+    world = World.deployed()
+    world.sleep(60)
+    start = world.describe(world["a"])
+    errors = {item.node: "killed" for item in start.work}
+    assert check_attempts(start, start, errors) is not None
+    errors.popitem()
+    assert check_attempts(start, start, errors) is None
 
 
 def test_first_voter_leads_on_trial_before_a_majority_is_changed() -> None:

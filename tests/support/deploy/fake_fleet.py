@@ -18,7 +18,7 @@ from ringrift.deploy.host import HostError, UnreachableError
 from ringrift.deploy.inventory import HostSpec, Inventory
 from ringrift.deploy.release import Release, read_release
 from ringrift.wire import certificates
-from ringrift.wire.views import CircuitView, GpuView, LoopView, MemberView
+from ringrift.wire.views import CircuitView, GpuView, LoopView, MemberView, WorkView
 from tests.support import dashboard
 
 CATCH_UP_S = 2.0
@@ -495,6 +495,7 @@ class World:
             configs=(
                 replace(dashboard.STATUS.configs[0], mode="active", games=self._count_games()),
             ),
+            work=self._describe_work(leader),
             leader_id=leader,
             voter_quorum_ok=leader is not None,
             voters=tuple(host.node_id for host in self.voters),
@@ -514,12 +515,36 @@ class World:
         is_starved = all(host.has_defect("starves together") for host in self.voters)
         return int(self.time) if any(map(self._is_playing, self.members)) and not is_starved else 0
 
+    def _describe_work(self, leader: str | None) -> tuple[WorkView, ...]:
+        leaders = (host for host in self.voters if host.node_id == leader)
+        attempts = int(self.time) if any(it.has_defect("revokes claims") for it in leaders) else 1
+        return tuple(
+            WorkView(
+                id=number,
+                kind="selfplay",
+                config="hex8_2p",
+                state="claimed",
+                priority=0,
+                attempts=attempts,
+                max_attempts=attempts + 1,
+                node=host.node_id,
+                claim=attempts,
+                summary="",
+                error="the lease expired" if attempts > 1 else None,
+                age_s=0.0,
+            )
+            for number, host in enumerate(self.members)
+            if self._is_playing(host)
+        )
+
     def _describe_loops(self, host: FakeHost, leader: str | None) -> tuple[LoopView, ...]:
         works = LoopView("worker", "running", True, "running", None, None, 1, 0, 0)
         is_broken = host.node_id == leader and host.has_defect("failing controller")
+        renewals = 1 + (self.time - host.started_at) * (46 if host.has_defect("spins") else 0.1)
         reason = "running" if host.node_id == leader else "not the leader"
         return (
             replace(works, figures={"shards": int(self._is_playing(host))}),
+            replace(works, name="leases", runs=round(renewals)),
             replace(works, name="promotion", healthy=not is_broken, reason=reason),
         )
 
