@@ -144,7 +144,8 @@ def test_syntax_error_stops_at_the_canary(
     broken = modify_wheel(wheel, f"bad{switches:d}", {f"ringrift/{module}": SYNTAX_ERROR})
     report = servers.fleet("upgrade", broken, code=1)
 
-    assert outcomes(report) == {**dict.fromkeys(VOTERS, "pending"), "worker": "failed"}
+    voters = dict.fromkeys(VOTERS, "pending" if switches else "failed")
+    assert outcomes(report) == {**voters, "worker": "failed"}
     assert "SyntaxError" in report["hosts"]["worker"]["error"]
     assert ("switched back" in report["hosts"]["worker"]["changes"]) == switches
     restarted = [name for name, pid in read_pids(servers).items() if pid != pids[name]]
@@ -183,11 +184,11 @@ def test_no_other_voter_restarts_while_one_is_down(servers: Servers) -> None:
     servers.fleet("finalize", code=1)
     servers[down].power_on()
     wait_until_ready(servers[down])
-    assert servers.fleet("status")["ok"]
+    assert servers.fleet("status", code=1)["other_releases"] == {previous: ["worker"]}
 
 
 def test_interrupted_downgrade_resumes(servers: Servers) -> None:
-    previous = servers.fleet("status")["hosts"]["worker"]["release"]
+    previous = servers.fleet("status", code=1)["hosts"]["worker"]["release"]
     with servers.spawn(RINGRIFT, "fleet", "upgrade", previous) as process:
         wait_for("a switch", lambda: is_switching(servers))
         os.killpg(process.pid, signal.SIGKILL)

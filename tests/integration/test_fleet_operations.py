@@ -91,7 +91,7 @@ def test_host_without_systemd_is_deployed_and_a_model_is_promoted(
     first = servers["voter1"]
     wait_for("a champion", lambda: first.state().configs.rows[CONFIG].champion, JOB_TIMEOUT_S)
     wait_for_new_games(first)
-    # The canary must notice broken jobs even if the cluster has no work for it.
+    # An upgrade must notice broken jobs even if the cluster has no work for it.
     first.ssh(f".local/bin/ringrift pause {CONFIG}")
     assert not servers.fleet("deploy")["changed"]
 
@@ -104,13 +104,13 @@ def test_system_python_may_be_older_than_ringrift_supports(servers: Servers) -> 
 
 
 @pytest.mark.parametrize("kind", WORK_KINDS)
-def test_release_whose_jobs_crash_stops_at_the_canary(servers, wheel: Path, kind: str) -> None:
+def test_release_whose_jobs_crash_restarts_no_node(servers, wheel: Path, kind: str) -> None:
     pids, builds = read_pids(servers), read_builds(servers)
     broken = modify_wheel(wheel, f"bad{kind}", break_jobs(kind))
     worker = servers.fleet("upgrade", broken, *QUICKLY, code=1)["hosts"]["worker"]
 
-    assert f"broken {kind}" in worker["error"] and "switched back" in worker["changes"]
-    assert (list_restarted(servers, pids), read_builds(servers)) == (["worker"], builds)
+    assert f"broken {kind}" in worker["error"]
+    assert (list_restarted(servers, pids), read_builds(servers)) == ([], builds)
 
 
 def test_bad_setting_is_undone_however_often_it_is_deployed(servers: Servers) -> None:

@@ -18,14 +18,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support.integration.fleet_checks import (
+    JOB_TIMEOUT_S,
     NAMES,
     VOTERS,
+    count_games,
     measure_write_pauses,
     read_builds,
-    wait_for_new_games,
     wait_until_ready,
 )
-from tests.support.integration.hosts import RINGRIFT
+from tests.support.integration.hosts import RINGRIFT, wait_for
 from tests.support.integration.servers import VOTER, WORKER, Servers, open_servers
 from tests.support.integration.wheels import ROOT, build_wheel, modify_wheel, patch_wheel
 
@@ -69,7 +70,7 @@ def read_releases(servers: Servers) -> list[Path]:
 def try_release(servers: Servers, wheel: Path, log: Path) -> Attempt:
     """Upgrade to a wheel, and print the result under the log's name."""
     wait_until_ready(*servers)
-    wait_for_new_games(servers["voter1"])
+    wait_for("the first games", lambda: count_games(servers["voter1"]), JOB_TIMEOUT_S)
     releases, started_at = read_releases(servers), time.monotonic()
     with (
         measure_write_pauses(servers, WRITE_INTERVAL_S) as pauses,

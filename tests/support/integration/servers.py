@@ -199,6 +199,7 @@ class Servers:
         _make_user_directory(self.shared)
         self._cgroup, self._boots = f"{_own_cgroup()}/{network.directory.name}", 0
         network.stack.callback(_remove_cgroup, _find_cgroup_mount() / self._cgroup.lstrip("/"))
+        self._network = network
         self.operator = network.add_host("operator")
         home = self.operator.home
         self.public_key = _generate_key(home / "key")
@@ -228,6 +229,14 @@ class Servers:
 
     def __getitem__(self, name: str) -> Server:
         return self.hosts[name]
+
+    def replace_operator(self, name: str) -> None:
+        """Cut off the operator's machine without closing its connections, and move to a new one."""
+        lost, self.operator = self.operator, self._network.add_host(name)
+        lost.run("ip", "link", "set", "eth0", "down")
+        lost.signal_all(signal.SIGKILL)
+        shutil.copytree(lost.home, self.operator.home, dirs_exist_ok=True)
+        self.operator.env |= {key: lost.env[key] for key in ("PATH", "PYTHONPATH")}
 
     def create_cgroup(self) -> str:
         self._boots += 1
