@@ -158,6 +158,10 @@ class Attempt:
         return self.handler.preemptible and self.stop_reason is None
 
     @property
+    def has_registered_games(self) -> bool:
+        return self._registered_games > 0
+
+    @property
     def is_resumable(self) -> bool:
         """Whether the job can submit a partial result that the next attempt continues."""
         return self.handler.resumable and self._features.resumable_matches

@@ -409,10 +409,18 @@ class Worker:
         delay_s = 0 if is_targeted else PREEMPTION_DELAY_S * (workers - 1)
         if stopping or now - self._waiting_since < delay_s:
             return
-        for attempt in self._attempts.values():
-            if attempt.is_preemptible:
-                attempt.preempt("preempted by other work")
-                return
+        for attempt in self._list_preemptible()[:1]:
+            attempt.preempt("preempted by other work")
+
+    def _list_preemptible(self) -> list[Attempt]:
+        """Return the jobs that may be preempted, in the order in which they should be.
+
+        A job without a registered game loses all its work. If the oldest of those went first, a
+        long game would start over after every training job, and never finish.
+        """
+        attempts = [attempt for attempt in self._attempts.values() if attempt.is_preemptible]
+        unsaved = [attempt for attempt in attempts if not attempt.has_registered_games]
+        return [attempt for attempt in attempts if attempt.has_registered_games] + unsaved[::-1]
 
     def _reserve_slots(self, item: Item) -> int:
         """Reserve slots for an item, preempting jobs if necessary, and return the slot count."""
@@ -422,7 +430,7 @@ class Worker:
         slots = min(count_required_slots(item, total), total - protected)
         self.slots.busy += slots
         stopping = sum(attempt.stop_reason is not None for attempt in running)
-        preemptible = [attempt for attempt in running if attempt.is_preemptible]
+        preemptible = [attempt for attempt in self._list_preemptible() if attempt.slots]
         for attempt in preemptible[: max(0, -self.slots.free - stopping)]:
             attempt.preempt(f"preempted by {item.kind}")
         return slots

@@ -97,6 +97,24 @@ async def test_training_takes_a_quarter_of_slots_by_preempting_selfplay(tmp_path
         assert sorted(node.item(item).state for item in games) == ["claimed"] * 7 + ["completed"]
 
 
+@pytest.mark.extended
+async def test_preemption_spares_the_longest_unfinished_game(tmp_path: Path) -> None:
+    async with open_node(tmp_path) as node:
+        item = await node.queue()
+        async with node.run_worker(node.worker("good", 0.0)):
+            await sleep_until(lambda: node.item(item).state == "completed")
+        worker = node.worker("good", 60.0, slots=2)
+        async with node.run_worker(worker):
+            await node.queue()
+            await sleep_until(lambda: worker.slots.busy == 1)
+            await node.queue()
+            await sleep_until(lambda: worker.slots.busy == 2)
+            older, newer = worker._attempts.values()
+            await node.add(training(tuple(node.state.shards.rows)), priority=100)
+            await sleep_until(lambda: older.stop_reason or newer.stop_reason)
+            assert older.stop_reason is None
+
+
 async def test_drain_releases_item_without_counting_an_attempt(tmp_path: Path) -> None:
     async with open_node(tmp_path) as node:
         item = await node.queue(games=4_000)
