@@ -15,7 +15,7 @@ from typing import NamedTuple, Protocol
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
+from ringrift.node.pipeline.cluster.tracks import find_track
 from ringrift.node.pipeline.evaluation.evaluators import EvaluatorHistory, Evaluators
 from ringrift.node.pipeline.evaluation.matches import (
     build_undecided_verdict,
@@ -42,12 +42,6 @@ from ringrift.wire.panels import MIN_PANEL_SIZE
 NAME = "evaluation"
 SUPERSEDING_GROWTH = 1.25
 """The factor in training samples by which a test is outdated. It is worth about 25 Elo."""
-MAX_BLOCKING_GAMES = 4_000
-"""A GPU model's test that is still undecided after so many games yields to any newer candidate.
-
-That is enough to prove about 20 Elo. An old cluster needs a week for `SUPERSEDING_GROWTH`, and the
-rest of the test would delay a stronger successor by over an hour on the large boards.
-"""
 
 
 class EvidenceSource(Protocol):
@@ -57,10 +51,6 @@ class EvidenceSource(Protocol):
 
     def describe_weak_start(self) -> str | None:
         """Describe the games so far if they are against the candidate, or else return None."""
-        ...
-
-    def count_undecided_games(self) -> int:
-        """Return the games of the sequential test, or 0 unless it needs more."""
         ...
 
     def plan(self) -> list[Command]:
@@ -166,10 +156,6 @@ class Candidates:
         if not self._has_started(model):
             # Training keeps producing candidates, but an imported model gets only one chance.
             return "before evaluation" if model.imported is UNSET else None
-        if is_gpu_model(self._state, model) and model.imported is UNSET:
-            games = self._choose_source(model).count_undecided_games()
-            if games >= MAX_BLOCKING_GAMES:
-                return f"after {games} games"
         if not _is_outdated(self._state, model, newest):
             return None
         return self._choose_source(model).describe_weak_start()

@@ -85,20 +85,15 @@ class PanelSource:
         self._test = matches.choose_test(self._state)
 
     def describe_weak_start(self) -> str | None:
-        if not self._is_testing() or favours_candidate(self._evidence, self._test):
+        panel = self._panel
+        if panel is None or self._champion is None:
             return None
-        return f"after {self.count_undecided_games()} games"
-
-    def count_undecided_games(self) -> int:
-        if self._panel is None or not self._is_testing():
-            return 0
-        openings = sum(sum(totals.histogram) for totals in self._evidence.matches)
-        return self._panel.terms.seats * openings
-
-    def _is_testing(self) -> bool:
-        if self._panel is None or self._champion is None:
-            return False
-        return find_next_opponent(self._evidence, self._test) == self._champion
+        evidence = self._evidence
+        is_testing = find_next_opponent(evidence, self._test) == self._champion
+        if not is_testing or favours_candidate(evidence, self._test):
+            return None
+        games = panel.terms.seats * sum(sum(totals.histogram) for totals in evidence.matches)
+        return f"after {games} games"
 
     def plan(self) -> list[c.Command]:
         panel = self._panel

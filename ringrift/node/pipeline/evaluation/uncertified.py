@@ -78,10 +78,6 @@ class UncertifiedSource:
             return None
         return f"after {result.games} games (log-likelihood ratio {result.ratio:.2f})"
 
-    def count_undecided_games(self) -> int:
-        result = self._pooled_result
-        return result.games if result is not None and result.verdict == "continue" else 0
-
     def plan(self) -> list[Command]:
         if self._describe_failure() is not None:
             return []

@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from ringrift.consensus import verify_certificate
 from ringrift.node.net.access import authorize_proposal
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation import panels
 from ringrift.node.pipeline.models.ratings import build_models_view, snapshot_registry
 from ringrift.node.state import commands as c
@@ -308,19 +307,6 @@ def test_newer_candidate_supersedes_only_an_unpromising_one(strength: float, is_
     cluster.publish(STRONG)
     cluster.lead()
     assert (cluster.state.panels.find_open(model) is not None) == is_kept
-
-
-@pytest.mark.parametrize("needs_gpu", [True, False])
-def test_long_undecided_test_of_a_gpu_model_yields_to_a_newer_candidate(
-    bounds, instead, needs_gpu: bool
-) -> None:
-    cluster, model = start(strength=0.7)
-    cluster.play_stage(model)
-    cluster.publish(STRONG)
-    bounds("ringrift.node.pipeline.evaluation.candidates", MAX_BLOCKING_GAMES=20)
-    instead(is_gpu_model, lambda *_: needs_gpu)
-    cluster.lead()
-    assert (cluster.state.panels.find_open(model) is None) == needs_gpu
 
 
 def test_open_panel_survives_a_snapshot() -> None:
