@@ -151,5 +151,9 @@ class ControllerService(Service):
         )
 
     def _find_blocked_nodes(self, kind: Kind) -> frozenset[str]:
-        soft_states = self._node.list_soft_states().items()
-        return frozenset(node for node, soft in soft_states if kind in dict(soft.hindered or ()))
+        soft_states = self._node.list_soft_states()
+        blocked = {node for node, soft in soft_states.items() if kind in dict(soft.hindered or ())}
+        if kind == "training":
+            # A silent node counts as reachable for minutes, and a job must not be reserved for it.
+            blocked |= {row.id for row in self._node.state().members.nodes()} - soft_states.keys()
+        return frozenset(blocked)
