@@ -88,6 +88,7 @@ from ringrift.engine import jit
 
 if len(sys.argv) > 1:
     jit.COMPILED_FOLDER = pathlib.Path(sys.argv[1])
+    jit._find_roots_once.cache_clear()
 
 @jit.kernel
 def double(number: int) -> int:

@@ -86,6 +86,14 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
         scripted.do(c.JoinMember(node="spot", name="spot", boot_record=ephemeral))
         scripted.do(c.LeaveCluster(node="spot", boot=1, by=by))
 
+    checked = Ledger.bootstrap(NEWEST)
+    small = checked.publish(5)
+    checked.do(c.SetChampion(config=CONFIG, model=checked.publish(6), reason="better", by="n"))
+    checked.do(c.SetCpuChampion(config=CONFIG, model=small, previous=None, reason="small"))
+    checked.do(c.PassCheck(node="n", boot=1))
+    checked.register(4)
+    checked.do(c.FailCheck(node="n", boot=1, started_at_index=checked.state.index, error="noise"))
+
     panels = PanelCluster(consensus="required")
     panels.crown()
     panels.liars.add("n3")
@@ -115,7 +123,7 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
     churn.run(model)
 
     emitted, accepted = set[type](), set[type]()
-    for ledger in (randomized, scripted, panels.ledger, churn.ledger):
+    for ledger in (randomized, scripted, checked, panels.ledger, churn.ledger):
         replayed = ClusterState()
         for entry in ledger.entries:
             applied = replayed.apply(entry)

@@ -18,7 +18,7 @@ def simulate(fleet="h100"):
 def small_disk(monkeypatch):
     """Leave the H100 room for a part of its caches."""
     [host] = FLEETS["h100"]
-    monkeypatch.setitem(FLEETS, "h100", (host._replace(disk_bytes=28 * GB),))
+    monkeypatch.setitem(FLEETS, "h100", (host._replace(disk_bytes=34 * GB),))
 
 
 def test_match_overtakes_self_play_on_a_busy_gpu():

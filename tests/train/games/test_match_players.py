@@ -76,12 +76,12 @@ def test_rollouts_beat_random_play(config):
         RolloutPlayer(tables, 16),
         baseline(RANDOM_NAME, tables),
         seed=1,
-        openings=6,
+        openings=12,
         stopping=lambda: False,
         progress=lambda done, decided: None,
     )
     assert match is not None
-    assert sum(match.blocks) > 6 * (tables.players + 1) // 2
+    assert sum(match.blocks) > 12 * (tables.players + 1) // 2
 
 
 def test_rollout_baseline_is_found_by_name():
