@@ -122,8 +122,13 @@ def test_every_command_applies_and_every_event_has_a_source() -> None:
         churn.lead()
     churn.run(model)
 
+    reopened = PanelCluster(3)
+    reopened.crown()
+    reopened.run(reopened.publish(0.3))
+    reopened.do(c.FailCheck(node="n1", boot=1, started_at_index=0, error="noise"))
+
     emitted, accepted = set[type](), set[type]()
-    for ledger in (randomized, scripted, checked, panels.ledger, churn.ledger):
+    for ledger in (randomized, scripted, checked, panels.ledger, churn.ledger, reopened.ledger):
         replayed = ClusterState()
         for entry in ledger.entries:
             applied = replayed.apply(entry)
