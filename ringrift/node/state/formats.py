@@ -318,7 +318,11 @@ _encoder = msgspec.msgpack.Encoder(order="deterministic", enc_hook=_reject_value
 
 
 def encode(value: object) -> bytes:
-    """Return the canonical encoding of a row or command, omitting unset fields."""
+    """Return the canonical encoding of a row or command, omitting unset fields.
+
+    A map-encoded struct must not grow from 15 fields to 16, as `ConfigRow` and `Member` would.
+    msgspec chooses the header before it omits fields, so the digests of old rows would change.
+    """
     try:
         return _encoder.encode(value)
     except _UnsetFieldError:

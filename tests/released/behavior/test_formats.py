@@ -4,15 +4,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from msgspec import UNSET, UnsetType
-from msgspec.structs import asdict, replace
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from ringrift.node.health.divergence import DivergenceDetector, DivergenceReport
 from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.state import commands as c
 from ringrift.node.state import formats
 from ringrift.node.state import state as cluster_state
-from ringrift.node.state.models import ConfigRow
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.state import TRANSITIONS, ClusterState
 from ringrift.node.state.tables import LogPosition, Tables
@@ -26,18 +25,12 @@ MARK_EVERY = 100
 OLD_RULE = TRANSITIONS[c.SetConfigMode]
 
 
-class NewConfigRow(ConfigRow, frozen=True, kw_only=True):
-    """A configuration row with a field added in version 2."""
-
-    changed_at: int | UnsetType = UNSET
-
-
 def new_rule(tables: Tables, command: c.SetConfigMode, position: LogPosition) -> Effect:
     """Apply `SetConfigMode` as version 2 does, recording the log index from format 2."""
     effect = OLD_RULE(tables, command, position)
     row = tables.configs.rows[command.config]
     at = position.index if tables.parameters.current.format >= 2 else UNSET
-    tables.configs.rows[row.name] = NewConfigRow(**(asdict(row) | {"changed_at": at}))
+    tables.configs.rows[row.name] = replace(row, training_reset=at)
     return effect
 
 
@@ -119,7 +112,7 @@ def test_format_is_raised_after_the_last_upgrade_without_divergence() -> None:
     assert isinstance(cluster.do(raised), Done)
     assert cluster.compare_digests() == DivergenceReport(index=4 * MARK_EVERY, equal=3)
     row = cluster.ledger.state.configs.rows[CONFIG]
-    assert isinstance(row, NewConfigRow) and row.changed_at is not UNSET
+    assert row.training_reset is not UNSET
     assert cluster.plan_upgrade() == []
 
     with pytest.raises(formats.FormatError, match="supports up to 1"):
