@@ -22,6 +22,7 @@ import numba  # noqa: TID251
 import numpy as np
 from numba.core import caching  # noqa: TID251
 from numba.core import config as numba_config  # noqa: TID251
+from numba.core.runtime import rtsys  # noqa: TID251
 from numpy.typing import NDArray
 
 from ringrift.engine.by_address import register_by_address
@@ -223,6 +224,14 @@ class _SharedCache(cast(Any, caching).FunctionCache):
     def save_routine(self, kinds: tuple[Any, ...], target: Any, routine: Routine) -> None:
         """Add the routine for these argument types to the cache."""
         self._cache_file.save(self._index_key(("routine", kinds), target), routine)
+
+    def load_overload(self, sig: Any, target_context: Any) -> Any:
+        if _USES_STOCK_NUMBA:
+            return super().load_overload(sig, target_context)  # pyright: ignore
+        # numba would import all its code generators here, but machine code needs only the runtime.
+        cast(Any, rtsys).initialize(target_context)
+        with self._guard_against_spurious_io_errors():
+            return self._load_overload(sig, target_context)
 
     def _load_overload(self, sig: Any, target_context: Any) -> Any:
         code = self._load(self._index_key(sig, target_context.codegen()))
