@@ -22,7 +22,7 @@ import numba  # noqa: TID251
 import numpy as np
 from numba.core import caching  # noqa: TID251
 from numba.core import config as numba_config  # noqa: TID251
-from numba.core.runtime import rtsys  # noqa: TID251
+from numba.core.runtime.nrt import rtsys  # noqa: TID251
 from numpy.typing import NDArray
 
 from ringrift.engine.by_address import register_by_address
