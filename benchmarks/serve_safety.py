@@ -3,7 +3,7 @@
     python -m benchmarks.serve_safety [--games 2000] [--seed 0]
 
 The built-in models play whole games at levels 1 to 7, in this process, alternately for the game's
-server and its sandbox. An exhaustive search that shares no code with the server's filter judges
+server and its sandbox. An exhaustive search that shares no code with the server's filter checks
 every reply. It exits 1 if a reply was fatal although a safe turn existed.
 """
 

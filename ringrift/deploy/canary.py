@@ -1,4 +1,4 @@
-"""Wait until a changed node, and at last the whole cluster, shows what `node_health` requires."""
+"""Verify that a changed node, and finally the whole cluster, passes the `node_health` checks."""
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field

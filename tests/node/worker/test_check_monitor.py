@@ -105,7 +105,9 @@ async def test_restarted_node_is_checked_immediately(node: Node, autojump_clock)
         assert not node.is_quarantined
 
 
-async def test_crashing_check_warns_but_accuses_nobody(node: Node, autojump_clock) -> None:
+async def test_crashing_check_warns_without_quarantining_the_node(
+    node: Node, autojump_clock
+) -> None:
     node.failure = CRASH
     async with node.run() as monitor:
         await trio.sleep(FIRST_CHECK_S + 10)

@@ -15,7 +15,7 @@ from ringrift.wire.views.configs import OutlierView
 MIN_GROUP_GAMES: Final = 16
 """The games of one model that give a node a usable mean."""
 MIN_GAMES: Final = 96
-"""The number of a node's newest comparable games on which it is judged."""
+"""The number of a node's newest comparable games that are compared."""
 MIN_DIFFERENT_SHARE: Final = 0.75
 STARTUP_GAMES: Final = 128
 """A job plays up to this many games at once, so the first that it finishes are the shortest."""
@@ -74,7 +74,9 @@ def find_outliers(shards: Iterable[Shard]) -> tuple[OutlierView, ...]:
             for node, comparison in _compare_nodes(group, metric):
                 by_node[node].append(comparison)
         for node, comparisons in sorted(by_node.items()):
-            if node not in outliers and (outlier := _judge(node, metric.name, comparisons)):
+            if node not in outliers and (
+                outlier := _summarize_comparisons(node, metric.name, comparisons)
+            ):
                 outliers[node] = outlier
     return tuple(outliers.values())
 
@@ -105,7 +107,9 @@ def _compare_nodes(
         yield node, _Comparison(games, value, peers_value, differs)
 
 
-def _judge(node: str, metric: str, comparisons: list[_Comparison]) -> OutlierView | None:
+def _summarize_comparisons(
+    node: str, metric: str, comparisons: list[_Comparison]
+) -> OutlierView | None:
     games = 0
     different: list[_Comparison] = []
     for comparison in comparisons:

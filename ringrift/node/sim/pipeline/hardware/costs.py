@@ -19,7 +19,7 @@ MIN_BATCH_POSITIONS: Final = 64
 MAX_BATCH_POSITIONS: Final = 2_048
 JOB_STARTUP_S: Final = 0.5
 TRAINING_STARTUP_S: Final = 5.0
-JUDGED_PER_OPENING: Final = 1.4
+EVALUATIONS_PER_OPENING: Final = 1.4
 OPTIMIZER_STATE_FACTOR: Final = 4
 """The size of an optimizer state relative to its model."""
 

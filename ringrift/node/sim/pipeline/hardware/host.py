@@ -201,9 +201,9 @@ class Host(Worker):
         )
         opponent = self.cluster.state.models.rows.get(work.opponent)
         if opponent is not None and not work.rating:
-            # The champion judges the openings on one core: one multiply-add per weight and cell.
+            # The champion evaluates openings on one core: one multiply-add per weight and cell.
             gflop = 2 * opponent.provenance.bytes / 4 * parsed.board_spec.cells / 1e9
-            wait_s += work.openings * costs.JUDGED_PER_OPENING * gflop / costs.CORE_GFLOPS
+            wait_s += work.openings * costs.EVALUATIONS_PER_OPENING * gflop / costs.CORE_GFLOPS
         large = [name for name in (work.candidate, work.opponent) if self._is_gpu_model(name)]
         if not large:
             return Progress(self._build_inference(config, None, 0), size, wait_s)
