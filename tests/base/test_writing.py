@@ -16,6 +16,7 @@ from ringrift.base.writing import (
     scratch_directory,
     write_private_file,
 )
+from tests.support.processes import open_process
 
 SLOW_WRITER = """
 import pathlib, select, signal, sys
@@ -42,7 +43,7 @@ def write(path, content, **options):
 
 def interrupt_writer(path, number):
     command = [sys.executable, "-c", SLOW_WRITER, path]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    with open_process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout.readline() == b"writing\n"
         process.send_signal(number)
         return process.wait()

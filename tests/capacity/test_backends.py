@@ -14,6 +14,7 @@ from ringrift.capacity.dstack import DstackBackend
 from ringrift.capacity.pool import DstackSettings, SlurmSettings
 from ringrift.capacity.slurm import SlurmBackend
 from ringrift.node.data.evacuation import MIN_UPLOAD_TIME_S
+from tests.support.processes import open_process
 
 HOSTILE = "a b'; touch injected; $(touch injected) {x}"
 SPEC = WorkerSpec("gpu-1", 3_600, 2.0, "h100", ("export A=1",), {"NOTE": HOSTILE})
@@ -74,7 +75,7 @@ def test_batch_script_forwards_sigterm_and_keeps_stranded_files(
     )
     script = create_slurm(tmp_path, program=str(program), scratch=str(scratch)).build_script(SPEC)
     env = {"PATH": os.defpath, "SLURM_JOB_ID": "7", "VAST_API_KEY": "key"}
-    with subprocess.Popen(
+    with open_process(
         ["bash", "-c", script], env=env, cwd=tmp_path, stdout=subprocess.PIPE, text=True
     ) as job:
         started = job.stdout.readline()

@@ -32,6 +32,7 @@ from ringrift.wire.views import EventView, SettingsView, SettingView, StatusView
 from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.fake_node import FakeNode, fake_node
+from tests.support.processes import open_process
 
 TIMEOUT_S = 240.0
 
@@ -241,7 +242,7 @@ def test_events_print_as_text_or_json(node: FakeNode, data: Path) -> None:
 
 @pytest.mark.extended
 def test_events_follow_runs_until_interrupted(node: FakeNode, data: Path) -> None:
-    with subprocess.Popen(
+    with open_process(
         build_command("events", "--follow", "--json", "--limit", "1", "--data", data),
         stdout=subprocess.PIPE,
         text=True,
@@ -429,7 +430,7 @@ def test_dashboard_renders_text_and_screenshots(node: FakeNode, data: Path, monk
 
 @pytest.mark.extended
 def test_up_attaches_to_a_running_node_and_leaves_it_running(node: FakeNode, data: Path) -> None:
-    with subprocess.Popen(
+    with open_process(
         build_command("up", "--data", data),
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -449,7 +450,7 @@ def test_up_prints_plain_text_on_a_dumb_terminal(node: FakeNode, data: Path) -> 
     keyboard, terminal = pty.openpty()
     environment = os.environ | {"TERM": "dumb"}
     command = build_command("up", "--data", data)
-    with subprocess.Popen(command, stdin=terminal, stdout=terminal, env=environment) as process:
+    with open_process(command, stdin=terminal, stdout=terminal, env=environment) as process:
         os.close(terminal)
         with os.fdopen(keyboard, "rb") as screen:
             output = screen.readline() + screen.readline()
@@ -460,7 +461,7 @@ def test_up_prints_plain_text_on_a_dumb_terminal(node: FakeNode, data: Path) -> 
 
 @pytest.mark.extended
 def test_up_exits_cleanly_on_a_closed_pipe(node: FakeNode, data: Path) -> None:
-    with subprocess.Popen(
+    with open_process(
         build_command("up", "--data", data),
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

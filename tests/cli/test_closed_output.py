@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+from tests.support.processes import open_process
+
 QUIET_FOLLOWER = """
 import time
 from ringrift.cli.shared.streams import exit_when_output_closes
@@ -13,9 +15,7 @@ time.sleep(600)
 
 
 def test_quiet_follower_exits_when_its_reader_does():
-    with subprocess.Popen(
-        [sys.executable, "-c", QUIET_FOLLOWER], stdout=subprocess.PIPE
-    ) as process:
+    with open_process([sys.executable, "-c", QUIET_FOLLOWER], stdout=subprocess.PIPE) as process:
         try:
             assert process.stdout.readline() == b"line\n"
             assert process.poll() is None

@@ -12,6 +12,7 @@ from ringrift.cli.learn import learn
 from ringrift.learn.run import LearningRun
 from tests.support.cli import ringrift
 from tests.support.paths import ROOT
+from tests.support.processes import open_process
 
 
 @pytest.mark.parametrize(
@@ -82,7 +83,7 @@ def test_learn_stops_gracefully_on_sigterm_and_resumes(tmp_path: Path) -> None:
     command = "from ringrift.cli.main import main; main()"
     arguments = ["learn", "--config", "hex8_2p", "--out", str(tmp_path / "run"), "--json"]
     for _ in range(2):
-        with subprocess.Popen(
+        with open_process(
             [sys.executable, "-c", command, *arguments], stderr=subprocess.PIPE, text=True
         ) as run:
             while not (children := psutil.Process(run.pid).children(recursive=True)):

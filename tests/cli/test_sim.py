@@ -20,7 +20,9 @@ from ringrift.node.sim.runner import run_seed, run_seeds
 from ringrift.node.state.commands import Promote
 from ringrift.node.state.results import Effect, Refused
 from ringrift.node.state.state import TRANSITIONS
+from tests.support.processes import open_process, read_command_line
 from tests.support.replacing import ObjectPatcher
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.extended
 
@@ -121,11 +123,14 @@ def test_killed_worker_is_reported(
 def test_workers_exit_when_the_parent_is_killed() -> None:
     begin = "from ringrift.cli.main import main; main()"
     command = [sys.executable, "-c", begin, "sim", "--seeds", "9999", "--nodes", "3", "--jobs", "2"]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as program:
-        workers: list[psutil.Process] = []
-        while sum("spawn_main" in " ".join(each.cmdline()) for each in workers) < 2:
-            time.sleep(0.1)
-            workers = psutil.Process(program.pid).children(recursive=True)
+    with open_process(command, stdout=subprocess.DEVNULL) as program:
+
+        def find_workers() -> list[psutil.Process]:
+            children = psutil.Process(program.pid).children(recursive=True)
+            count = sum("spawn_main" in read_command_line(child) for child in children)
+            return children if count >= 2 else []
+
+        workers = wait_until(find_workers)
         time.sleep(1)  # Let the workers start.
         program.kill()
     _, left = psutil.wait_procs(workers, timeout=60)

@@ -24,6 +24,7 @@ from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.fake_node import fake_node
 from tests.support.node.process import NodeProcess
+from tests.support.processes import open_process
 
 # A failed connection to a Unix socket leaks the socket inside httpcore.
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
@@ -67,7 +68,7 @@ def test_stop_ends_the_node_and_its_sentinel(data: Path) -> None:
 
 def test_stale_pid_in_the_lock_file_is_not_signaled(data: Path) -> None:
     command = [sys.executable, "-c", "input()", "-m", SENTINEL_MODULE, "--data", data]
-    with subprocess.Popen(command, stdin=subprocess.PIPE) as bystander:
+    with open_process(command, stdin=subprocess.PIPE) as bystander:
         (data / "lock").write_text(f"{bystander.pid}\n")
         done = ringrift("stop", "--json", "--data", data)
         bystander.communicate(b"\n")

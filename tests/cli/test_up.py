@@ -14,6 +14,7 @@ import pytest
 
 from ringrift.node.runtime.directory import NodePaths, save_profile_name
 from tests.support.cli import ringrift
+from tests.support.processes import open_process
 
 pytestmark = pytest.mark.extended
 
@@ -159,7 +160,7 @@ def test_node_stops_when_the_output_pipe_closes(
 def test_node_stops_when_the_terminal_closes(data: Path) -> None:
     terminal, inside = pty.openpty()
     argv = [sys.executable, "-c", UP, str(data), HEALTHY_SENTINEL]
-    with subprocess.Popen(
+    with open_process(
         argv, stdin=subprocess.DEVNULL, stdout=inside, stderr=inside, start_new_session=True
     ) as process:
         os.close(inside)

@@ -15,6 +15,7 @@ import pytest
 
 from tests.support.cli import ringrift
 from tests.support.manual import ROOT, find_code_blocks
+from tests.support.processes import open_process
 from tests.support.waiting import DEADLINE_S, wait_until
 
 COMMANDS = {
@@ -67,7 +68,7 @@ def test_server_starts_and_stops(tmp_path):
         return httpx.get(url, timeout=DEADLINE_S, trust_env=False).is_success
 
     command = [*PROGRAM, *arguments, "--workers", "1"]
-    with subprocess.Popen(command, cwd=tmp_path) as server:
+    with open_process(command, cwd=tmp_path) as server:
         try:
             wait_until(is_healthy)
         finally:

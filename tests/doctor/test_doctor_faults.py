@@ -32,6 +32,7 @@ from tests.support.doctor_site import (
     list_flagged,
     open_site,
 )
+from tests.support.processes import open_process
 
 Breakage = Callable[[Site], object]
 
@@ -708,7 +709,7 @@ def test_standalone_node_gets_no_cluster_warnings(site: Site) -> None:
 def test_port_offset_of_an_unresponsive_node_comes_from_its_command_line(site: Site) -> None:
     site.stop_node()
     command = ["sh", "-c", "read line", "--data", str(site.data), "--port-offset", "4321"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+    with open_process(command, stdin=subprocess.PIPE) as process:
         site.paths.lock.write_text(f"{process.pid}\n")
         site.offset = 0
         assert context.Context(site.installation).port_offset == 4321

@@ -40,6 +40,7 @@ from tests.support.blocking import run_inline
 from tests.support.learn import make_run
 from tests.support.node.raft.single_voter import open_single_voter
 from tests.support.node.state.cluster import make_boot
+from tests.support.processes import read_command_line
 from tests.support.waiting import wait_until
 
 TIMEOUT_S = 240.0
@@ -52,7 +53,7 @@ def read_journal(directory: Path) -> list[Event]:
 def child_processes() -> set[psutil.Process]:
     """Return descendant processes, except a resource tracker left by earlier tests."""
     found = psutil.Process().children(recursive=True)
-    return {child for child in found if "resource_tracker" not in " ".join(child.cmdline())}
+    return {child for child in found if "resource_tracker" not in read_command_line(child)}
 
 
 async def run_until(run: LearningRun, count: int, kind: type[Event], predicate=lambda _event: True):

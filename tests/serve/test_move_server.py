@@ -36,6 +36,7 @@ from tests.support import dashboard
 from tests.support.cli import ringrift
 from tests.support.fake_node import fake_node
 from tests.support.player import RECOVERY, get_model, get_start, save_model
+from tests.support.processes import open_process
 from tests.support.serve import LIMITS, connect
 from tests.support.waiting import wait_until
 from tests.support.webgame import WebGame
@@ -255,7 +256,7 @@ def test_process_follows_a_promotion_survives_a_crash_and_finishes_requests_on_s
         command += ["--data", folder, "--port", "0", "--json", "--workers", "1"]
         with fake_node(data / "node.sock") as node:
             promote(hashes[0])
-            with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+            with open_process(command, stdout=subprocess.PIPE) as process:
                 try:
                     url = json.loads(process.stdout.readline())["url"]
                     with httpx.Client(base_url=url, timeout=60, trust_env=False) as client:

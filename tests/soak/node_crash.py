@@ -35,6 +35,7 @@ from ringrift.node.worker.forkserver import COMMAND, SPAWN_COMMAND
 from ringrift.train.data.shards import read_shard
 from ringrift.wire.views import StatusView
 from tests.support.blocking import run_inline
+from tests.support.processes import read_command_line
 
 PROFILE = """
 [peers]
@@ -95,7 +96,7 @@ def find_jobs(node: int) -> list[psutil.Process]:
     return [
         p
         for p in psutil.Process(node).children()
-        if COMMAND[-2] in p.cmdline() or SPAWN_COMMAND[-1] in p.cmdline()
+        if {COMMAND[-2], SPAWN_COMMAND[-1]} & set(read_command_line(p).split())
     ]
 
 

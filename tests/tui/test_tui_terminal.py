@@ -23,6 +23,7 @@ from ringrift.tui.screen_names import ScreenName
 from ringrift.tui.screens import SCREENS
 from ringrift.tui.svg import position_text
 from tests.support.fake_node import fake_node
+from tests.support.processes import open_process
 from tests.support.tui.synthetic_cluster import SyntheticCluster
 
 LIMIT_S = 240.0
@@ -92,7 +93,7 @@ def capture_output(data: str, **environment: str) -> str:
     words = [sys.executable, "-c", IN_A_LARGE_TERMINAL, "tui", "--data", data]
     overrides = ("NO_COLOR", "COLORTERM", "LINES", "COLUMNS")
     ours = {key: value for key, value in os.environ.items() if key not in overrides}
-    with subprocess.Popen(
+    with open_process(
         words, stdin=inside, stdout=inside, stderr=subprocess.DEVNULL, env=ours | environment
     ) as program:
         os.close(inside)  # so that reading stops when the process exits
@@ -137,7 +138,7 @@ def test_dashboard_exits_if_terminal_closes(is_idle: bool) -> None:
     terminal, inside = pty.openpty()
     with tempfile.TemporaryDirectory(prefix="rr-") as data, fake_node(Path(data, "node.sock")):
         words = [sys.executable, "-c", IN_A_LARGE_TERMINAL, "tui", "--data", data]
-        with subprocess.Popen(
+        with open_process(
             words, stdin=inside, stdout=inside, stderr=inside, start_new_session=True
         ) as program:
             os.close(inside)

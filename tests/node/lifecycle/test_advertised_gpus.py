@@ -15,6 +15,7 @@ from ringrift.node.lifecycle.member import find_gpu_model
 from tests.support.node.drivers import make_membership, run_voter
 from tests.support.node.process import PROFILE, NodeProcess, games
 from tests.support.node.state.cluster import join_command
+from tests.support.processes import open_process
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.usefixtures("newest_format")
@@ -84,7 +85,7 @@ def test_gpu_profile_falls_back_to_cpu_with_warning() -> None:
     with tempfile.TemporaryDirectory(prefix="ringrift-") as directory:
         site = NodeProcess(Path(directory))
         site.profile.write_text(f'extends = "h100"\n{PROFILE}')
-        with subprocess.Popen(
+        with open_process(
             site.command("ringrift.node.lifecycle.sentinel"),
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,

@@ -25,6 +25,7 @@ from ringrift.node.runtime.guarded_disk import GuardedDisk, LogLostError
 from ringrift.node.runtime.preflight import find_unusable, require_usable
 from ringrift.wire import certificates
 from tests.support.node.virtual_clock import VirtualClock
+from tests.support.processes import open_process
 
 
 @dataclass
@@ -75,7 +76,7 @@ def test_older_node_with_deleted_lock_file_is_detected(tmp_path: Path) -> None:
     paths = NodePaths(tmp_path)
     hold = "import fcntl, sys; f = open(sys.argv[1], 'w'); fcntl.flock(f, 2); print(); input()"
     command = [sys.executable, "-uS", "-c", hold, paths.lock]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+    with open_process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdout is not None
         holder.stdout.readline()
         paths.lock.unlink()

@@ -41,6 +41,7 @@ from ringrift.train.data.shards import (
 from ringrift.wire.job import GameStats, ShardQuality
 from tests.support.paths import FAKE_JOB, create_files
 from tests.support.power_loss import PowerLoss
+from tests.support.processes import open_process
 
 
 class FakeWorkspace:
@@ -154,7 +155,7 @@ async def test_orphaned_job_is_killed(tmp_path: Path) -> None:
     claim_dir = claim_directory(workspace.directory, 7, 12)
     claim_dir.create()
     command = [sys.executable, str(FAKE_JOB), "ignore-sigterm"]
-    with subprocess.Popen(
+    with open_process(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0
     ) as process:
         assert process.stdin is not None
@@ -174,7 +175,7 @@ def test_process_record_survives_clock_change(
     """psutil reports start times relative to the current wall clock."""
     claim_dir = claim_directory(tmp_path, 7, 12)
     claim_dir.create()
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
+    with open_process(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
         claim_dir.record_process(process.pid)
         booted, started = psutil.boot_time(), psutil.Process.create_time
         monkeypatch.setattr(psutil, "boot_time", lambda: booted + step_s)
@@ -187,7 +188,7 @@ def test_process_record_survives_clock_change(
 def test_legacy_process_record_with_timestamp_is_recognized(tmp_path: Path) -> None:
     claim_dir = claim_directory(tmp_path, 7, 12)
     claim_dir.create()
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
+    with open_process(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
         record = ProcessRecord(process.pid, psutil.Process(process.pid).create_time())
         (claim_dir.directory / PROCESS_FILE).write_bytes(msgspec.json.encode(record))
         assert claim_dir.signal_process(signal.SIGCONT)
@@ -202,7 +203,7 @@ def test_macos_permission_error_means_process_exited(
 
     claim_dir = claim_directory(tmp_path, 7, 12)
     claim_dir.create()
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
+    with open_process(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
         claim_dir.record_process(process.pid)
         monkeypatch.setattr(os, "killpg", refuse)
         assert not claim_dir.signal_process(signal.SIGTERM)
@@ -214,7 +215,7 @@ async def test_unrelated_process_with_reused_pid_is_not_signaled(tmp_path: Path)
     claim_dir = claim_directory(workspace.directory, 7, 12)
     claim_dir.create()
     # Make it a process group leader, because only process groups are signaled.
-    with subprocess.Popen(
+    with open_process(
         ["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0
     ) as unrelated:
         record = ProcessRecord(pid=unrelated.pid, started=1.0)

@@ -14,6 +14,7 @@ from ringrift.node.worker.stall import CpuUsage, StallDetector, measure_cpu_usag
 from ringrift.wire.job import COMPILING, Failed, Finished, Progress
 from tests.node.worker.test_process_supervision import make_process, run
 from tests.support.node.worker import harness
+from tests.support.processes import open_process
 from tests.support.waiting import wait_until
 
 TIMEOUT_S, INTERVAL_S, HORIZON_S = 600, 10, 7200
@@ -70,7 +71,7 @@ def test_process_status_is_not_trusted_on_macos(monkeypatch: pytest.MonkeyPatch)
 def test_cpu_usage_distinguishes_blocked_from_runnable(code: str, runnable: bool) -> None:
     command = [sys.executable, "-S", "-c", f"print(flush=True)\n{code}"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen(command, process_group=0, **pipes) as process:
+    with open_process(command, process_group=0, **pipes) as process:
         try:
             process.stdout.readline()
             wait_until(lambda: measure_cpu_usage(process.pid).is_runnable == runnable)

@@ -16,6 +16,7 @@ import psutil
 from tests.support.integration.hosts import wait_for
 from tests.support.integration.root_tree import CACHE, cached_directory, debian_root
 from tests.support.integration.wheels import PIP, ROOT, dependency_wheels
+from tests.support.processes import open_process
 
 BASE, IMAGE = "localhost/debian", "localhost/ringrift"
 BUILD_TIMEOUT_S = 3600
@@ -67,7 +68,7 @@ class Podman:
         """Build deploy/Dockerfile without a network. Unchanged layers come from the cache."""
         if BASE not in self.run("images", "--format", "{{.Repository}}").split():
             archive = ["tar", "-C", debian_root(), "-c", "."]
-            with subprocess.Popen(archive, stdout=subprocess.PIPE) as tar:
+            with open_process(archive, stdout=subprocess.PIPE) as tar:
                 path = f"--change=ENV PATH={os.defpath}:/usr/sbin"
                 subprocess.run(
                     [*self.command, "import", path, "-", BASE], stdin=tar.stdout, check=True
@@ -103,7 +104,7 @@ def start_podman(directory: Path) -> Iterator[Podman]:
     with _create_cgroup() as cgroup:
         unshare = "unshare -Cmnpf --mount-proc --kill-child --propagation=slave"
         script = f'echo $$ > "$0/cgroup.procs" && exec {unshare} sh -c "$1"'
-        with subprocess.Popen(["sh", "-c", script, cgroup, ENGINE_SCRIPT]) as holder:
+        with open_process(["sh", "-c", script, cgroup, ENGINE_SCRIPT]) as holder:
             try:
                 children = psutil.Process(holder.pid).children
                 (init,) = wait_for(

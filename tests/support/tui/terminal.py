@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pyte
 
+from tests.support.processes import open_process
+
 TIMEOUT_S = 240.0
 
 
@@ -80,7 +82,7 @@ def run_in_terminal(command: Sequence[str], columns: int, lines: int) -> Iterato
     fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", lines, columns, 0, 0))
     env = {name: value for name, value in os.environ.items() if name not in ("COLUMNS", "LINES")}
     env |= {"TERM": "xterm-256color", "PYTHONUTF8": "1"}
-    with subprocess.Popen(command, stdin=slave, stdout=slave, stderr=slave, env=env) as process:
+    with open_process(command, stdin=slave, stdout=slave, stderr=slave, env=env) as process:
         os.close(slave)
         try:
             yield Terminal(master, columns, lines, process)
