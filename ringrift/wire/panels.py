@@ -18,7 +18,8 @@ MAX_STAGES: Final = 40
 MAX_PREDECESSORS: Final = 16
 MAX_TASK_GAMES: Final = 600
 MIN_STRAGGLER_TIMEOUT_S: Final = 300.0
-STRAGGLER_TIMEOUT_FACTOR: Final = 4
+STRAGGLER_TIMEOUT_FACTOR: Final = 16
+"""A task takes ten times as long on a saturated GPU, and a missing result lengthens the test."""
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
 PublicKey = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]

@@ -24,7 +24,8 @@ from ringrift.wire.events import WorkClaimed
 EXCLUSIVE_KINDS: tuple[Kind, ...] = ("training", "evaluation")
 """Work kinds limited to one item per node and configuration, to spread them across nodes.
 
-From format 16, training is limited to one item per track, because the tracks share their samples.
+From format 16, training is limited to one item per track, because the tracks share their samples,
+and matches that the leader assigned to the node are not limited.
 """
 
 Rejection = Literal[
@@ -143,7 +144,8 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
     node = claimant.member.id
     if tracks := claimant.busy.get((item.config, item.kind)):
         is_exclusive = tables.parameters.current.format < CONCURRENT_TRACKS
-        if is_exclusive or training_track(item.payload) in tracks:
+        is_assigned_match = item.kind == "evaluation" and item.target is not None
+        if is_exclusive or (training_track(item.payload) in tracks and not is_assigned_match):
             return "same"
     if node in item.excluded and not item.panel_task and _has_alternative_node(tables, item):
         return "excluded"

@@ -154,7 +154,7 @@ SHARD_COSTS = 16
 """Shards record the compute time that they took."""
 
 CONCURRENT_TRACKS = 16
-"""A node can train several tracks of a configuration concurrently."""
+"""A node can concurrently train a configuration's tracks and play its assigned matches."""
 
 INDEXED_OPENINGS = 16
 """Every node can derive a panel's openings from their indices."""

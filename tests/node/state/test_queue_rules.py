@@ -301,3 +301,10 @@ def test_claimable_kinds_can_be_queried_without_claiming() -> None:
     assert ledger.state.filter_claimable_kinds("nobody", KINDS) == ()
     assert isinstance(ledger.do(c.SetNodeMode(node="n", mode="draining", by="n")), Done)
     assert ledger.state.filter_claimable_kinds("n", KINDS) == ()
+
+
+def test_node_plays_its_assigned_matches_concurrently():
+    ledger = Ledger.bootstrap()
+    model = ledger.publish(5)
+    items = [ledger.add(EvaluationWork(model, name, 20, 32), target="n") for name in ("a", "b")]
+    assert list(ledger.claim(slots=2).items) == items

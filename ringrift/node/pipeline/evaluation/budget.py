@@ -9,11 +9,12 @@ from ringrift.node.pipeline.cluster.deadlines import compute_evaluation_deadline
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes, find_cpu_opponent
+from ringrift.node.pipeline.selfplay.usage import estimate_simulation_cost_s
 from ringrift.node.pipeline.training.training_jobs import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Item
+from ringrift.node.state.work import EvaluationWork, Item, SelfplayOutcome, SelfplayWork
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.scores import Score
@@ -24,8 +25,8 @@ DEADLINE_FRACTION = 0.5
 FIRST_CHAMPION_FACTOR = 4
 """Multiple of the share that applies until the first promotion, which users are waiting for.
 
-It also applies while an imported champion generates the games, because only a match lets its
-successors take over.
+It also applies to an imported candidate, and while an imported champion generates the games,
+because only a match lets its successors take over.
 """
 CLEAR_LEAD = 1.15
 """Multiple of an even score that counts as a clear lead: about 50 Elo with two players."""
@@ -41,11 +42,12 @@ def may_start_match(state: ClusterState, model: Model, settings: PipelineSetting
     matches of a candidate.
     """
     has_champion = state.configs.rows[model.config].champion is not None
+    is_imported = model.imported is not UNSET
     if state.features.resumable_matches:
-        is_seed = model.imported is not UNSET and not has_champion
+        is_seed = is_imported and not has_champion
         if is_seed or HEURISTIC in model.matches:
             return True
-    is_urgent = not has_champion or _is_seed_playing(state, model.config)
+    is_urgent = not has_champion or is_imported or _is_seed_playing(state, model.config)
     share = settings.evaluation_share * (FIRST_CHAMPION_FACTOR if is_urgent else 1)
     affordable = _is_within_budget(state, model, share) and not _is_rating(state, model.config)
     return affordable or _is_near_deadline(state, model.config) or _is_overdue_winner(state, model)
@@ -105,8 +107,11 @@ def measure_core_time(
 ) -> CoreTime:
     """Sum the core time of a configuration's completed items that are still in the state.
 
-    If `nodes` is given, only the items that ran on those nodes count.
+    If `nodes` is given, only the items that ran on those nodes count. Self-play counts with the
+    cost of its games if that is higher: a large board fills a GPU with few cores, and would
+    otherwise get the smallest budget for the most expensive matches.
     """
+    simulation_s = estimate_simulation_cost_s(state, config)
     rating_s = evaluation_s = other_s = 0.0
     for kind in WORK_KINDS:
         for item in state.work.select("completed", kind, config):
@@ -114,6 +119,7 @@ def measure_core_time(
                 continue
             if nodes is None or item.claim.node in nodes:
                 seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
+                seconds = max(seconds, simulation_s * _count_simulations(item))
                 core_s = seconds * _count_cores(state, item.claim.node, item)
                 if is_automatic_rating_match(item):
                     rating_s += core_s
@@ -123,6 +129,13 @@ def measure_core_time(
                     other_s += core_s
     # A separate running total could round to less than its parts, which exceeds even a share of 1.
     return CoreTime(rating_s, evaluation_s, rating_s + evaluation_s + other_s)
+
+
+def _count_simulations(item: Item) -> int:
+    """Return a self-play item's games times its search budget, or 0 for other work."""
+    if isinstance(item.payload, SelfplayWork) and isinstance(item.outcome, SelfplayOutcome):
+        return item.outcome.games * item.payload.full_simulations
+    return 0
 
 
 def is_automatic_rating_match(item: Item) -> bool:

@@ -5,8 +5,8 @@
 
 Each track tests one candidate at a time. Its evidence comes from a panel (`panels`) or from
 ordinary matches (`uncertified`). A newer candidate supersedes one that is waiting. It ends a test
-only if the test has started weakly and training has advanced substantially since, because small
-gains show only in long tests and every new test uses part of the error budget.
+only if training has advanced substantially since, and the test has started weakly or is long,
+because small gains show only in long tests and every new test uses part of the error budget.
 """
 
 import random
@@ -42,12 +42,19 @@ from ringrift.wire.panels import MIN_PANEL_SIZE
 NAME = "evaluation"
 SUPERSEDING_GROWTH = 1.25
 """The factor in training samples by which a test is outdated. It is worth about 25 Elo."""
+OVERTAKING_GROWTH = 1.5
+LONG_TEST_GAMES = 800
+"""A test that is undecided after this many games has found less than that growth is worth."""
 
 
 class EvidenceSource(Protocol):
     """The source of the results that decide one candidate's promotion."""
 
     model: Model
+
+    def count_undecided_games(self) -> int:
+        """Return the games of the test against the champion, or 0 unless it needs more."""
+        ...
 
     def describe_weak_start(self) -> str | None:
         """Describe the games so far if they are against the candidate, or else return None."""
@@ -156,9 +163,28 @@ class Candidates:
         if not self._has_started(model):
             # Training keeps producing candidates, but an imported model gets only one chance.
             return "before evaluation" if model.imported is UNSET else None
-        if not _is_outdated(self._state, model, newest):
-            return None
-        return self._choose_source(model).describe_weak_start()
+        if model.imported is UNSET and self._must_restart(model):
+            return "after the champion changed"
+        source = self._choose_source(model)
+        if _is_outdated(self._state, model, newest, OVERTAKING_GROWTH):
+            games = source.count_undecided_games()
+            if games >= LONG_TEST_GAMES:
+                return f"after {games} games"
+        if _is_outdated(self._state, model, newest, SUPERSEDING_GROWTH):
+            return source.describe_weak_start()
+        return None
+
+    def _must_restart(self, model: Model) -> bool:
+        """Return whether a candidate has played only champions that have since been replaced."""
+        state = self._state
+        opponents = {
+            *model.matches,
+            *(it.opponent for _, it in list_promotion_matches(state, model)),
+        }
+        if (panel := state.panels.rows.get(model.sha256)) is not None:
+            opponents.add(panel.terms.champion or "")
+        current = find_cpu_opponent(state, model) or state.configs.rows[model.config].champion
+        return current not in opponents and any(name in state.models.rows for name in opponents)
 
     def _has_started(self, model: Model) -> bool:
         state = self._state
@@ -239,8 +265,8 @@ def group_candidates(state: ClusterState, config: str) -> list[list[Model]]:
     return list(tracks.values())
 
 
-def _is_outdated(state: ClusterState, model: Model, newest: Model) -> bool:
-    """Return whether the newest candidate may be much stronger than the one under test."""
+def _is_outdated(state: ClusterState, model: Model, newest: Model, growth: float) -> bool:
+    """Return whether the newest candidate is imported, or has `growth` times as many samples."""
     if newest.imported is not UNSET:
         return True
     # An imported model has no sample count, so it ages like the model that was trained before it.
@@ -248,4 +274,4 @@ def _is_outdated(state: ClusterState, model: Model, newest: Model) -> bool:
         m for m in state.models.newest_first(model.config) if m.generation <= model.generation
     )
     samples = next((m.rows_seen for m in earlier if m.imported is UNSET), 0)
-    return newest.rows_seen >= SUPERSEDING_GROWTH * samples
+    return newest.rows_seen >= growth * samples

@@ -11,7 +11,9 @@ from typing import Final
 
 from msgspec import UNSET
 
+from ringrift.base.config_names import count_players
 from ringrift.node.pipeline.cluster.expiry import compute_work_timeout_s
+from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation import matches
 from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.evaluators import Evaluators
@@ -26,7 +28,7 @@ from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.panels import OpenStage, Panel
 from ringrift.train.stats.panel.audits import Finding, list_findings
 from ringrift.train.stats.panel.evidence import collect_evidence
-from ringrift.train.stats.panel.plan import list_active_members, plan_stage
+from ringrift.train.stats.panel.plan import MIN_CHAMPION_OPENINGS, list_active_members, plan_stage
 from ringrift.train.stats.panel.verdict import (
     assess_evidence,
     favours_candidate,
@@ -56,6 +58,8 @@ VOTE_TIMEOUT_S: Final = 300.0
 """A vote needs no games, so this is long enough for a member to restart."""
 STAGE_TIMEOUT_FACTOR: Final = 2
 """A stage's timeout relative to that of an evaluation job, which may first wait for a slot."""
+GPU_TASK_GAMES: Final = 80
+"""A GPU evaluates the games of a task in one batch, so a smaller task would hardly end sooner."""
 AUDIT_MEMORY_MS: Final = 7 * 86_400_000
 """A node that fails two audits within this time is quarantined."""
 
@@ -84,15 +88,19 @@ class PanelSource:
         self._can_refill = self._state.features.panel_refills
         self._test = matches.choose_test(self._state)
 
-    def describe_weak_start(self) -> str | None:
+    def count_undecided_games(self) -> int:
         panel = self._panel
         if panel is None or self._champion is None:
-            return None
+            return 0
         evidence = self._evidence
-        is_testing = find_next_opponent(evidence, self._test) == self._champion
-        if not is_testing or favours_candidate(evidence, self._test):
+        if find_next_opponent(evidence, self._test) != self._champion:
+            return 0
+        return panel.terms.seats * sum(sum(totals.histogram) for totals in evidence.matches)
+
+    def describe_weak_start(self) -> str | None:
+        games = self.count_undecided_games()
+        if not games or favours_candidate(self._evidence, self._test):
             return None
-        games = panel.terms.seats * sum(sum(totals.histogram) for totals in evidence.matches)
         return f"after {games} games"
 
     def plan(self) -> list[c.Command]:
@@ -191,7 +199,9 @@ class PanelSource:
         evidence = self._evidence
         if findings := self._list_new_findings(panel):
             return [self._fail_audit(terms, finding) for finding in findings]
-        plan = plan_stage(evidence, panel.stages, self._rng, self._test)
+        plan = plan_stage(
+            evidence, panel.stages, self._rng, self._test, self._choose_task_openings()
+        )
         if plan is None:
             if assess_evidence(evidence, self._test).decision != "promoted":
                 return []
@@ -223,6 +233,14 @@ class PanelSource:
         return [
             c.StartStage(candidate=terms.candidate, number=number, kind=plan.kind, tasks=plan.tasks)
         ]
+
+    def _choose_task_openings(self) -> int:
+        """Return the size of the smallest task against the champion."""
+        state = self._state
+        champion = state.models.rows.get(self._champion or "")
+        if champion and is_gpu_model(state, champion) and is_gpu_model(state, self.model):
+            return GPU_TASK_GAMES // count_players(self.model.config)
+        return MIN_CHAMPION_OPENINGS
 
     def _run_stage(self, panel: Panel, stage: OpenStage) -> list[c.Command]:
         """Queue a stage's tasks, or restart it if its hashgraph cannot finish."""

@@ -65,6 +65,10 @@ class UncertifiedSource:
         self._matches = list_promotion_matches(self._state, model)
         self._live = [(item, work) for item, work in self._matches if item.live]
 
+    def count_undecided_games(self) -> int:
+        result = self._pooled_result
+        return result.games if result is not None and result.verdict == "continue" else 0
+
     def describe_weak_start(self) -> str | None:
         result = self._pooled_result
         if result is None or not rules.can_be_superseded(result):

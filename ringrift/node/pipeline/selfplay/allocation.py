@@ -24,6 +24,7 @@ from ringrift.node.pipeline.models.seeding import find_waiting_configs
 from ringrift.node.pipeline.selfplay.usage import (
     HOUR_MS,
     MAX_FRESH_CLAIMS,
+    USAGE_MEMORY_MS,
     REFRESH_INTERVAL_MS,
     RecentUsage,
 )
@@ -59,7 +60,8 @@ class Shares:
         architectures: Resource usage and rating per architecture.
         required_samples: New samples required for the next training job.
         quality: The quality of the newest games, where it has been measured.
-        cost_per_game: The cost of a recent game, where shards record it. See `usage`.
+        cost_per_simulation: The price of a game per simulation, where it is known. See `usage`.
+        recent_targets: The target shares, averaged over the period that `weighted_cost_s` covers.
         settings: The effective settings from which the shares were computed.
     """
 
@@ -71,7 +73,8 @@ class Shares:
     architectures: tuple[ArchitectureView, ...] = ()
     required_samples: Mapping[str, int] = field(default_factory=dict[str, int])
     quality: Mapping[str, QualityEstimate] = field(default_factory=dict[str, QualityEstimate])
-    cost_per_game: Mapping[str, float] = field(default_factory=dict[str, float])
+    cost_per_simulation: Mapping[str, float] = field(default_factory=dict[str, float])
+    recent_targets: Mapping[str, float] = field(default_factory=dict[str, float])
     settings: PipelineSettings | None = None
 
 
@@ -120,9 +123,9 @@ class ShareAllocator:
         if is_small or not (is_due or self._are_architectures_due):
             self._played.update(state, active, now_ms, self._shares.seconds_per_game)
         if is_due:
-            self._computed_ms = now_ms
             self._rated_at = -math.inf if rated is None else rated.at
             self._shares = self._refresh(state, settings, active, rated, now_ms)
+            self._computed_ms = now_ms
             self._are_architectures_due = True
         if self._are_architectures_due and (is_small or not is_due):
             seconds = self._shares.seconds_per_game
@@ -163,10 +166,12 @@ class ShareAllocator:
             )
             for config in active
         }
+        views = _build_share_views(needs, self._played.measure_shares(needs, seconds))
         return Shares(
-            views=_build_share_views(needs, self._played.measure_shares(needs, seconds)),
+            views=views,
+            recent_targets=self._average_targets(views, now_ms),
             weighted_cost_s=self._played.weighted_cost_s,
-            cost_per_game=self._played.cost_per_game,
+            cost_per_simulation=self._played.cost_per_simulation,
             seconds_per_game=seconds,
             loops=self._effects.add_durations(loops, now_ms),
             failed_games=_count_failed_games(state, active, now_ms - HOUR_MS),
@@ -175,6 +180,21 @@ class ShareAllocator:
             quality=quality,
             settings=settings,
         )
+
+    def _average_targets(self, views: Mapping[str, ShareView], now_ms: int) -> dict[str, float]:
+        """Update the moving average of each target.
+
+        Compared with the current target alone, past usage would have to be made up for after every
+        change, and a configuration would alternate between all slots and none.
+        """
+        previous = self._shares.recent_targets
+        if previous.keys() != views.keys():
+            return {config: view.wanted for config, view in views.items()}
+        kept = math.exp(-abs(now_ms - self._computed_ms) / USAGE_MEMORY_MS)
+        return {
+            config: kept * previous[config] + (1 - kept) * view.wanted
+            for config, view in views.items()
+        }
 
 
 def _index_ratings(rated: ModelsView | None) -> dict[str, RatingView]:

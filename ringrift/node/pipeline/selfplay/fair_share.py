@@ -36,22 +36,27 @@ class FairShareScheduler:
     """
 
     def __init__(
-        self, state: ClusterState, shares: Shares, max_games: Mapping[str, int], slots: int
+        self, state: ClusterState, shares: Shares, largest: Mapping[str, SelfplayWork], slots: int
     ) -> None:
-        """Start from the current usage, with each configuration's item size limit."""
-        self._max_games = max_games
+        """Start from the current usage, with the largest item that each configuration may queue."""
+        self._largest = largest
         self._slots = slots
         self._seconds = estimate_missing(shares.seconds_per_game, shares.views)
-        self._costs = {**self._seconds, **shares.cost_per_game}
-        self._targets = {config: share.wanted for config, share in shares.views.items()}
+        self._cost_per_simulation = shares.cost_per_simulation
+        self._targets = {
+            config: shares.recent_targets.get(config, share.wanted)
+            for config, share in shares.views.items()
+        }
+        self._costs = {config: self._price_game(config, largest[config]) for config in shares.views}
         self._usage_s = {
             config: shares.weighted_cost_s.get(config, 0.0)
             + shares.failed_games.get(config, 0) * self._costs[config]
             for config in shares.views
         }
         for item in state.work.pending():
-            if isinstance(item.payload, SelfplayWork) and item.config in shares.views:
-                self._usage_s[item.config] += item.payload.games * self._costs[item.config]
+            work = item.payload
+            if isinstance(work, SelfplayWork) and item.config in shares.views:
+                self._usage_s[item.config] += work.games * self._price_game(item.config, work)
 
     def next(self, skip: Container[str] = ()) -> tuple[str, int]:
         """Return the next configuration and its game count, and add the games to its usage."""
@@ -61,8 +66,14 @@ class FairShareScheduler:
         self._usage_s[config] += games * self._costs[config]
         return config, games
 
+    def _price_game(self, config: str, work: SelfplayWork) -> float:
+        simulation_s = self._cost_per_simulation.get(config)
+        return (
+            self._seconds[config] if simulation_s is None else simulation_s * work.full_simulations
+        )
+
     def _choose_item_size(self, config: str) -> int:
-        max_games = self._max_games[config]
+        max_games = self._largest[config].games
         if len(self._targets) == 1:
             return max_games
         share_s = ROTATION_S * self._slots * self._targets[config]

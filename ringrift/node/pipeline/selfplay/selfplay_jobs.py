@@ -86,9 +86,11 @@ class SelfplayScheduler:
         missing = _count_missing_items(state, shares.views.keys() - blocked_slots.keys(), wanted)
         if missing <= 0 or not shares.views:
             return commands
-        scaled = {config: scale_settings(state, config, settings) for config in shares.views}
-        max_games = {config: each.selfplay_games_per_item for config, each in scaled.items()}
-        turns = FairShareScheduler(state, shares, max_games, slots)
+        largest = {
+            config: _build_largest_item(state, config, settings, shares) for config in shares.views
+        }
+        payloads = {config: _get_payload(item) for config, item in largest.items()}
+        turns = FairShareScheduler(state, shares, payloads, slots)
         allowances = compute_queue_allowances(state, shares.views, slots, blocked_slots)
         for config in shares.views.keys() & list_configs_awaiting_builtin(state, settings):
             allowances[config] = 0  # Its games would be played with random weights.
@@ -99,7 +101,8 @@ class SelfplayScheduler:
             config, games = turns.next(exhausted)
             if config in allowances:
                 allowances[config] -= 1
-            commands.append(_build_next_item(state, config, games, scaled[config], shares))
+            payload = replace(payloads[config], games=games)
+            commands.append(replace(largest[config], payload=payload))
         return commands
 
     def _update_backpressure(self, state: ClusterState) -> bool:
@@ -118,20 +121,25 @@ def _is_needed_upgrade_pending(state: ClusterState, settings: PipelineSettings) 
     return bool(settings.warm_start) and not state.features.warm_starts and state.is_upgrading
 
 
-def _build_next_item(
-    state: ClusterState, config: str, games: int, settings: PipelineSettings, shares: Shares
+def _build_largest_item(
+    state: ClusterState, config: str, settings: PipelineSettings, shares: Shares
 ) -> AddWork:
-    """Build the next self-play item, with a teacher if the configuration needs a warm start."""
+    """Build a full-size self-play item, with a teacher if the configuration needs a warm start."""
+    settings = scale_settings(state, config, settings)
     if not state.features.job_options:
         options = SelfplayOptions()
     else:
         options = _build_options(settings, compute_temperature_boost(shares.loops, config))
     samples, _ = count_selfplay_samples(state, config, settings)
     work = build_selfplay_item(config, settings, options, samples)
-    payload = replace(work.payload, games=games)
     if needs_warm_start(state, config, settings):
-        payload = replace(payload, teacher=settings.warm_start)
-    return replace(work, payload=payload)
+        return replace(work, payload=replace(work.payload, teacher=settings.warm_start))
+    return work
+
+
+def _get_payload(item: AddWork) -> SelfplayWork:
+    assert isinstance(item.payload, SelfplayWork), item
+    return item.payload
 
 
 def _count_missing_items(state: ClusterState, configs: AbstractSet[str], wanted: int) -> int:

@@ -16,6 +16,8 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
 
 HOUR_MS: Final = 3_600_000
+USAGE_MEMORY_MS: Final = HOUR_MS // 2
+"""Usage whose weight falls linearly over an hour sums to this much time."""
 REFRESH_INTERVAL_MS: Final = 10_000
 """How long shares are cached. Their inputs change slowly and take milliseconds to collect."""
 MAX_FRESH_CLAIMS: Final = 1_000
@@ -27,7 +29,7 @@ MAX_RECENT_SHARDS: Final = 1_000
 """Recent shards per configuration beyond which those with nearly the same time are merged."""
 MAX_SHARDS_PER_UPDATE: Final = 100
 """Shards read per configuration in one update, limited to avoid blocking the event loop."""
-PRICED_GROUPS: Final = 50
+PRICED_SHARDS: Final = 20
 """The newest shards from which the cost of a game is estimated."""
 _DEFAULT_GAME_S = 1.0
 _SMALLEST_BOARD_CELLS = 61
@@ -69,12 +71,12 @@ class RecentUsage:
         weighted_cost_s: The cost of finished and running games, which decays linearly with the time
             since each game started. With a hard cutoff, configurations that ran together would all
             become due together again.
-        cost_per_game: The cost of a game in the newest shards, if they record it.
+        cost_per_simulation: The result of `estimate_simulation_cost_s`, where it is known.
     """
 
     def __init__(self) -> None:
         self.weighted_cost_s: dict[str, float] = {}
-        self.cost_per_game: dict[str, float] = {}
+        self.cost_per_simulation: dict[str, float] = {}
         self._shards = defaultdict[str, deque[_ShardGroup]](deque)
         self._weighted_ms = -math.inf
         self._last_index = defaultdict[str, int](int)
@@ -128,22 +130,37 @@ class RecentUsage:
             recent.append(group)
         while recent and recent[0].at_ms <= since_ms:
             recent.popleft()
-        newest = list(islice(reversed(recent), PRICED_GROUPS)) if new else []
-        if games := sum(group.priced_games for group in newest):
-            self.cost_per_game[config] = sum(group.cost_s for group in newest) / games
+        if new and (cost_s := estimate_simulation_cost_s(state, config)):
+            self.cost_per_simulation[config] = cost_s
 
     def _weigh(self, state: ClusterState, config: str, now_ms: int, game_s: float) -> float:
-        running_games = 0.0
+        simulation_s = self.cost_per_simulation.get(config)
+        cost_s = 0.0
         for item in state.work.select("claimed", "selfplay", config):
-            assert isinstance(item.payload, SelfplayWork) and item.claim is not None, item
+            work = item.payload
+            assert isinstance(work, SelfplayWork) and item.claim is not None, item
             age_ms = max(0, now_ms - item.claim.at_ms)
-            running_games += item.payload.games * max(0.0, 1 - age_ms / HOUR_MS)
-        cost_s = running_games * self.cost_per_game.get(config, game_s)
+            price_s = game_s if simulation_s is None else simulation_s * work.full_simulations
+            cost_s += work.games * price_s * max(0.0, 1 - age_ms / HOUR_MS)
         for at_ms, games, priced_games, priced_s, shards in self._shards[config]:
             group_s = priced_s + (games - priced_games) * game_s
             age_ms = now_ms - at_ms + 1000 * group_s / shards
             cost_s += group_s * max(0.0, 1 - age_ms / HOUR_MS)
         return cost_s
+
+
+def estimate_simulation_cost_s(state: ClusterState, config: str) -> float:
+    """Return the cost of a recent game per simulation of its budget, or 0 if it is not recorded.
+
+    The search budget changes with the throughput, so a cost per game would soon be outdated.
+    """
+    cost_ms = simulations = 0
+    for shard in islice(state.shards.newest_first(config, archive=False), PRICED_SHARDS):
+        item = state.work.rows.get(shard.item)
+        if shard.facts.cost_ms and item is not None and isinstance(item.payload, SelfplayWork):
+            cost_ms += shard.facts.cost_ms
+            simulations += shard.facts.games * item.payload.full_simulations
+    return cost_ms / 1000 / simulations if simulations else 0.0
 
 
 def estimate_missing(per_game: Mapping[str, float], configs: Iterable[str]) -> dict[str, float]:

@@ -44,6 +44,7 @@ def plan_stage(
     stages: Sequence[Stage],
     rng: random.Random,
     test: SequentialTest = LARGE_GAIN_TEST,
+    min_openings: int = MIN_CHAMPION_OPENINGS,
 ) -> StagePlan | None:
     """Return the next stage, or None if the panel has reached its verdict.
 
@@ -52,10 +53,12 @@ def plan_stage(
         stages: The agreed stages, in order.
         rng: Draws the games to replay. Members must not be able to predict it.
         test: The test against the champion. Its error rate is replaced by that of the terms.
+        min_openings: The size of the smallest task against the champion.
     """
     active, done = list_active_members(evidence, stages), {stage.kind for stage in stages}
     if (opponent := find_next_opponent(evidence, test)) is not None:
-        return StagePlan("match", tuple(_plan_match(evidence, stages, active, opponent)))
+        tasks = _plan_match(evidence, stages, active, opponent, min_openings)
+        return StagePlan("match", tuple(tasks))
     if not evidence.disputed and "audit" not in done:
         promotes = assess_evidence(evidence, test).decision == "promoted"
         if tasks := plan_audit(evidence, stages, rng, wins=promotes):
@@ -66,7 +69,11 @@ def plan_stage(
 
 
 def _plan_match(
-    evidence: Evidence, stages: Sequence[Stage], active: Sequence[int], opponent: str
+    evidence: Evidence,
+    stages: Sequence[Stage],
+    active: Sequence[int],
+    opponent: str,
+    min_openings: int,
 ) -> list[Task]:
     terms, assigned = evidence.terms, Counter[int]()
     for task in (task for stage in stages for task in stage.tasks if task.opponent == opponent):
@@ -75,7 +82,7 @@ def _plan_match(
 
     def count_openings(member: int) -> int:
         if opponent == terms.champion:
-            first = max(MIN_CHAMPION_OPENINGS, math.ceil(SequentialTest().first_look / len(active)))
+            first = max(min_openings, math.ceil(SequentialTest().first_look / len(active)))
             return max(first, round(STAGE_GROWTH * max(assigned.values(), default=0)))
         share = terms.openings if evidence.disputed else math.ceil(terms.openings / len(active))
         return share - played.get(member, 0)

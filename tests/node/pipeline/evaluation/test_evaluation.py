@@ -175,6 +175,28 @@ def test_started_test_is_superseded_only_after_substantially_more_training() -> 
     assert verdicts(ledger) == ["promoted", *["undecided"] * 3]
 
 
+@pytest.mark.parametrize(("samples", "is_kept"), [(1_400, True), (1_500, False)])
+def test_long_test_of_a_small_gain_yields_to_much_more_training(samples, is_kept):
+    ledger = Ledger.bootstrap(NEWEST)
+    win_promotion(ledger, ledger.publish(5))
+    model = ledger.publish(6, games=1_000)
+    ledger.add(EvaluationWork(model, sha(5), 400, 8))
+    play(ledger, 90, 196, 114)
+    ledger.publish(7, games=samples)
+    queue_chunks(ledger)
+    assert (ledger.state.models.rows[model].verdict is None) == is_kept
+
+
+def test_newest_candidate_plays_a_new_champion():
+    ledger = ledger_with_challenger()
+    queue_chunks(ledger)
+    play(ledger, 2, 10, 8)
+    ledger.do(c.SetChampion(config=CONFIG, model=ledger.publish(7), reason="manual", by="n"))
+    newest = ledger.publish(8)
+    commands = schedule_evaluations(ledger.state, PIPELINE)
+    assert opponents([it for it in commands if isinstance(it, c.AddWork)]) == [(newest, sha(7))]
+
+
 @pytest.mark.parametrize(
     ("state_format", "event"),
     [

@@ -26,6 +26,7 @@ from ringrift.node.state.work import EvaluationWork, Needs
 from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire.actions import AddEvaluation
+from ringrift.wire.job import GameStats, ShardQuality
 from ringrift.wire.views import ModelView
 from tests.support.node.pipeline.evaluation import schedule_evaluations
 from tests.support.node.state.cluster import (
@@ -35,6 +36,7 @@ from tests.support.node.state.cluster import (
     join_command,
     match,
     sha,
+    shard,
     training,
     win_promotion,
 )
@@ -283,3 +285,19 @@ def test_spare_time_narrows_the_champions_interval() -> None:
     spare = Run(Scenario(2, "large", SPARE_S), 0).run(10)
     margins = [measure_accuracy(run, rate_after(run)).margin for run in (busy, spare)]
     assert margins[1] < 0.8 * margins[0] and spare.measure_rating_share() <= 0.05
+
+
+@pytest.mark.parametrize(("cost_s", "may_start"), [(None, False), (10, False), (20_000, True)])
+def test_self_play_earns_matches_by_its_gpu_time(cost_s, may_start):
+    ledger = ledger_with_champions(selfplay_s=100)
+    facts = shard(900)
+    if cost_s is not None:
+        quality = ShardQuality(12.0, 0.5, facts.games)
+        stats = GameStats((facts.games, 0), (facts.games, 0, 0, 0, 0), 480)
+        facts = replace(facts, quality=quality, stats=stats, cost_ms=1000 * cost_s)
+    [item] = ledger.state.work.matching(CONFIG, "selfplay")
+    ledger.do(c.RegisterShard(item=item.id, claim=item.claim.index, shard=facts))
+    candidate = ledger.publish(20)
+    ledger.add(EvaluationWork(candidate, sha(11), 20, 8))
+    play(ledger, seconds=100)
+    assert may_start_match(ledger.state, ledger.state.models.rows[candidate], SETTINGS) == may_start

@@ -1,6 +1,7 @@
 """Enabled feedback loops change self-play allocation and training."""
 
 import json
+import dataclasses
 from collections import Counter
 
 import pytest
@@ -80,6 +81,8 @@ class Leader:
         """Advance time and return the fraction of queued slot time that goes to `CONFIG`."""
         self.now_ms += later_ms
         found = shares(self.ledger, *elos, allocation=self.allocation, now_ms=self.now_ms)
+        # No games are played, so there is no past usage that earlier targets would account for.
+        found = dataclasses.replace(found, recent_targets={})
         spent = Counter[str]()
         for command in SelfplayScheduler().decide(self.ledger.state, PIPELINE, 60, found):
             assert isinstance(command, c.AddWork) and isinstance(command.payload, SelfplayWork)

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.selfplay.fair_share import TARGET_ITEM_S, FairShareScheduler
+from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
@@ -14,7 +15,7 @@ from tests.support.node.state.cluster import Ledger
 
 # With transfers, the other configurations would wait for the first champion.
 SETTINGS = PipelineSettings(configs=("hex8_2p", "hexagonal_4p"), transfer=False)
-MAX_GAMES = dict.fromkeys(SETTINGS.configs, 128)
+LARGEST = {name: build_selfplay_item(name, SETTINGS).payload for name in SETTINGS.configs}
 
 
 def shares(wanted: float, seconds: dict[str, float]) -> tuple[ClusterState, Shares]:
@@ -31,7 +32,7 @@ def shares(wanted: float, seconds: dict[str, float]) -> tuple[ClusterState, Shar
 def test_time_shares_are_independent_of_game_duration(wanted: float) -> None:
     seconds = {"hex8_2p": 0.7, "hexagonal_4p": 60.0}
     scheduler, spent = (
-        FairShareScheduler(*shares(wanted, seconds), MAX_GAMES, slots=64),
+        FairShareScheduler(*shares(wanted, seconds), LARGEST, slots=64),
         Counter[str](),
     )
     for _ in range(2_000):
@@ -42,7 +43,7 @@ def test_time_shares_are_independent_of_game_duration(wanted: float) -> None:
 
 
 def test_unmeasured_large_board_starts_with_small_items() -> None:
-    scheduler = FairShareScheduler(*shares(0.5, {}), MAX_GAMES, slots=64)
+    scheduler = FairShareScheduler(*shares(0.5, {}), LARGEST, slots=64)
     games = dict(scheduler.next() for _ in range(200))
     assert games["hex8_2p"] == 128
     assert 1 <= games["hexagonal_4p"] <= 20
@@ -50,7 +51,7 @@ def test_unmeasured_large_board_starts_with_small_items() -> None:
 
 def test_item_size_has_a_lower_bound() -> None:
     scheduler = FairShareScheduler(
-        *shares(0.5, {"hex8_2p": 1_200.0, "hexagonal_4p": 1_200.0}), MAX_GAMES, slots=64
+        *shares(0.5, {"hex8_2p": 1_200.0, "hexagonal_4p": 1_200.0}), LARGEST, slots=64
     )
     assert scheduler.next()[1] == 8
 
@@ -59,21 +60,38 @@ def test_single_configuration_gets_full_size_items() -> None:
     ledger = Ledger.bootstrap()
     alone = ShareAllocator().compute(ledger.state, PipelineSettings(), None, 1_000)
     slow = Shares(alone.views, {}, {"hex8_2p": 100.0})
-    assert FairShareScheduler(ledger.state, slow, MAX_GAMES, slots=64).next() == ("hex8_2p", 128)
+    assert FairShareScheduler(ledger.state, slow, LARGEST, slots=64).next() == ("hex8_2p", 128)
 
 
 def test_large_board_gets_short_turns_on_a_single_slot() -> None:
     state, known = shares(0.02, {"hex8_2p": 0.1, "hexagonal_4p": 4.0})
     # The small board has had all the self-play time of the last hour.
     busy = Shares(known.views, {"hex8_2p": 1_200.0}, known.seconds_per_game)
-    scheduler = FairShareScheduler(state, busy, MAX_GAMES, slots=1)
+    scheduler = FairShareScheduler(state, busy, LARGEST, slots=1)
     assert [scheduler.next(), scheduler.next()] == [("hexagonal_4p", 16), ("hex8_2p", 128)]
 
 
 def test_shares_are_charged_in_the_recorded_cost_instead_of_slot_time() -> None:
     state, known = shares(0.5, {"hex8_2p": 1.0, "hexagonal_4p": 1.0})
-    costs = {"hex8_2p": 1.0, "hexagonal_4p": 9.0}
-    priced = Shares(known.views, {}, known.seconds_per_game, cost_per_game=costs)
-    scheduler = FairShareScheduler(state, priced, MAX_GAMES, slots=64)
+    costs = {"hex8_2p": 1.0, "hexagonal_4p": 3.0}
+    priced = Shares(known.views, {}, known.seconds_per_game, cost_per_simulation=costs)
+    largest = {
+        "hex8_2p": replace(LARGEST["hex8_2p"], full_simulations=8),
+        "hexagonal_4p": replace(LARGEST["hexagonal_4p"], full_simulations=24),
+    }
+    scheduler = FairShareScheduler(state, priced, largest, slots=64)
     items = Counter(scheduler.next()[0] for _ in range(1_000))
     assert items == {"hex8_2p": 900, "hexagonal_4p": 100}
+
+
+def test_raised_target_does_not_make_up_for_the_past():
+    ledger = Ledger.bootstrap()
+    ledger.do(c.SetConfigMode(config="hexagonal_4p", mode="active", by="n"))
+    allocator = ShareAllocator()
+    before = allocator.compute(ledger.state, SETTINGS, None, 1_000).recent_targets["hex8_2p"]
+    raised = replace(SETTINGS, priorities=("hex8_2p=4",))
+    soon = allocator.compute(ledger.state, raised, None, 61_000)
+    wanted = soon.views["hex8_2p"].wanted
+    assert before < soon.recent_targets["hex8_2p"] < before + 0.1 * (wanted - before)
+    later = allocator.compute(ledger.state, raised, None, 3 * 3_600_000)
+    assert later.recent_targets["hex8_2p"] == pytest.approx(wanted, abs=0.01)

@@ -83,3 +83,14 @@ def test_matches_get_a_larger_share_until_a_successor_plays(monkeypatch):
     assert ledger.choose_player() == first
     model = ledger.state.models.rows[first]
     assert not budget.may_start_match(ledger.state, model, PipelineSettings())
+
+
+def test_imported_candidate_gets_a_larger_share(monkeypatch):
+    monkeypatch.setattr(budget, "measure_core_time", lambda *_: budget.CoreTime(0, 15, 100))
+    ledger = SeedLedger()
+    champion = ledger.promote(train(ledger, ledger.promote(ledger.import_model())))
+    trained = train(ledger, champion)
+    imported = ledger.import_model()
+    models = ledger.state.models.rows
+    assert budget.may_start_match(ledger.state, models[imported], PipelineSettings())
+    assert not budget.may_start_match(ledger.state, models[trained], PipelineSettings())
