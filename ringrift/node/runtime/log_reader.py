@@ -1,9 +1,9 @@
 """Read a rotating log file from its end or from a saved position. All functions block.
 
-A position identifies a file by the hash of its first record, which includes a timestamp. It
-therefore stays valid when the file is rotated or the node restarts. A cursor lists a position for
-each node whose log was read, with the current node last, so that a client can follow a work item
-whose attempts run on different nodes.
+A position identifies a file by the hash and the time of its first record. It therefore stays valid
+when the file is rotated or the node restarts. A cursor lists a position for each node whose log was
+read, with the current node last, so that a client can follow a work item whose attempts run on
+different nodes.
 """
 
 import hashlib
@@ -26,6 +26,9 @@ MAX_PAGE_BYTES: Final = 400 * 1024
 MAX_RECORD_BYTES: Final = 1 << 20
 MAX_CURSOR_NODES: Final = 8
 BLOCK_BYTES: Final = 64 * 1024
+_HASH_DIGITS: Final = 6
+_TIME_DIGITS: Final = 10
+"""Hundredths of a second, in hex. Older nodes accept file IDs of up to 16 digits."""
 GAP_NOTICE: Final = LogLineView(
     at=None, level="warning", source="log", text="some lines were deleted before they were read"
 )
@@ -109,8 +112,27 @@ def _open_files(path: Path, stack: ExitStack) -> dict[str, BinaryIO]:
         with suppress(FileNotFoundError, NotADirectoryError):
             file = stack.enter_context(open_bounded(Path(name), None))
             if _is_complete(first := file.readline(MAX_RECORD_BYTES)):
-                files.setdefault(hashlib.sha256(first).hexdigest()[:12], file)
+                files.setdefault(_identify_file(first), file)
     return dict(reversed(files.items()))
+
+
+def _identify_file(first_record: bytes) -> str:
+    started_at = decode_record(first_record)[0].at or 0.0
+    digest = hashlib.sha256(first_record).hexdigest()[:_HASH_DIGITS]
+    return f"{digest}{int(100 * started_at) % 16**_TIME_DIGITS:0{_TIME_DIGITS}x}"
+
+
+def _find_position(ids: list[str], after: Position) -> tuple[Position, bool]:
+    """Return the position to continue from, and whether lines were deleted before it."""
+    if after == START:
+        return Position(ids[0]), False
+    for file_id in ids:
+        if file_id[:_HASH_DIGITS] == after.file[:_HASH_DIGITS]:  # Older versions send only a hash.
+            return after._replace(file=file_id), False
+    # A file that another program renamed or deleted can leave older files behind.
+    started_at = after.file[_HASH_DIGITS:] if len(after.file) == len(ids[0]) else ""
+    later = (file_id for file_id in ids if file_id[_HASH_DIGITS:] >= started_at)
+    return Position(next(later, ids[-1])), True
 
 
 def _is_complete(record: bytes) -> bool:
@@ -121,8 +143,8 @@ def _read_after(
     files: dict[str, BinaryIO], after: Position, limit: int, level: LogLevel, max_bytes: int
 ) -> Page:
     ids = list(files)
-    lines = [] if after == START or after.file in files else [GAP_NOTICE]
-    position = after if after.file in files else Position(ids[0])
+    position, has_gap = _find_position(ids, after)
+    lines = [GAP_NOTICE] if has_gap else []
     for file_id in ids[ids.index(position.file) :]:
         file = files[file_id]
         if file_id != position.file:

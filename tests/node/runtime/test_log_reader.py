@@ -1,5 +1,6 @@
 """Reading a rotating log neither loses nor repeats lines, and returns inert text."""
 
+import hashlib
 import json
 import random
 from pathlib import Path
@@ -46,6 +47,23 @@ def test_deleted_lines_are_reported(tmp_path: Path) -> None:
     position = read_log(path, 10).end
     path.write_bytes(record("new"))
     assert texts(read_log(path, 10, position)) == [GAP_NOTICE.text, "new"]
+
+
+def test_older_file_is_not_repeated_after_a_rename(tmp_path: Path) -> None:
+    path = tmp_path / "node.jsonl"
+    Path(f"{path}.2").write_bytes(encode_record(1.0, "info", "node", "older"))
+    path.write_bytes(encode_record(2.0, "info", "node", "read"))
+    position = read_log(path, 1).end
+    Path(f"{path}.1").write_bytes(encode_record(3.0, "info", "node", "newer"))
+    path.write_bytes(encode_record(4.0, "info", "node", "newest"))
+    assert texts(read_log(path, 10, position)) == [GAP_NOTICE.text, "newer", "newest"]
+
+
+def test_position_from_an_earlier_version_stays_valid(tmp_path: Path) -> None:
+    path, first = tmp_path / "node.jsonl", record("old")
+    path.write_bytes(first + record("new"))
+    position = log_reader.Position(hashlib.sha256(first).hexdigest()[:12], len(first))
+    assert texts(read_log(path, 10, position)) == ["new"]
 
 
 def test_incomplete_record_is_read_once_it_is_complete(tmp_path: Path) -> None:
