@@ -11,6 +11,7 @@ from cyclopts import Parameter
 from ringrift.base.format import format_size
 from ringrift.cli.shared.options import AsJson, flag
 from ringrift.cli.shared.output import Console, print_json
+from ringrift.cli.shared.paths import parse_destination
 from ringrift.cli.shared.target import LOCAL_NODE, Target
 from ringrift.wire.text import printable
 
@@ -21,7 +22,8 @@ def debug(
         Path | None,
         Parameter(
             help="New file to write, or a directory for it. Default: ringrift-debug-TIME.tar.gz in "
-            "the working directory."
+            "the working directory.",
+            converter=parse_destination,
         ),
     ] = None,
     skip_doctor: Annotated[bool, flag("Do not run `ringrift doctor`.")] = False,

@@ -136,6 +136,7 @@ def main() -> None:
             print(format_version(), flush=True)
         else:
             from ringrift.cli.shared.streams import filter_echoed_input
+            from ringrift.cli.shared.unknown_options import reject_unknown_options
 
             filter_echoed_input()
             with exit_on_error():
@@ -145,7 +146,9 @@ def main() -> None:
                     os.environ.update(read_env_file(Path(env_file)))
                 if sys.argv[1] in PYTORCH_COMMANDS:
                     require_working_directory()
-                build_parser()(sys.argv[1:])
+                parser = build_parser()
+                reject_unknown_options(parser, sys.argv[1:])
+                parser(sys.argv[1:])
     except KeyboardInterrupt:
         raise SystemExit(130) from None
     except BrokenPipeError:

@@ -30,6 +30,7 @@ from ringrift.cli.shared.options import (
     parse_config_name,
 )
 from ringrift.cli.shared.output import Console, print_json, warn
+from ringrift.cli.shared.paths import parse_destination
 from ringrift.cli.shared.submit import resolve_hash_prefix, submit
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client, open_registry
 from ringrift.wire import actions
@@ -153,7 +154,10 @@ def export(
     /,
     out: Annotated[
         Path | None,
-        Parameter(help="Output file or directory. Default: CONFIG-genN.safetensors."),
+        Parameter(
+            help="Output file or directory. Default: CONFIG-genN.safetensors.",
+            converter=parse_destination,
+        ),
     ] = None,
     *,
     config: ModelConfig = None,

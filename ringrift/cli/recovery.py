@@ -16,6 +16,7 @@ from cyclopts import App, Parameter
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AsJson, DataDirectory, Profile, flag
 from ringrift.cli.shared.output import Console, json_result, print_json, warn
+from ringrift.cli.shared.paths import parse_destination
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.connection import DEFAULT_PROFILE, format_target_options
 from ringrift.connection.addresses import locate_directory
@@ -40,7 +41,13 @@ snapshot.command("ringrift.cli.restore:restore_snapshot", name="restore")
 
 
 @snapshot.command
-def save(file: File, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None:
+def save(
+    file: Annotated[File, Parameter(converter=parse_destination)],
+    /,
+    *,
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
+) -> None:
     """Save a running node's state to a new file that only you can read."""
     from ringrift.node.lifecycle import backup
     from ringrift.ops.recovery import explain_storage_errors

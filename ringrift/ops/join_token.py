@@ -15,7 +15,7 @@ from ringrift.wire.join import PREFIX, TOKEN_VARIABLE, Token, TokenFormatError, 
 
 MAX_FILE_BYTES = 64 * KIB
 _TOKEN_LIKE = re.compile(r"rr1\.[\w-]{20}|[\w-]{64}", re.IGNORECASE)
-_OPTION = re.compile(r"(?:^| )(--[a-z][a-z_-]{2,19})(?:[ =]|$)")
+_OPTION = re.compile(r"(?:^| )(--[a-z][a-z_-]{2,19}|^-[a-z])(?:[ =]|$)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,9 @@ class TokenSource:
     def read(self) -> Token:
         """Read and validate the token. Raises `TokenFormatError`."""
         if option := _OPTION.search(self.argument or ""):
-            raise TokenFormatError(f"Unknown option {option[1]}; see `ringrift join --help`")
+            raise TokenFormatError(
+                f"Unknown option: {option[1]}. Run `ringrift join --help` to list the options."
+            )
         if self.argument is not None and self.file is not None:
             raise TokenFormatError("Pass either a token or --join-file, not both.")
         if self.file is not None:

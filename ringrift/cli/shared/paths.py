@@ -3,10 +3,12 @@
 Shell completion offers files for the same parameters.
 """
 
+import os
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, get_args
 
-from cyclopts import App, ArgumentCollection
+from cyclopts import App, ArgumentCollection, Token
 
 from ringrift.base.errors import UserError
 from ringrift.base.paths import expand_home
@@ -40,6 +42,14 @@ def expand_paths(_app: App, _commands: tuple[str, ...], arguments: ArgumentColle
             except OSError as error:
                 if is_always_path:
                     raise UserError(f"Invalid {argument.name} {error}") from error
+
+
+def parse_destination(_kind: object, tokens: Sequence[Token]) -> Path:
+    """Convert the path of an output file or directory. `Path` would drop a final slash."""
+    text = tokens[0].value
+    if text.endswith("/") and not os.path.isdir(text):  # noqa: PTH112 - never raises
+        raise UserError(f"The directory {text} does not exist. Create it first")
+    return Path(text)
 
 
 def require_utf8(_kind: object, path: Path | None) -> None:
