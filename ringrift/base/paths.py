@@ -68,6 +68,38 @@ def _is_path(hint: object, text: str) -> bool:
     return any(_is_path(inner, text) for inner in get_args(hint))
 
 
+def find_xdg_directory(variable: str) -> Path | None:
+    """Return the directory in an XDG variable. The specification ignores relative paths."""
+    directory = Path(os.environ.get(variable, ""))
+    return directory if directory.is_absolute() else None
+
+
+def list_data_roots() -> list[Path]:
+    """Return the parents of default data directories. New directories belong in the last one.
+
+    Raises:
+        RuntimeError: The home directory is unknown, and `XDG_DATA_HOME` is not set.
+    """
+    configured = find_xdg_directory("XDG_DATA_HOME")
+    try:
+        homes = [Path.home() / ".local" / "share", configured]
+    except RuntimeError:
+        if configured is None:
+            raise
+        homes = [configured]
+    return [home / "ringrift" for home in dict.fromkeys(homes) if home is not None]
+
+
+def find_data_directory(name: str) -> Path:
+    """Return the default data directory with this name, preferring one that exists.
+
+    Raises:
+        RuntimeError: See `list_data_roots`.
+    """
+    candidates = [root / name for root in list_data_roots()]
+    return next(filter(os.path.lexists, candidates), candidates[-1])
+
+
 def absolute_path(path: Path) -> Path:
     """Expand `~` and resolve `..`, so that the result stays valid without the working directory.
 

@@ -1,6 +1,5 @@
 """Store a ledger durably, with a lock that admits one autoscaler at a time."""
 
-import os
 import secrets
 from collections.abc import Generator
 from contextlib import closing, contextmanager
@@ -11,6 +10,8 @@ import msgspec
 
 from ringrift.base.bounded import MIB, read_bounded
 from ringrift.base.errors import UserError
+from ringrift.base.paths import find_xdg_directory
+from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import create_directory
 from ringrift.capacity.ledger import Ledger, create_ledger
 from ringrift.capacity.pool import Pool
@@ -30,9 +31,7 @@ def find_ledger_path(pool: Pool) -> Path:
     """Return the path of a pool's ledger, which by default depends only on the pool's name."""
     if pool.state_directory is not None:
         return Path(pool.state_directory, LEDGER_NAME)
-    state_home = Path(os.environ.get("XDG_STATE_HOME", ""))
-    if not state_home.is_absolute():
-        state_home = Path.home() / ".local" / "state"
+    state_home = find_xdg_directory("XDG_STATE_HOME") or Path.home() / ".local" / "state"
     return state_home / "ringrift" / "pools" / pool.name / LEDGER_NAME
 
 
@@ -45,10 +44,11 @@ def read_ledger(path: Path, pool: str) -> Ledger:
     except OSError as error:
         raise LedgerError(f"Cannot read the ledger {path}: {error.strerror}") from error
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise LedgerError(
-            f"The ledger {path} is damaged or from a newer release: {error}. Restore it, or stop "
-            "the pool's instances and delete it, which resets the recorded spending"
-        ) from error
+        message = (
+            f"The ledger {path} is damaged: {error}. Restore it, or stop the pool's instances and "
+            "delete it, which resets the recorded spending"
+        )
+        raise LedgerError(explain_unreadable(f"The ledger {path}", error, message)) from error
     if ledger.pool != pool:
         raise LedgerError(
             f"The ledger {path} belongs to the pool {ledger.pool}. "

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import Parameter
 
 from ringrift.base.errors import UserError
+from ringrift.base.paths import find_data_directory
 from ringrift.cli.shared.paths import require_utf8
 
 if TYPE_CHECKING:
@@ -28,7 +29,8 @@ def learn(
     out: Annotated[
         Path | None,
         Parameter(
-            help="Run directory. Default: ~/.local/share/ringrift/learn/CONFIG.",
+            help="Run directory. Default: ringrift/learn/CONFIG in $XDG_DATA_HOME or "
+            "~/.local/share.",
             validator=require_utf8,
         ),
     ] = None,
@@ -74,7 +76,7 @@ def learn(
     config = config.lower()
     try:
         # The path must be absolute because job processes have their own working directory.
-        directory = (out or Path.home() / ".local/share/ringrift/learn" / config).absolute()
+        directory = (out or find_data_directory(f"learn/{config}")).absolute()
     except RuntimeError:
         raise UserError(
             "Cannot determine the home directory. Specify a directory with --out"

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ringrift.base.errors import UserError
+from ringrift.base.paths import find_xdg_directory
 
 CACHE_HOME_VARIABLE = "XDG_CACHE_HOME"
 
@@ -67,8 +68,7 @@ def temporary_cache_path() -> Path:
 
 
 def _user_cache_candidates() -> Iterator[Path]:
-    configured = Path(os.environ.get(CACHE_HOME_VARIABLE, ""))
-    if configured.is_absolute():  # the XDG specification requires ignoring relative paths
+    if configured := find_xdg_directory(CACHE_HOME_VARIABLE):
         yield configured
     try:
         yield Path.home() / ".cache"

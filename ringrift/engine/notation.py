@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from itertools import pairwise
 
+from ringrift.base.versions import explain_newer
 from ringrift.engine import moves, state
 from ringrift.engine.config import BOARDS, Config, EngineError, quote_truncated
 from ringrift.engine.kernels import Scratch, fill_region, legal_moves, new_scratch
@@ -300,6 +301,8 @@ def _parse_enum(field: str, text: str, names: tuple[str, ...]) -> int:
 
 def _split_fields(text: str) -> dict[str, str]:
     parts = text.split("|")
+    if re.fullmatch("RR([2-9]|[1-9][0-9])", parts[0]):  # It may also have other fields.
+        raise EngineError(explain_newer("The position", f"notation {parts[0]}"))
     if len(parts) != len(_FIELDS):
         raise EngineError(
             f"Invalid state: expected {len(_FIELDS)} fields separated by '|', got {len(parts)}."

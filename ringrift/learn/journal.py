@@ -15,6 +15,7 @@ import msgspec
 
 from ringrift.base.bounded import GIB, read_bounded
 from ringrift.base.errors import UserError
+from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import create_directory, fsync_descriptor, fsync_path
 from ringrift.learn.events import Event
 from ringrift.wire.decoding import json_decoder
@@ -55,10 +56,12 @@ def read_events(content: bytes, name: str) -> tuple[list[Event], int]:
         try:
             events.append(_decoder.decode(body))
         except msgspec.DecodeError as error:
-            raise JournalError(
-                f"{name}, line {len(events) + 1}, was written by another version of ringrift "
-                f"({error}). Use that version, or start a new run in another directory."
-            ) from error
+            where = f"{name}, line {len(events) + 1},"
+            message = (
+                f"{where} was written by another version of ringrift ({error}). Use that version, "
+                "or start a new run in another directory."
+            )
+            raise JournalError(explain_unreadable(where, error, message)) from error
         offset = end + 1
     if not events and content and not _TORN.fullmatch(content[:_CHECKSUM_DIGITS]):
         raise JournalError(f"{name} is not a `ringrift learn` journal. Choose another --out.")

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from ringrift.base.errors import UserError
 from ringrift.base.text import read_text
+from ringrift.base.versions import explain_unreadable
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.registry.verification import Verification, verify_promotion
 from ringrift.train.base.header import HeaderError
@@ -50,7 +51,8 @@ def verify_model(
     except OSError as error:
         raise UserError(f"Cannot read {file}: {error.strerror or error}") from error
     except HeaderError as error:
-        raise UserError(f"{file} is not a valid ringrift model ({error})") from error
+        message = f"{file} is not a valid ringrift model ({error})"
+        raise UserError(explain_unreadable(file, error, message)) from error
     if model.export is None or model.export.certificate is None:
         raise NotCertifiedError(
             f"{file} is uncertified. Only exports of models that a panel promoted are certified",

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Self
 from ringrift import builtin
 from ringrift.base.errors import UserError
 from ringrift.base.paths import expand_home
+from ringrift.base.versions import explain_unreadable
 from ringrift.registry.errors import ModelReferenceError, ModelUnavailableError
 from ringrift.registry.references import (
     SYNTAX,
@@ -250,7 +251,8 @@ def read_model_file(reference: ModelReference) -> ModelFile:
             raise ModelReferenceError(f"Invalid model {name!r}: expected {SYNTAX}.") from error
         raise ModelReferenceError(f"{name} cannot be read ({error.strerror}).") from error
     except HeaderError as error:
-        raise ModelReferenceError(f"{name} is not a ringrift weights file ({error}).") from error
+        message = f"{name} is not a ringrift weights file ({error})."
+        raise ModelReferenceError(explain_unreadable(name, error, message)) from error
     if reference.config not in (None, file.config):
         raise ModelReferenceError(f"{name} is a model for {file.config}, not {reference.config}.")
     return file

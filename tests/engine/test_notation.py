@@ -85,7 +85,7 @@ def test_out_of_range_overrides_are_rejected(override: dict[str, int], field: st
 @pytest.mark.parametrize(
     ("old", "new", "field"),
     [
-        ("RR1|", "RR2|", "version"),
+        ("RR1|", "XX1|", "version"),
         ("square8", "square9", "board"),
         ("n=2", "n=5", "n"),
         ("n=2", "m=2", "n"),

@@ -87,7 +87,7 @@ def test_unwritable_path_is_reported(tmp_path: Path) -> None:
 def test_unknown_event_is_reported_as_version_mismatch() -> None:
     body = b'{"type":"unknown","at_s":1.0}'
     content = CONTENT + b"%08x %s\n" % (zlib.crc32(body), body)
-    with pytest.raises(JournalError, match=r"line 5, .*another version"):
+    with pytest.raises(JournalError, match=r"line 5, needs a newer version"):
         read_events(content, "journal")
 
 

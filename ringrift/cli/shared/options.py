@@ -35,8 +35,8 @@ AutoProfile = Annotated[
 DataDirectory = Annotated[
     Path | None,
     Parameter(
-        help="Data directory. Default: ~/.local/share/ringrift/PROFILE or, if that holds no node, "
-        "the directory of this machine's cluster membership.",
+        help="Data directory. Default: ringrift/PROFILE in $XDG_DATA_HOME or ~/.local/share or, "
+        "if that holds no node, the directory of this machine's cluster membership.",
         validator=require_utf8,
     ),
 ]

@@ -6,9 +6,11 @@ node of its own uses the directory that `init`, `join` or `restore` set up.
 
 import os
 import shlex
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from ringrift.base.paths import list_data_roots
 from ringrift.node.runtime.directory import NodePaths, PathError, resolve_directory
 
 
@@ -53,10 +55,13 @@ def locate(profile: str, given: Path | None, *, remote: bool = False) -> Locatio
 
 def list_sibling_directories(data: Path) -> list[NodePaths]:
     """List the default directories of all other profiles, counting symlinked ones once."""
-    try:
-        entries = sorted(data.parent.iterdir())
-    except OSError:
-        return []  # an unusable directory is reported when it is opened
+    roots: list[Path] = []
+    with suppress(RuntimeError):  # Without a home directory, `data` was given explicitly.
+        roots = list_data_roots()
+    entries: list[Path] = []
+    for root in roots if data.parent in roots else [data.parent]:
+        with suppress(OSError):  # An unusable directory is reported when it is opened.
+            entries += sorted(root.iterdir())
     distinct = {os.path.realpath(entry): entry for entry in filter(os.path.isdir, entries)}
     distinct.pop(os.path.realpath(data), None)
     return [NodePaths(entry) for entry in distinct.values()]

@@ -14,7 +14,8 @@ import msgspec
 
 from ringrift.base.bounded import MIB, UnsuitableFileError, read_bounded
 from ringrift.base.errors import UserError
-from ringrift.base.paths import absolute_path
+from ringrift.base.paths import absolute_path, find_data_directory
+from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import create_directory
 from ringrift.node.runtime.disk import RealDisk, write_atomically
 from ringrift.node.runtime.lock import DirectoryLock, LockError
@@ -65,7 +66,7 @@ class NodePaths:
 
 
 def resolve_data_directory(profile: str, given: Path | None) -> Path:
-    """Return `given`, or the profile's default directory under ~/.local/share/ringrift.
+    """Return `given`, or the profile's default directory.
 
     Raises `PathError` if the path cannot be resolved or is too long for a Unix socket.
     """
@@ -86,7 +87,7 @@ def resolve_directory(profile: str, given: Path | None) -> Path:
     """
     stem = Path(profile).stem if is_path(profile) else profile
     try:
-        data = given or Path.home() / ".local" / "share" / "ringrift" / stem
+        data = given or find_data_directory(stem)
         return absolute_path(data)
     except FileNotFoundError as error:
         raise PathError(
@@ -198,7 +199,8 @@ def read_identity(paths: NodePaths) -> Identity | None:
     except FileNotFoundError:
         return None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise PathError(
+        message = (
             f"{path} is damaged ({error}); restore it from a backup, or move the whole directory "
             "aside to start as a new node"
-        ) from error
+        )
+        raise PathError(explain_unreadable(path, error, message)) from error

@@ -14,6 +14,7 @@ from ringrift import builtin
 from ringrift.base.errors import UserError
 from ringrift.base.format import join_names, plural
 from ringrift.base.signals import defer_interrupts
+from ringrift.base.versions import explain_unreadable
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops import Reporter
 from ringrift.ops.imports.counts import GameCounts
@@ -173,7 +174,8 @@ class ImportRun:
                     return path
             original = restore_original(path, scratch)
         except (HeaderError, OSError) as error:
-            raise ImportFileError(f"{path} is not a usable ringrift model ({error}).") from error
+            message = f"{path} is not a usable ringrift model ({error})."
+            raise ImportFileError(explain_unreadable(path, error, message)) from error
         self._restored.setdefault(original, path)
         return original
 

@@ -18,6 +18,7 @@ from typing import BinaryIO, Final, Literal, cast
 import zstandard
 
 from ringrift.base.bounded import GIB, MIB, read_bounded
+from ringrift.base.versions import explain_newer
 from ringrift.base.writing import PRIVATE, atomic_write, create_directory, fsync_path, pending_file
 from ringrift.train.base.header import remove_export_entry
 
@@ -148,11 +149,10 @@ def unseal(kind: Kind, content: bytes, readable: Collection[int]) -> tuple[int, 
     body = memoryview(content)[_PREFIX.size :]
     if _digest(version, body) != digest:
         raise SealError("is damaged: checksum mismatch.")
+    if version > max(readable):
+        raise SealError(explain_newer("", f"format version {version}").lstrip())
     if version not in readable:
-        raise SealError(
-            f"has format version {version}, but this build supports up to {max(readable)}. "
-            "Upgrade ringrift."
-        )
+        raise SealError(f"has format version {version}, which is no longer supported.")
     limit = min(_MAX_BODY_BYTES, max(_SMALL_BODY, _MAX_COMPRESSION_RATIO * len(body)))
     try:
         if zstandard.get_frame_parameters(body).content_size > limit:

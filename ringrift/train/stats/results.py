@@ -20,6 +20,7 @@ import msgspec
 
 from ringrift.base.bounded import MIB, open_bounded
 from ringrift.base.text import json_lines, open_text, read_text
+from ringrift.base.versions import explain_unreadable
 from ringrift.base.writing import atomic_write, create_directory, fsync_descriptor, fsync_path
 from ringrift.engine.config import Config
 from ringrift.train.stats.rating import Match, Rating, fit_ratings, head_to_head_difference
@@ -301,7 +302,10 @@ def read_raw(path: Path) -> list[RawMatch]:
     except UnicodeError as error:
         raise ResultsError(f"{path}, line {number}: invalid encoding; save it as UTF-8.") from error
     except (msgspec.MsgspecError, ValueError, EOFError, RecursionError, zlib.error) as error:
-        raise ResultsError(f"{path}, line {number}: {error}.") from None
+        where = f"{path}, line {number}"
+        raise ResultsError(
+            explain_unreadable(f"{where}: it", error, f"{where}: {error}.")
+        ) from None
     return matches
 
 
@@ -331,7 +335,7 @@ def read_summary(path: Path) -> Summary:
     except OSError as error:
         raise ResultsError(f"{path} cannot be read ({error.strerror or error}).") from error
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
-        raise ResultsError(f"{path}: {error}.") from None
+        raise ResultsError(explain_unreadable(path, error, f"{path}: {error}.")) from None
 
 
 def write_summary(path: Path, summary: Summary) -> None:

@@ -12,6 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from ringrift.base.versions import explain_newer
 from ringrift.engine.config import Config
 from ringrift.train.data.positions import generate_positions
 from ringrift.train.network import Network, Outputs
@@ -32,6 +33,7 @@ With the default betas, the ratio stays below 7.3.
 
 _POSITIONS = 12
 _EPSILON = 1e-5
+_WEIGHT_FIELDS = ("network", "average")
 _ADAM_FIELDS = ("exp_avg", "exp_avg_sq", "step")
 
 
@@ -110,10 +112,12 @@ def check_optimizer_state(tensors: dict[str, Tensor], network: Network, config: 
 
 
 def _check_layout(tensors: dict[str, Tensor], network: Network) -> None:
+    if unknown := {name.partition("/")[0] for name in tensors} - {*_WEIGHT_FIELDS, *_ADAM_FIELDS}:
+        raise ModelCheckError(explain_newer("it", f"unknown tensors {min(unknown)!r}").rstrip("."))
     expected: dict[str, Tensor] = {
         f"{prefix}/{name}": tensor
         for name, tensor in network.state_dict().items()
-        for prefix in ("network", "average")
+        for prefix in _WEIGHT_FIELDS
     }
     for name, parameter in network.named_parameters():
         keys = [f"{field}/{name}" for field in _ADAM_FIELDS]

@@ -225,7 +225,7 @@ def test_newer_format_version_is_rejected(tmp_path: Path):
     content[8:10] = (9).to_bytes(2, "little")
     content[10:42] = hashlib.sha256(bytes(content[8:10]) + bytes(content[42:])).digest()
     written.path.write_bytes(content)
-    with pytest.raises(RecordError, match=r"format version 9, .* up to 2"):
+    with pytest.raises(RecordError, match=r"newer version .*format version 9"):
         read_shard(written.path)
 
 
