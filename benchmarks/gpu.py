@@ -39,6 +39,7 @@ from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
 from ringrift.train import job
 from ringrift.train.base.context import JobContext
+from ringrift.train.base.cuda import enable_tf32
 from ringrift.train.base.header import has_lookahead
 from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.selfplay import run_selfplay
@@ -457,6 +458,7 @@ def main() -> None:
     options = parser.parse_args()
     config = Config.parse(options.config)
     torch.set_num_threads(1)
+    enable_tf32()
     # Detect the device in a subprocess, because CUDA cannot be used after a fork.
     script = "import sys; from ringrift.train.inference.evaluator import resolve_device; "
     script += "print(resolve_device(sys.argv[1]).type)"

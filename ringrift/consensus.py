@@ -3,6 +3,9 @@
 Nodes use the same code. See docs/reference/python-api.md for an example.
 """
 
+import inspect
+
+from ringrift.base.arguments import convert_arguments
 from ringrift.node.hashgraph.agreement import Agreement
 from ringrift.node.hashgraph.driver import ConsensusSession
 from ringrift.registry.verification import Participant, Verification, verify_promotion
@@ -58,3 +61,9 @@ __all__ = [
     "verify_promotion",
     "vote_on_promotion",
 ]
+
+# Nodes call these functions on their event loop, so only this module's versions convert arguments.
+for _name in __all__:
+    if inspect.isfunction(globals()[_name]):
+        globals()[_name] = convert_arguments(globals()[_name])
+        globals()[_name].__module__ = __name__  # Functions are pickled by name.

@@ -21,6 +21,7 @@ RUFF_TIMEOUT_S: Final = 60.0
 REPLACEMENTS: Final = {
     r"The asynchronous client": "The synchronous client",
     r"An asynchronous (client for one node), for asyncio and trio": r"A synchronous \1",
+    r"^.*event_loop.*\n": "",
     r"\(await (.*)\)(?=\.\w+$)": r"\1",
     r"\b(?:async|await) ": "",
     r"\bAsync(Client|Generator|Iterator)\b": r"\1",

@@ -23,6 +23,9 @@ class UnsuitableFileError(OSError):
     def __init__(self, reason: str, path: Path | None = None) -> None:
         super().__init__(errno.EINVAL, reason, None if path is None else str(path))
 
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.strerror, self.filename)
+
     def __str__(self) -> str:
         return f"{self.filename}: {self.strerror}" if self.filename else str(self.strerror)
 

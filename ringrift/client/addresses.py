@@ -1,6 +1,7 @@
 """Node addresses, and the credentials for a remote node."""
 
 import os
+import re
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
@@ -8,6 +9,8 @@ from typing import Any, Final
 
 import httpx
 
+from ringrift.base.arguments import convert_arguments
+from ringrift.base.paths import expand_home
 from ringrift.client.errors import AddressError, CredentialsError
 from ringrift.wire.join import Place
 from ringrift.wire.proxy import Proxy
@@ -16,6 +19,7 @@ MAX_PORT: Final = 65_535
 MAX_SOCKET_PATH_BYTES: Final = 107  # Linux's sun_path, excluding the NUL terminator
 SOCKET_NAME: Final = "node.sock"
 NODE_SCHEME: Final = "ringrift:"  # The URI scheme of node IDs in certificates
+_SOCKET_PATH: Final = re.compile(r"[^:/]*/.*|[^:]*\.sock")  # A mistyped URL has a colon instead.
 _JOIN_AGAIN = "join again with `ringrift join TOKEN --data NEW_DIR`"
 
 
@@ -27,6 +31,7 @@ def tls_context() -> ssl.SSLContext:
     return context
 
 
+@convert_arguments
 @dataclass(frozen=True, slots=True)
 class Remote:
     """The address of a node's peer port and the credentials used to access it.
@@ -129,6 +134,9 @@ def peer_url(place: Place) -> str:
 
 
 def validate_address(address: Address) -> Address:
+    """Return a valid address, with a socket path as a `Path`. Raises `AddressError`."""
+    if isinstance(address, str) and _SOCKET_PATH.fullmatch(address):
+        address = Path(expand_home(address))
     if isinstance(address, Path):
         if len(os.fsencode(address)) > MAX_SOCKET_PATH_BYTES:
             raise AddressError(

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -9,6 +10,8 @@ from urllib.parse import quote
 import httpx
 import msgspec
 
+from ringrift.base.arguments import convert_arguments
+from ringrift.base.forking import PerProcess
 from ringrift.client.addresses import Address, Remote, validate_address
 from ringrift.client.responses import (
     NOT_MODIFIED,
@@ -25,6 +28,7 @@ from ringrift.client.transport import (
     STREAM_ENDS,
     STREAM_TIMEOUT,
     build_client_options,
+    check_event_loop,
     check_peer,
     create_async_transport,
     is_repeatable,
@@ -58,6 +62,17 @@ T = TypeVar("T")
 _MAX_CACHED_MODEL_QUERIES = 4
 
 
+@dataclass(slots=True)
+class _Connection:
+    """The state that a client cannot share with a copy or with another process."""
+
+    http: httpx.AsyncClient
+    session: RemoteSession | None
+    models: dict[ModelQuery, tuple[str, ModelsView]]
+    event_loop: object = None
+
+
+@convert_arguments
 class AsyncClient:
     """An asynchronous client for one node, for asyncio and trio.
 
@@ -68,7 +83,7 @@ class AsyncClient:
     these and TLS failures.
 
     Args:
-        address: The `Path` of a Unix socket, a loopback URL or a `Remote`. A `Remote`'s
+        address: The path of a Unix socket, a loopback URL or a `Remote`. A `Remote`'s
             certificate is renewed daily while the client is in use.
         failover: Move to another node of the cluster if a `Remote` stops responding. An action is
             never sent twice.
@@ -80,11 +95,23 @@ class AsyncClient:
 
     def __init__(self, address: Address, *, failover: bool = False) -> None:
         self.address = validate_address(address)
-        self._models: dict[ModelQuery, tuple[str, ModelsView]] = {}
-        transport = create_async_transport(address)
-        self._http = httpx.AsyncClient(transport=transport, **build_client_options(address))
-        self._session = RemoteSession(address, transport) if isinstance(address, Remote) else None
         self._failover = failover
+        self._connections = PerProcess[_Connection]()
+        self._connections.get(self._create_connection)  # Report unusable credentials now.
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_connections": PerProcess[_Connection]()}
+
+    @property
+    def _connection(self) -> _Connection:
+        return self._connections.get(self._create_connection)
+
+    def _create_connection(self) -> _Connection:
+        address = self.address
+        transport = create_async_transport(address)
+        http = httpx.AsyncClient(transport=transport, **build_client_options(address))
+        session = RemoteSession(address, transport) if isinstance(address, Remote) else None
+        return _Connection(http, session, models={})
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -94,7 +121,7 @@ class AsyncClient:
 
     async def aclose(self) -> None:
         """Close the client's connections."""
-        await self._http.aclose()
+        await self._connection.http.aclose()
 
     async def status(self, *, watch: bool = True) -> StatusView:
         """Return the status of the node and its cluster.
@@ -108,8 +135,9 @@ class AsyncClient:
         """
         query = {"watch": 1} if watch else {}
         status = await self._call("GET", "/status", StatusView, params=query)
-        if self._session is not None and self._session.is_outdated_by(status):
-            await run_in_thread(partial(self._session.remember, status))
+        session = self._connection.session
+        if session is not None and session.is_outdated_by(status):
+            await run_in_thread(partial(session.remember, status))
         return resolve_remote_fixes(status, self.address)
 
     async def models(self, query: ModelQuery | None = None) -> ModelsView:
@@ -128,16 +156,17 @@ class AsyncClient:
             current=1 if query.current else None,
             details=None if query.details else 0,
         )
-        cached = self._models.pop(query, None)
+        cache = dict(self._connection.models)  # Other threads may be using the original.
+        cached = cache.pop(query, None)
         headers = {} if cached is None else {"if-none-match": cached[0]}
         async with self._request("GET", "/models", params=params, headers=headers) as response:
             # Reading even an empty body keeps the connection open.
             body = await self._read_body(response)
             if response.status_code != NOT_MODIFIED or cached is None:
                 cached = (response.headers.get("etag", ""), decode_response(body, ModelsView))
-        self._models[query] = cached
-        if len(self._models) > _MAX_CACHED_MODEL_QUERIES:
-            del self._models[next(iter(self._models))]
+        self._connection.models = dict(
+            [*cache.items(), (query, cached)][-_MAX_CACHED_MODEL_QUERIES:]
+        )
         return cached[1]
 
     async def recent_events(
@@ -390,21 +419,25 @@ class AsyncClient:
             raise map_transport_error(error, self.address, path) from error
 
     async def _send(self, method: str, path: str, options: dict[str, Any]) -> httpx.Response:
-        build_request = partial(self._http.build_request, method, path, **options)
+        connection = self._connection
+        connection.event_loop = check_event_loop(connection.event_loop)
+        build_request = partial(connection.http.build_request, method, path, **options)
         try:
-            return await self._http.send(build_request(), stream=True)
+            return await connection.http.send(build_request(), stream=True)
         except httpx.TransportError as error:
-            session = self._session if self._failover and is_repeatable(error, method) else None
+            can_repeat = self._failover and is_repeatable(error, method)
+            session = connection.session if can_repeat else None
             if session is None or not await run_in_thread(session.fail_over):
                 raise
         self.address = session.remote
-        self._http.base_url = session.remote.url
-        self._models.clear()
-        return await self._http.send(build_request(), stream=True)
+        connection.http.base_url = session.remote.url
+        connection.models = {}
+        return await connection.http.send(build_request(), stream=True)
 
     async def _check_credentials(self) -> None:
-        if self._session is not None and self._session.is_check_due():
-            await run_in_thread(self._session.check)
+        session = self._connection.session
+        if session is not None and session.is_check_due():
+            await run_in_thread(session.check)
 
     async def _read_body(self, response: httpx.Response) -> bytearray:
         body = bytearray()

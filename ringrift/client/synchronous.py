@@ -3,6 +3,7 @@
 
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -10,6 +11,8 @@ from urllib.parse import quote
 import httpx
 import msgspec
 
+from ringrift.base.arguments import convert_arguments
+from ringrift.base.forking import PerProcess
 from ringrift.client.addresses import Address, Remote, validate_address
 from ringrift.client.responses import (
     NOT_MODIFIED,
@@ -59,6 +62,16 @@ T = TypeVar("T")
 _MAX_CACHED_MODEL_QUERIES = 4
 
 
+@dataclass(slots=True)
+class _Connection:
+    """The state that a client cannot share with a copy or with another process."""
+
+    http: httpx.Client
+    session: RemoteSession | None
+    models: dict[ModelQuery, tuple[str, ModelsView]]
+
+
+@convert_arguments
 class Client:
     """A synchronous client for one node.
 
@@ -69,7 +82,7 @@ class Client:
     these and TLS failures.
 
     Args:
-        address: The `Path` of a Unix socket, a loopback URL or a `Remote`. A `Remote`'s
+        address: The path of a Unix socket, a loopback URL or a `Remote`. A `Remote`'s
             certificate is renewed daily while the client is in use.
         failover: Move to another node of the cluster if a `Remote` stops responding. An action is
             never sent twice.
@@ -81,11 +94,23 @@ class Client:
 
     def __init__(self, address: Address, *, failover: bool = False) -> None:
         self.address = validate_address(address)
-        self._models: dict[ModelQuery, tuple[str, ModelsView]] = {}
-        transport = create_transport(address)
-        self._http = httpx.Client(transport=transport, **build_client_options(address))
-        self._session = RemoteSession(address, transport) if isinstance(address, Remote) else None
         self._failover = failover
+        self._connections = PerProcess[_Connection]()
+        self._connections.get(self._create_connection)  # Report unusable credentials now.
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_connections": PerProcess[_Connection]()}
+
+    @property
+    def _connection(self) -> _Connection:
+        return self._connections.get(self._create_connection)
+
+    def _create_connection(self) -> _Connection:
+        address = self.address
+        transport = create_transport(address)
+        http = httpx.Client(transport=transport, **build_client_options(address))
+        session = RemoteSession(address, transport) if isinstance(address, Remote) else None
+        return _Connection(http, session, models={})
 
     def __enter__(self) -> "Client":
         return self
@@ -95,7 +120,7 @@ class Client:
 
     def close(self) -> None:
         """Close the client's connections."""
-        self._http.close()
+        self._connection.http.close()
 
     def status(self, *, watch: bool = True) -> StatusView:
         """Return the status of the node and its cluster.
@@ -109,8 +134,9 @@ class Client:
         """
         query = {"watch": 1} if watch else {}
         status = self._call("GET", "/status", StatusView, params=query)
-        if self._session is not None and self._session.is_outdated_by(status):
-            run_inline(partial(self._session.remember, status))
+        session = self._connection.session
+        if session is not None and session.is_outdated_by(status):
+            run_inline(partial(session.remember, status))
         return resolve_remote_fixes(status, self.address)
 
     def models(self, query: ModelQuery | None = None) -> ModelsView:
@@ -129,16 +155,17 @@ class Client:
             current=1 if query.current else None,
             details=None if query.details else 0,
         )
-        cached = self._models.pop(query, None)
+        cache = dict(self._connection.models)  # Other threads may be using the original.
+        cached = cache.pop(query, None)
         headers = {} if cached is None else {"if-none-match": cached[0]}
         with self._request("GET", "/models", params=params, headers=headers) as response:
             # Reading even an empty body keeps the connection open.
             body = self._read_body(response)
             if response.status_code != NOT_MODIFIED or cached is None:
                 cached = (response.headers.get("etag", ""), decode_response(body, ModelsView))
-        self._models[query] = cached
-        if len(self._models) > _MAX_CACHED_MODEL_QUERIES:
-            del self._models[next(iter(self._models))]
+        self._connection.models = dict(
+            [*cache.items(), (query, cached)][-_MAX_CACHED_MODEL_QUERIES:]
+        )
         return cached[1]
 
     def recent_events(
@@ -384,21 +411,24 @@ class Client:
             raise map_transport_error(error, self.address, path) from error
 
     def _send(self, method: str, path: str, options: dict[str, Any]) -> httpx.Response:
-        build_request = partial(self._http.build_request, method, path, **options)
+        connection = self._connection
+        build_request = partial(connection.http.build_request, method, path, **options)
         try:
-            return self._http.send(build_request(), stream=True)
+            return connection.http.send(build_request(), stream=True)
         except httpx.TransportError as error:
-            session = self._session if self._failover and is_repeatable(error, method) else None
+            can_repeat = self._failover and is_repeatable(error, method)
+            session = connection.session if can_repeat else None
             if session is None or not run_inline(session.fail_over):
                 raise
         self.address = session.remote
-        self._http.base_url = session.remote.url
-        self._models.clear()
-        return self._http.send(build_request(), stream=True)
+        connection.http.base_url = session.remote.url
+        connection.models = {}
+        return connection.http.send(build_request(), stream=True)
 
     def _check_credentials(self) -> None:
-        if self._session is not None and self._session.is_check_due():
-            run_inline(self._session.check)
+        session = self._connection.session
+        if session is not None and session.is_check_due():
+            run_inline(session.check)
 
     def _read_body(self, response: httpx.Response) -> bytearray:
         body = bytearray()

@@ -1,5 +1,6 @@
 """Connection setup and transport errors, shared by `Client` and `AsyncClient`."""
 
+import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -57,6 +58,21 @@ async def run_in_thread(function: Callable[[], T]) -> T:
     if trio.lowlevel.in_trio_task():
         return await trio.to_thread.run_sync(function, abandon_on_cancel=True)
     return await asyncio.to_thread(function)
+
+
+def check_event_loop(previous: object) -> object:
+    """Identify the running event loop, and raise `RuntimeError` if a client had used another."""
+    import asyncio
+
+    try:
+        current: object = asyncio.get_running_loop()
+    except RuntimeError:
+        current = threading.get_ident()  # trio's sockets remain usable in a later `trio.run`.
+    if previous not in (None, current):
+        raise RuntimeError(
+            "Cannot use an AsyncClient in a second event loop. Create a client for each loop."
+        )
+    return current
 
 
 def run_inline(function: Callable[[], T]) -> T:

@@ -5,6 +5,8 @@ This module imports neither NumPy nor numba, so the node process can use it.
 
 from dataclasses import dataclass
 
+from ringrift.base.arguments import convert_arguments
+
 
 class EngineError(ValueError):
     """Invalid input to the engine. The message names the field and the expected value."""
@@ -60,6 +62,7 @@ BOARDS: dict[str, Board] = {
 MAX_PLAYERS = 4
 
 
+@convert_arguments
 @dataclass(frozen=True, slots=True)
 class Config:
     """A game configuration: a board and a number of players.

@@ -2,9 +2,12 @@
 
 import re
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 
+from ringrift.base.arguments import convert_arguments
+from ringrift.base.forking import ForkSafeLock
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.kernels import apply_move, legal_moves, new_scratch, ranking
 from ringrift.engine.notation import (
@@ -52,10 +55,11 @@ class Result:
     ranking: tuple[int, ...] | None
 
 
+@convert_arguments
 class Game:
     """A mutable game whose positions and moves use the notation in docs/reference/records.md.
 
-    Create a game with `Game.new` or `Game.from_text`. Instances are not thread-safe.
+    Create a game with `Game.new` or `Game.from_text`. Calls from several threads run one at a time.
 
     Args:
         tables: Board geometry and rule parameters.
@@ -68,6 +72,21 @@ class Game:
         self._scratch = new_scratch(tables)
         self._legal: dict[str, int] | None = None
         self._history: list[Row] = []
+        self._lock = (
+            ForkSafeLock()
+        )  # Kernels release the GIL, and even queries write to `_scratch`.
+
+    def __getstate__(self) -> dict[str, Any]:
+        with self._lock:
+            state = {**vars(self), "_row": self.row}
+            state["_history"] = [row.copy() for row in self._history]
+        del state["_scratch"], state["_lock"]
+        return state
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        self._scratch = new_scratch(self._tables)
+        self._lock = ForkSafeLock()
 
     @classmethod
     def new(cls, config: str, *, swap: bool = False) -> "Game":
@@ -131,9 +150,10 @@ class Game:
         return cls(tables, row)
 
     def _get_legal_moves(self) -> dict[str, int]:
-        if self._legal is None:
-            self._legal = format_legal_moves(self._tables, self._row, self._scratch)
-        return self._legal
+        with self._lock:
+            if self._legal is None:
+                self._legal = format_legal_moves(self._tables, self._row, self._scratch)
+            return self._legal
 
     def _find_move(self, text: str) -> int | None:
         """Return the code of a legal move, or None."""
@@ -160,7 +180,8 @@ class Game:
 
     def count_legal(self) -> int:
         """Return the number of legal moves. This is much faster than listing them."""
-        return int(legal_moves(self._tables, self._row, self._scratch.moves, self._scratch))
+        with self._lock:
+            return int(legal_moves(self._tables, self._row, self._scratch.moves, self._scratch))
 
     def play(self, text: str) -> None:
         """Play one move. A turn consists of several moves, including forced ones.
@@ -171,13 +192,14 @@ class Game:
         Raises:
             EngineError: The move is malformed or illegal. The game is left unchanged.
         """
-        code = self._find_move(text)
-        if code is None:
-            check_grammar(self._tables, text)
-            raise illegal_move_error(self._row, text)
-        self._history.append(self._row.copy())
-        apply_move(self._tables, self._row, code, self._scratch)
-        self._legal = None
+        with self._lock:
+            code = self._find_move(text)
+            if code is None:
+                check_grammar(self._tables, text)
+                raise illegal_move_error(self._row, text)
+            self._history.append(self._row.copy())
+            apply_move(self._tables, self._row, code, self._scratch)
+            self._legal = None
 
     def undo(self) -> None:
         """Restore the exact position before the last call to `play`.
@@ -185,14 +207,15 @@ class Game:
         Raises:
             EngineError: There is no move to undo.
         """
-        if not self._history:
-            raise EngineError("There is no move to undo.")
-        self._row = self._history.pop()
-        self._legal = None
+        with self._lock:
+            if not self._history:
+                raise EngineError("There is no move to undo.")
+            self._row = self._history.pop()
+            self._legal = None
 
     def copy(self) -> "Game":
         """Return an independent game at the same position, without the undo history."""
-        return Game(self._tables, self._row.copy())
+        return Game(self._tables, self.row)
 
     @property
     def config(self) -> str:
@@ -207,39 +230,41 @@ class Game:
     @property
     def row(self) -> Row:
         """A copy of the position in the array format used by kernels and search."""
-        return self._row.copy()
+        with self._lock:
+            return self._row.copy()
 
     @property
     def turn(self) -> int:
         """The current turn number, starting at 1."""
-        return int(self._row[TURN])
+        return int(self.row[TURN])
 
     @property
     def seat(self) -> int:
         """The seat to act, numbered from 1, or 0 if the game is over."""
-        return int(self._row[SEAT]) + 1
+        return int(self.row[SEAT]) + 1
 
     @property
     def phase(self) -> str:
         """The name of the current phase, such as "ring_placement" or "game_over"."""
-        return PHASE_NAMES[int(self._row[PHASE])]
+        return PHASE_NAMES[int(self.row[PHASE])]
 
     @property
     def state(self) -> str:
         """The position in canonical state notation."""
-        return format_state(self._tables, self._row)
+        return format_state(self._tables, self.row)
 
     @property
     def result(self) -> Result | None:
         """The result, or None if the game is still in progress."""
-        winner = int(self._row[WINNER])
+        row = self.row
+        winner = int(row[WINNER])
         if winner < 0:
             return None
-        reason = REASON_NAMES[int(self._row[REASON])]
+        reason = REASON_NAMES[int(row[REASON])]
         if reason is None:
             return Result(winner + 1, None, None)
         ranks = np.zeros(self._tables.players, dtype=np.int64)
-        ranking(self._tables, self._row, ranks)
+        ranking(self._tables, row, ranks)
         return Result(winner + 1, reason, tuple(ranks.tolist()))
 
     def __repr__(self) -> str:

@@ -22,9 +22,11 @@ import numba  # noqa: TID251
 import numpy as np
 from numba.core import caching  # noqa: TID251
 from numba.core import config as numba_config  # noqa: TID251
+from numba.core.compiler_lock import global_compiler_lock  # noqa: TID251
 from numba.core.runtime.nrt import rtsys  # noqa: TID251
 from numpy.typing import NDArray
 
+from ringrift.base.forking import hold_during_fork
 from ringrift.engine.by_address import register_by_address
 from ringrift.engine.caches import CacheError, can_write, kernel_directories
 from ringrift.engine.compiler_mode import uses_stock_numba
@@ -61,6 +63,8 @@ R = TypeVar("R")
 # override and recompile every kernel.
 _USER_CACHE_DIR = os.environ.get("NUMBA_CACHE_DIR")
 _USES_STOCK_NUMBA = uses_stock_numba(os.environ)
+
+hold_during_fork(cast(Any, global_compiler_lock))
 
 
 def cache_root() -> Path:

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from ringrift.engine.config import Board, Config, EngineError
+from ringrift.engine.config import BOARDS, Board, Config, EngineError
 
 Row = NDArray[np.int16]
 Moves = NDArray[np.int64]
@@ -184,6 +184,12 @@ class Tables(NamedTuple):
     cell_at: NDArray[np.int16]  # [height * width] cell at each grid index, or -1
     rows: NDArray[np.uint64]  # [height] bitboard of all cells (see `kernels.board`)
     board: NDArray[np.float32]  # [height * width] 1 on the board, 0 outside
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Copied arrays would be writable, and numba would compile every kernel again for them.
+        name = next(name for name, board in BOARDS.items() if board.cells == self.cells)
+        rules = (self.rings, self.threshold, self.lps_rounds, self.pool, self.line, self.territory)
+        return _build_tables, (Config(name, self.players), *rules)
 
 
 def board_cells(config: Config) -> tuple[tuple[int, int], ...]:

@@ -1,11 +1,12 @@
 """Analyze games with one network, under whichever rules each game has."""
 
 import copy
-import threading
+import pickle
 from collections.abc import Sequence
 from functools import partial
 
 from ringrift.base.bounded import KIB
+from ringrift.base.forking import ForkSafeLock, PerProcess
 from ringrift.engine.game import Game
 from ringrift.engine.kernels import position_hash
 from ringrift.engine.rng import seed_rng
@@ -15,6 +16,7 @@ from ringrift.player.analyzer import Analyzer
 from ringrift.player.levels import Level
 from ringrift.player.memory import Lease, SearchMemory
 from ringrift.player.options import Deadline, SearchOptions
+from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.network import Network
 from ringrift.train.network.fused import can_fuse
 
@@ -38,16 +40,27 @@ class AnalyzerCache:
         memory: The limit that the analyzers share with those of other models, if any.
     """
 
+    @default_torch_modes()
     def __init__(self, network: Network) -> None:
         self._network = copy.deepcopy(network)
-        self._analyzers: dict[_Rules, Analyzer] = {}
+        # Another thread may be in the middle of a search when the process forks.
+        self._local_analyzers = PerProcess[dict[_Rules, Analyzer]]()
         self._leases: dict[_Rules, Lease] = {}
-        self._lock = threading.Lock()
+        self._lock = ForkSafeLock()
         self.memory: SearchMemory | None = None
         network_bytes = sum(tensor.nbytes for tensor in network.state_dict().values())
         copies = _FUSED_WEIGHT_COPIES if can_fuse(network.architecture) else 1
         self._weight_bytes = copies * network_bytes
 
+    def __reduce__(self) -> tuple[object, ...]:
+        # `multiprocessing` would move the tensors to shared memory, and open a file for each.
+        return _unpickle_cache, (pickle.dumps(self._network),)
+
+    @property
+    def _analyzers(self) -> dict[_Rules, Analyzer]:
+        return self._local_analyzers.get(dict)
+
+    @default_torch_modes()
     def analyze(
         self,
         game: Game,
@@ -97,6 +110,11 @@ class AnalyzerCache:
         self._analyzers.pop(rules, None)
         if (lease := self._leases.pop(rules, None)) is not None:
             lease.release()
+
+
+@default_torch_modes()
+def _unpickle_cache(network: bytes) -> AnalyzerCache:
+    return AnalyzerCache(pickle.loads(network))
 
 
 def _allow_any_tree(_size_bytes: int) -> bool:

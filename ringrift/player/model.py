@@ -5,6 +5,7 @@ import os
 import secrets
 from collections.abc import Collection
 
+from ringrift.base.arguments import convert_arguments
 from ringrift.engine.config import Config, EngineError
 from ringrift.engine.game import Game
 from ringrift.engine.kernels import new_scratch
@@ -15,6 +16,7 @@ from ringrift.player.levels import Level, get_level
 from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
 from ringrift.registry import ModelReferenceError, ModelRegistry, ResolvedModel
+from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.inference.evaluator import Device, resolve_device
 from ringrift.train.network import Network
 from ringrift.train.network.fused import is_small
@@ -22,6 +24,7 @@ from ringrift.train.network.weights import WeightsError
 from ringrift.train.training.validation import load_validated_model
 
 
+@convert_arguments
 class Model:
     """A trained model that chooses moves with tree search.
 
@@ -173,7 +176,7 @@ def _select_level(simulations: int | None, level: int | None) -> Level:
 def _encode_moves(game: Game, moves: Collection[str]) -> list[int]:
     """Return the codes of legal moves, in the engine's order."""
     legal = format_legal_moves(game.tables, game.row, new_scratch(game.tables))
-    if not moves or isinstance(moves, str):
+    if not moves:
         raise EngineError("Invalid moves: expected a collection of at least one legal move.")
     for move in moves:
         if move not in legal:
@@ -182,6 +185,7 @@ def _encode_moves(game: Game, moves: Collection[str]) -> list[int]:
     return [code for text, code in legal.items() if text in wanted]
 
 
+@convert_arguments
 def load_model(
     reference: str | os.PathLike[str],
     *,
@@ -223,6 +227,7 @@ def move_to_device(network: Network, device: Device) -> Network:
     return network if is_small(network) else network.to(resolved)
 
 
+@default_torch_modes()
 def load_resolved(resolved: ResolvedModel, device: Device = "cpu") -> Model:
     """Load and validate a model file and its kernels. Raises `ModelReferenceError`."""
     try:

@@ -235,12 +235,14 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
     """Run a job in this process. Raise ValueError if its inputs are invalid."""
     import torch
 
+    from ringrift.train.base.cuda import enable_tf32
     from ringrift.train.games.evaluation import run_evaluation
     from ringrift.train.inference.backend import open_inference_backend
     from ringrift.train.training.trainer import TrainingContext, train_model
     from ringrift.train.training.transfer import run_transfer
 
     torch.set_num_threads(spec.threads)
+    enable_tf32()
     if isinstance(spec, SelfplayJob):
         return _run_selfplay(spec, world)
     if isinstance(spec, EvaluationJob):

@@ -11,9 +11,12 @@ from typing import Any, TypeVar, overload
 
 import msgspec
 
+from ringrift.base.forking import hold_during_fork
+
 T = TypeVar("T")
 
 _type_lock = RLock()  # Reentrant, because a type's validation may call `convert`.
+hold_during_fork(_type_lock)
 
 
 @overload

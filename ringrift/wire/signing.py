@@ -23,7 +23,12 @@ class SigningKey:
     """
 
     def __init__(self, secret: bytes) -> None:
-        seed = hashlib.sha256(b"ringrift signing key\0" + secret).digest()
+        self.__setstate__(hashlib.sha256(b"ringrift signing key\0" + secret).digest())
+
+    def __getstate__(self) -> bytes:
+        return self._key.private_bytes_raw()
+
+    def __setstate__(self, seed: bytes) -> None:
         self._key = Ed25519PrivateKey.from_private_bytes(seed)
         self.public_key: str = self._key.public_key().public_bytes_raw().hex()
 

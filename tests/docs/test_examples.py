@@ -99,6 +99,7 @@ def home(node, monkeypatch) -> Iterator[Path]:
 
 
 @pytest.mark.extended
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")  # A process pool forks.
 @pytest.mark.parametrize("code", collect_examples("python", "py"))
 def test_python_example_runs(code, home, capsys):
     """A comment after a `print` call is its expected output."""

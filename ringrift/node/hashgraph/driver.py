@@ -1,12 +1,15 @@
 """Run a hashgraph participant over any request-response transport."""
 
+import os
 import random
+import threading
 from collections.abc import Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet
-from typing import Final
+from typing import Final, NoReturn
 
 import trio
 
+from ringrift.base.arguments import convert_arguments
 from ringrift.node.hashgraph.agreement import Agreement
 from ringrift.node.hashgraph.consensus import Consensus
 from ringrift.node.hashgraph.graph import Graph
@@ -27,10 +30,12 @@ Transport = Callable[[int, bytes], Awaitable[bytes]]
 """Delivers a request to a member's `handle_request`. Raises `OSError` if it is unreachable."""
 
 
+@convert_arguments
 class ConsensusSession:
     """One member's part in agreeing on a set of results, despite fewer than a third being faulty.
 
     Use each `session_id` only once per key, even after a restart, or the member will equivocate.
+    For the same reason, a session cannot be copied, and only one thread of its process may use it.
 
     Args:
         session_id: 16 bytes that all members share.
@@ -68,14 +73,21 @@ class ConsensusSession:
         self.participant = Participant(consensus, me, key.sign, self._clock.now())
         self._retry_at: dict[int, float] = {}
         self._submitted = trio.Event()
+        self._pid = os.getpid()
+        self._thread: int | None = None
+
+    def __getstate__(self) -> NoReturn:
+        raise TypeError("Cannot copy or pickle a ConsensusSession: its member would equivocate.")
 
     def submit_result(self, result: bytes) -> None:
         """Submit this member's result, of up to 1,023 bytes. Only the first call counts."""
+        self._check_caller()
         self.participant.submit(result)
         self._submitted.set()
 
     def handle_request(self, request: bytes) -> bytes:
         """Respond to another member. Keep responding until every member has the agreement."""
+        self._check_caller()
         return self.participant.respond(request)
 
     async def wait_for_consensus(self) -> Agreement:
@@ -84,6 +96,7 @@ class ConsensusSession:
         Gossip starts once this member has submitted its result. Slower members are then awaited for
         at least five minutes, unless they are `unavailable`.
         """
+        self._check_caller()
         participant, clock = self.participant, self._clock
         await self._submitted.wait()
         waiting_s = MIN_WAITING_INTERVAL_S
@@ -101,6 +114,14 @@ class ConsensusSession:
             ]
             if peers and not await self._pull(peer := self._rng.choice(peers)):
                 self._retry_at[peer] = clock.now() + PEER_BACKOFF_S
+
+    def _check_caller(self) -> None:
+        self._thread = self._thread or threading.get_ident()
+        if (self._pid, self._thread) != (os.getpid(), threading.get_ident()):
+            raise RuntimeError(
+                "Cannot use a ConsensusSession from another thread or process. "
+                "Call it from its event loop, as with `trio.from_thread.run_sync`."
+            )
 
     async def _pull(self, peer: int) -> bool:
         """Fetch missing events from a peer, and return whether it responded correctly."""

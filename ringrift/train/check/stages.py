@@ -7,7 +7,7 @@ from tempfile import TemporaryDirectory
 import torch
 
 from ringrift.train.base.context import JobContext
-from ringrift.train.base.cuda import is_out_of_memory
+from ringrift.train.base.cuda import enable_tf32, is_out_of_memory
 from ringrift.train.check import gpu
 from ringrift.train.check.answers import MismatchError, compare_answers, read_answers
 from ringrift.train.check.hex_speed import time_hex_convolutions
@@ -32,6 +32,7 @@ def run_check(job: CheckJob, context: JobContext, run_job: RunJob) -> Finished:
 
 def run_stage(stage: Stage, run_job: RunJob, *, bfloat16: bool = False) -> StageResult:
     """Run one stage. `bfloat16` is whether the `speed` stage may use that precision."""
+    enable_tf32()
     try:
         if stage == "speed":
             return StageResult(stage, flops=gpu.measure_flops(bfloat16=bfloat16))

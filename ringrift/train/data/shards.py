@@ -17,6 +17,7 @@ import numpy as np
 from msgspec.structs import asdict
 from numpy.typing import NDArray
 
+from ringrift.base.arguments import convert_arguments
 from ringrift.train.base.artifacts import (
     ArtifactError,
     SealError,
@@ -381,6 +382,7 @@ def write_packed_shard(
     )
 
 
+@convert_arguments
 def read_shard(path: Path, sha256: str | None = None) -> tuple[ShardHeader, list[GameRecord]]:
     """Read and validate a shard, decompressing at most 1 GiB.
 

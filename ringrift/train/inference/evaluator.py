@@ -5,23 +5,28 @@ faster. bfloat16 is used if it is both faster on the device and accurate for the
 path has run only on a simulated device. MPS is untested and is used only on request.
 """
 
+import copy
 import logging
 import math
 import time
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import Literal, cast, get_args
+from typing import Any, Literal, cast, get_args
 
+import llvmlite.binding as llvm
 import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
+from ringrift.base.arguments import convert_arguments
+from ringrift.base.forking import ForkSafeLock, PerProcess
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
-from ringrift.train.base.cuda import GraphedForward, enable_tf32, upload
+from ringrift.train.base.cuda import GraphedForward, upload
 from ringrift.train.base.cuda import is_out_of_memory as is_out_of_memory
+from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.data.positions import generate_positions
 from ringrift.train.network import Network, Outputs, initial_network
 from ringrift.train.network.features import new_lookahead_scratch
@@ -64,6 +69,7 @@ def resolve_device(name: Device) -> torch.device:
     Raises:
         DeviceError: The device is unavailable. An explicit GPU request never falls back to the CPU.
     """
+    name = cast(Device, str(name))  # It may be a `torch.device`.
     if name not in get_args(Device):
         raise DeviceError(f"Unknown device {name!r}: expected {', '.join(get_args(Device))}.")
     if name == "cpu":
@@ -80,10 +86,8 @@ def has_native_bfloat16(device: torch.device) -> bool:
     """Return whether the device supports bfloat16 without slow emulation."""
     if device.type == "cuda":
         return torch.cuda.is_bf16_supported(including_emulation=False)
-    capabilities = torch.cpu.get_capabilities()
-    return device.type == "cpu" and bool(
-        capabilities.get("avx512_bf16") or capabilities.get("amx_bf16")
-    )
+    features = cast(Any, llvm).get_host_cpu_features()
+    return device.type == "cpu" and bool(features.get("avx512bf16") or features.get("amx-bf16"))
 
 
 Forward = Callable[[Tensor], tuple[Tensor, Tensor]]
@@ -127,6 +131,7 @@ class BatchSplitter:
                 )
 
 
+@convert_arguments
 class Evaluator:
     """A model prepared for inference. Use `load_evaluator` to create one from a file.
 
@@ -134,6 +139,7 @@ class Evaluator:
         architecture: The model's architecture.
     """
 
+    @default_torch_modes()
     def __init__(
         self,
         network: Network,
@@ -164,10 +170,26 @@ class Evaluator:
             )
         prefers_cpu = is_cpu_sized(a.blocks + a.attention, a.channels, lookahead=a.outlook)
         resolved = resolve_device("cpu" if device == "auto" and prefers_cpu else device)
-        self._backend = _select_backend(network, resolved, precision, graphs)
-        self._splitter = BatchSplitter(self._backend)
+        # Packed weights and CUDA graphs cannot be copied, and a fork can interrupt another thread's
+        # batch. Each copy and each process therefore builds its own backend.
+        self._create_backend = partial(
+            _select_backend, copy.deepcopy(network).cpu(), resolved, graphs=graphs
+        )
+        self._backends = PerProcess[_TorchBackend | _FusedBackend]()
+        self._splitters = PerProcess[BatchSplitter]()
+        self._lock = ForkSafeLock()  # CUDA graphs reuse their buffers.
+        backend = self._backends.get(partial(self._create_backend, precision))
+        self._precision: Precision = cast(Precision, str(backend.dtype).removeprefix("torch."))
         if resolved.type == "cuda":
             _LOG.info("Inference on the GPU uses %s.", self.precision)
+
+    @property
+    def _backend(self) -> "_TorchBackend | _FusedBackend":
+        return self._backends.get(lambda: self._create_backend(self._precision))
+
+    @property
+    def _splitter(self) -> BatchSplitter:
+        return self._splitters.get(lambda: BatchSplitter(self._backend))
 
     @property
     def is_fused(self) -> bool:
@@ -177,8 +199,9 @@ class Evaluator:
     @property
     def precision(self) -> str:
         """The precision in use, either "float32" or "bfloat16"."""
-        return str(self._backend.dtype).removeprefix("torch.")
+        return self._precision
 
+    @default_torch_modes()
     def evaluate(
         self, planes: NDArray[np.float32]
     ) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
@@ -194,7 +217,8 @@ class Evaluator:
         Raises:
             RuntimeError: The device does not have enough memory for a single position.
         """
-        logits, values = self._splitter(torch.as_tensor(planes))
+        with self._lock:
+            logits, values = self._splitter(torch.as_tensor(np.asarray(planes, np.float32)))
         return (
             cast(NDArray[np.float32], logits.numpy()),
             cast(NDArray[np.float32], values.numpy()),
@@ -215,8 +239,9 @@ class Evaluator:
         # Do not bypass a subclass's `evaluate` override.
         if not isinstance(self._backend, _FusedBackend) or type(self) is not Evaluator:
             return self.evaluate(planes)
-        return self._backend.evaluate(planes, wanted)
+        return self._backend.evaluate(np.asarray(planes, np.float32), np.asarray(wanted, np.int64))
 
+    @default_torch_modes()
     def start(self, given: Sequence[Tensor], wanted: Tensor) -> Callable[[], tuple[Tensor, Tensor]]:
         """Start evaluating several inputs as one batch. This is asynchronous only on CUDA.
 
@@ -239,7 +264,8 @@ class Evaluator:
                 places = wanted[(wanted >= first) & (wanted < last)] - first
             return logits.take(upload(places, logits.device)), values
 
-        return _copy_to_host(*self._splitter.run_in_chunks(rows, forward))
+        with self._lock:
+            return _copy_to_host(*self._splitter.run_in_chunks(rows, forward))
 
 
 def _slice_inputs(inputs: Sequence[Tensor], part: slice) -> list[Tensor]:
@@ -277,8 +303,6 @@ class _TorchBackend:
     ) -> None:
         self.dtype = dtype
         self.device = device
-        if device.type == "cuda":
-            enable_tf32()
         outlook = network.outlook
         self._lookahead_config = None if outlook is None else outlook.config
         # A bound method would form a reference cycle that keeps an evicted model on the GPU.
@@ -358,6 +382,7 @@ def utilities(outputs: Outputs) -> Tensor:
     return WIN_SHARE * wins + (1 - WIN_SHARE) * places
 
 
+@convert_arguments
 def load_evaluator(
     config: Config,
     weights: Path | None,
@@ -392,6 +417,7 @@ def load_evaluator(
     return Evaluator(load_weights(weights, config, sha256)[1], precision, device, graphs=graphs)
 
 
+@default_torch_modes()
 def _select_backend(
     network: Network, device: torch.device, precision: Precision, graphs: bool = True
 ) -> _TorchBackend | _FusedBackend:

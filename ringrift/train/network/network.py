@@ -6,8 +6,10 @@ from typing import NamedTuple
 import torch
 from torch import Tensor, nn
 
+from ringrift.base.arguments import convert_arguments
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
+from ringrift.train.base.torch_state import BlankParameters, default_torch_modes
 from ringrift.train.network.architecture import (
     LOOKAHEAD_BOARD_BY_SIDE,
     Architecture,
@@ -173,6 +175,14 @@ class Network(nn.Module):
         return x.transpose(1, 2).flatten(1)
 
 
+def create_blank_network(config: Config, architecture: Architecture) -> Network:
+    """Create a float32 network whose weights the caller must set."""
+    with BlankParameters():
+        return Network(architecture, build_board(tables_for(config)))
+
+
+@convert_arguments
+@default_torch_modes()
 def initial_network(
     config: Config, seed: int, preset: str = "tiny", **changes: int | float | bool
 ) -> Network:
@@ -195,8 +205,7 @@ def initial_network(
     Raises:
         ArchitectureError: The preset or an override is invalid.
     """
-    architecture = architecture_for(config, preset, **changes)
-    network = Network(architecture, build_board(tables_for(config)))
+    network = create_blank_network(config, architecture_for(config, preset, **changes))
     generator = torch.Generator().manual_seed(seed % 2**63)
     with torch.no_grad():
         for module in network.modules():

@@ -17,8 +17,9 @@ from safetensors import SafetensorError
 from safetensors.torch import load, save
 from torch import Tensor
 
+from ringrift.base.arguments import convert_arguments
+from ringrift.base.versions import explain_newer, explain_unreadable
 from ringrift.engine.config import Config
-from ringrift.engine.state import tables_for
 from ringrift.train.base.artifacts import (
     Artifact,
     ArtifactError,
@@ -26,7 +27,9 @@ from ringrift.train.base.artifacts import (
     write_artifact,
     write_file,
 )
-from ringrift.train.network import Architecture, Network, architecture_for, build_board
+from ringrift.train.base.torch_state import default_torch_modes
+from ringrift.train.network import Architecture, Network, architecture_for
+from ringrift.train.network.network import create_blank_network
 from ringrift.wire.decoding import convert, json_decoder
 
 # Increment this whenever the meaning of the input planes or policy indices changes.
@@ -64,6 +67,7 @@ class WeightsInfo(msgspec.Struct, frozen=True, kw_only=True):
     encoding: int = ENCODING_VERSION
 
 
+@convert_arguments
 def save_weights(directory: Path, network: Network, info: WeightsInfo) -> Artifact:
     """Save a model as `<sha256>.safetensors`. Equal inputs produce identical files.
 
@@ -94,6 +98,7 @@ def _make_contiguous(tensors: dict[str, Tensor]) -> dict[str, Tensor]:
     }
 
 
+@convert_arguments
 def load_weights(
     path: Path, config: Config, sha256: str | None = None
 ) -> tuple[WeightsInfo, Network]:
@@ -118,16 +123,18 @@ def load_weights(
     return decode_weights(content, path, config)
 
 
+@default_torch_modes()
 def decode_weights(content: bytes, path: Path, config: Config) -> tuple[WeightsInfo, Network]:
     """Like `load_weights`, for a file that has been read. `path` only names it in errors."""
     try:
         info = convert(_read_metadata(content), WeightsInfo)
         tensors = load(content)
     except (SafetensorError, ValueError, KeyError, TypeError, RecursionError) as error:
-        raise WeightsError(f"{path} is not a ringrift weights file ({error}).") from error
+        message = f"{path} is not a ringrift weights file ({error})."
+        raise WeightsError(explain_unreadable(path, error, message)) from error
     _check_compatible(path, info, config)
     _check_declared_size(path, info.architecture, tensors)
-    network = Network(info.architecture, build_board(tables_for(config)))
+    network = create_blank_network(config, info.architecture)
     _check_tensors(path, tensors, network.state_dict())
     network.load_state_dict(tensors)
     if not all(torch.isfinite(tensor).all() for tensor in tensors.values()):
@@ -146,6 +153,8 @@ def _read_metadata(content: bytes) -> object:
 def _check_compatible(path: Path, info: WeightsInfo, config: Config) -> None:
     if info.config != config.name:
         raise WeightsError(f"{path} is a model for {info.config}, not {config.name}.")
+    if info.encoding > ENCODING_VERSION:
+        raise WeightsError(explain_newer(path, f"encoding version {info.encoding}"))
     if info.encoding != ENCODING_VERSION:
         raise WeightsError(
             f"{path} uses encoding version {info.encoding}, but this version of ringrift "

@@ -20,6 +20,7 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
+from ringrift.base.arguments import convert_arguments
 from ringrift.train.stats.scores import NORMAL_95, Histogram, Score, effective_games
 
 ELO_PER_NAT = 400 / math.log(10)
@@ -30,6 +31,7 @@ _DAMPING = 1e-4
 Vector = NDArray[np.float64]
 
 
+@convert_arguments
 @dataclass(frozen=True, slots=True)
 class Match:
     """A match result used to fit ratings.
@@ -152,6 +154,7 @@ class _Likelihood:
         return np.bincount(players, values, self.players).astype(np.float64)
 
 
+@convert_arguments
 def fit_ratings(
     matches: Sequence[Match],
     anchor: str,

@@ -38,7 +38,7 @@ async def serve(ledger: Ledger, built_ms: int = 10_000) -> AsyncIterator[AsyncCl
         *build_detail_routes(views, None, None),
     ]
     async with AsyncClient(URL) as client:
-        client._http._transport = httpx.ASGITransport(build_app(routes, 1_000))
+        client._connection.http._transport = httpx.ASGITransport(build_app(routes, 1_000))
         yield client
 
 

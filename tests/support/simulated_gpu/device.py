@@ -417,6 +417,7 @@ def simulate_cuda(faults=(), *, bfloat16=True, capability=(7, 5), memory_bytes=6
                 stack.callback(value.cache_clear)
         matmul = torch.backends.cuda.matmul
         stack.callback(setattr, matmul, "allow_tf32", matmul.allow_tf32)
+        matmul.allow_tf32 = False  # An earlier job in this process may have enabled it.
         stack.enter_context(_Operators(device))
         stack.enter_context(_Api(device))
         yield device

@@ -11,6 +11,7 @@ from ringrift.node.worker.check_job import run_stages, with_variables
 from ringrift.node.worker.forkserver import SPAWN_COMMAND
 from ringrift.train.base import cuda
 from ringrift.train.check import gpu as gpu_check
+from ringrift.train.check import stages
 from ringrift.train.check.stages import run_stage
 from ringrift.train.inference import evaluator
 from ringrift.train.inference.evaluator import Evaluator
@@ -18,6 +19,7 @@ from ringrift.train.job import run_job
 from ringrift.train.network import initial_network
 from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.learner import Learner
+from ringrift.wire.job import TransferJob, Weights
 from tests.support.paths import ROOT
 from tests.support.simulated_gpu import build_environment
 from tests.support.simulated_gpu.device import STREAM_POOL_SIZE, simulate_cuda
@@ -62,13 +64,19 @@ def test_small_gpu_splits_batches_instead_of_filling_its_memory():
         torch.testing.assert_close(outputs.cpu(), inputs.sum(1))
 
 
+def start_job(_network):
+    job = TransferJob("hex8_3p", "0" * 32, Weights("0" * 64, "missing"), "hex8_2p", "out")
+    with pytest.raises(ValueError, match="cannot be read"):  # Every kind of job starts alike.
+        run_job(job, None)
+
+
 @pytest.mark.parametrize(
     "start",
     [
-        lambda network: Evaluator(network, "float32", "cuda"),
+        start_job,
         lambda network: Learner(network, ProcessGroup(0, 1, torch.device("cuda")), "float32"),
     ],
-    ids=["inference", "training"],
+    ids=["job", "training"],
 )
 def test_float32_products_use_tensor_cores(start):
     network = build_network()
@@ -127,7 +135,7 @@ def ignore_the_memory_size(monkeypatch):
 
 
 def leave_tf32_off(monkeypatch):
-    monkeypatch.setattr(evaluator, "enable_tf32", lambda: None)
+    monkeypatch.setattr(stages, "enable_tf32", lambda: None)
 
 
 def check_precision_on_noise(monkeypatch):

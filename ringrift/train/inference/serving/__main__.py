@@ -32,12 +32,13 @@ def main(device: "Device", fd: int, disabled: Collection[str] = ()) -> int:
     import torch
 
     from ringrift.engine.config import Config
-    from ringrift.train.base.cuda import pin_memory
+    from ringrift.train.base.cuda import enable_tf32, pin_memory
     from ringrift.train.inference.evaluator import load_evaluator, resolve_device
     from ringrift.train.inference.serving.batching import BatchingPolicy
     from ringrift.train.inference.serving.server import InferenceServer
 
     torch.set_num_threads(1)
+    enable_tf32()
     resolve_device(device)  # fail at startup instead of rejecting every client
 
     def load(hello: "Hello") -> "Evaluator":
