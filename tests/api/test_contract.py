@@ -194,7 +194,7 @@ def change_torch_state() -> Iterator[None]:
 def read_torch_state() -> list[object]:
     return [
         torch.get_default_dtype(),
-        torch.get_default_device(),
+        torch.empty(0).device,
         torch.is_grad_enabled(),
         torch.is_inference_mode_enabled(),
         torch.is_autocast_enabled("cpu"),

@@ -164,6 +164,7 @@ def _build_consensus_arguments() -> dict[str, object]:
         "root": None,
         "members": None,
         "excluded": (),
+        "min_openings": 4,
         "test": consensus.SMALL_GAIN_TEST,
         "key": keys[0],
         "public_key": keys[0].public_key,
