@@ -11,11 +11,12 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
 from ringrift.node.pipeline.shared import scale_search_budget
 from ringrift.node.runtime.settings import MAX_SIMULATIONS, PipelineSettings
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import TrainingWork
+from ringrift.node.state.work import GPU_TRACK, TrainingWork
 from ringrift.train.stats.schedule import long_game_factor
 from ringrift.wire.job import ENDLESS_GAMES, Preset
 
@@ -35,7 +36,7 @@ MIN_WIDE_SIMULATIONS: Final = 48
 """A search of this size considers `WIDE_ROOT_MOVES`, as MiniZero's does at 50 simulations."""
 TIMED_JOBS: Final = 10
 MIN_TIMED_JOB_S: Final = 30.0
-"""A shorter training job mostly measures its own startup."""
+"""A shorter training job mostly measures its own startup, so it is only a lower bound."""
 MIN_SPAN_S: Final = 60
 MAX_SPAN_S: Final = 600
 """The period over which throughput is measured."""
@@ -92,14 +93,21 @@ def measure_scale(state: ClusterState, config: str, settings: PipelineSettings) 
 
 
 def measure_training_capacity(state: ClusterState, config: str) -> float | None:
-    """Return the samples per second that the self-play model's track trains on, if it is known."""
+    """Return the samples per second that training can use, if that is known.
+
+    The GPU track counts even while a small model plays, because it needs games to overtake it.
+    """
     generator = state.models.rows.get(state.configs.rows[config].generator or "")
     if generator is None:
         return None
-    models = islice(iter_track(state, config, find_track(state, generator)), TIMED_JOBS)
-    jobs = (model.training for model in models if model.training is not None)
-    rates = (job.rows_drawn / job.seconds for job in jobs if job.seconds >= MIN_TIMED_JOB_S)
-    return max(rates, default=None) or None
+    tracks = {find_track(state, generator)}
+    if has_gpu_node(state, "training", frozenset()):
+        tracks.add(GPU_TRACK)
+    models = (it for track in tracks for it in islice(iter_track(state, config, track), TIMED_JOBS))
+    jobs = [it.training for it in models if it.training is not None and it.training.seconds]
+    if not any(job.seconds >= MIN_TIMED_JOB_S for job in jobs):
+        return None
+    return max(job.rows_drawn / job.seconds for job in jobs) or None
 
 
 def scale_settings(

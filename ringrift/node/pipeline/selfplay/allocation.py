@@ -24,8 +24,8 @@ from ringrift.node.pipeline.models.seeding import find_waiting_configs
 from ringrift.node.pipeline.selfplay.usage import (
     HOUR_MS,
     MAX_FRESH_CLAIMS,
-    USAGE_MEMORY_MS,
     REFRESH_INTERVAL_MS,
+    USAGE_MEMORY_MS,
     RecentUsage,
 )
 from ringrift.node.pipeline.shared import effective_section

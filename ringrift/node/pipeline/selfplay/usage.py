@@ -5,7 +5,7 @@ Shards without a cost are charged the current slot time per game.
 """
 
 import math
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
@@ -78,6 +78,7 @@ class RecentUsage:
         self.weighted_cost_s: dict[str, float] = {}
         self.cost_per_simulation: dict[str, float] = {}
         self._shards = defaultdict[str, deque[_ShardGroup]](deque)
+        self._saved_games = Counter[int]()
         self._weighted_ms = -math.inf
         self._last_index = defaultdict[str, int](int)
 
@@ -95,6 +96,7 @@ class RecentUsage:
         if is_small or abs(now_ms - self._weighted_ms) >= REFRESH_INTERVAL_MS:
             self._weighted_ms = now_ms
             self.weighted_cost_s.clear()
+            self._forget_finished_items(state)
             game_s = estimate_missing(seconds_per_game, configs)
             for config in configs:
                 self.weighted_cost_s[config] = self._weigh(state, config, now_ms, game_s[config])
@@ -122,7 +124,9 @@ class RecentUsage:
             if shard.index <= last_index or shard.at_ms <= since_ms:
                 break
             self._last_index[config] = max(self._last_index[config], shard.index)
-            new += [_ShardGroup.from_shard(shard)] if shard.item else []
+            if shard.item:
+                new.append(_ShardGroup.from_shard(shard))
+                self._saved_games[shard.item] += shard.facts.games
         for group in reversed(new):
             is_crowded = len(recent) >= MAX_RECENT_SHARDS
             if is_crowded and group.at_ms - recent[-1].at_ms < REFRESH_INTERVAL_MS:
@@ -133,6 +137,12 @@ class RecentUsage:
         if new and (cost_s := estimate_simulation_cost_s(state, config)):
             self.cost_per_simulation[config] = cost_s
 
+    def _forget_finished_items(self, state: ClusterState) -> None:
+        for number in list(self._saved_games):
+            item = state.work.rows.get(number)
+            if item is None or item.state != "claimed":
+                del self._saved_games[number]
+
     def _weigh(self, state: ClusterState, config: str, now_ms: int, game_s: float) -> float:
         simulation_s = self.cost_per_simulation.get(config)
         cost_s = 0.0
@@ -141,7 +151,8 @@ class RecentUsage:
             assert isinstance(work, SelfplayWork) and item.claim is not None, item
             age_ms = max(0, now_ms - item.claim.at_ms)
             price_s = game_s if simulation_s is None else simulation_s * work.full_simulations
-            cost_s += work.games * price_s * max(0.0, 1 - age_ms / HOUR_MS)
+            unsaved = max(0, work.games - self._saved_games[item.id])
+            cost_s += unsaved * price_s * max(0.0, 1 - age_ms / HOUR_MS)
         for at_ms, games, priced_games, priced_s, shards in self._shards[config]:
             group_s = priced_s + (games - priced_games) * game_s
             age_ms = now_ms - at_ms + 1000 * group_s / shards

@@ -44,6 +44,16 @@ def test_search_deepens_until_training_keeps_up(samples_per_s, seconds, simulati
     assert plan_search(cluster, simulations) == (simulations, 16)
 
 
+def test_games_that_the_gpu_track_can_train_on_are_not_surplus():
+    cluster = Cluster()
+    cluster.add_gpu()
+    large = cluster.state.models.rows[cluster.train()["gpu"]]
+    training = replace(large.training, rows_drawn=500_000, seconds=10)
+    cluster.state.models.rows[large.sha256] = replace(large, training=training)
+    set_training_speed(cluster, 10, 600)
+    assert plan_search(cluster, 24) == (48, 16)
+
+
 def test_learning_rate_halves_after_a_plateau_and_stays_low():
     cluster = Cluster()
 

@@ -260,3 +260,13 @@ def test_past_games_keep_their_recorded_cost_when_games_get_slower() -> None:
     allocation.compute(ledger.state, PIPELINE, None, 1_000)
     views = allocation.compute(ledger.state, PIPELINE, None, 20_000).views
     assert (views[SMALL].got, views[THIRD].got, views[LARGE].got) == (0.75, 0.25, 0)
+
+
+def test_saved_games_of_a_running_item_count_once():
+    ledger, allocation = make_ledger(), ShareAllocator()
+    item = ledger.add()
+    claim = ledger.claim().claim
+    before = allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_cost_s[SMALL]
+    ledger.register(5, item=item, claim=claim)
+    after = allocation.compute(ledger.state, PIPELINE, None, 1_000).weighted_cost_s[SMALL]
+    assert after == pytest.approx(before, rel=0.02)
