@@ -130,8 +130,11 @@ class Evaluators:
         ]
 
     def can_confirm(self, model: Model) -> bool:
-        """Return whether a second evaluator is present, or may soon return."""
-        rows = self.list_capable(model)
+        """Return whether a second evaluator is present, or may soon return.
+
+        A node that reported a failed check needs a repair, so it is not awaited.
+        """
+        rows = (row for row in self.list_capable(model) if row.failed_check is None)
         return sum(row.id in self.recent or self.is_healthy(row) for row in rows) > 1
 
     def _rank(self, rows: Iterable[Member], model: Model, seed: str) -> list[Member]:

@@ -250,6 +250,13 @@ def test_only_remaining_evaluator_is_trusted_after_a_wait() -> None:
     assert (verdict.decision, verdict.nodes) == ("promoted", 1)
 
 
+def test_evaluator_that_failed_its_check_is_not_awaited():
+    cluster, model = start(2)
+    cluster.do(c.FailCheck(node="n1", boot=1, started_at_index=cluster.state.index, error="noise"))
+    verdict = cluster.run(model, seconds=evaluators.RECENT_S - 30)
+    assert (verdict.decision, verdict.nodes) == ("promoted", 1)
+
+
 def test_evaluator_that_never_claims_is_not_awaited_forever() -> None:
     cluster, model = start(2)
     while cluster.state.models.rows[model].verdict is None:

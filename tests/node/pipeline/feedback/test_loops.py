@@ -1,7 +1,7 @@
 """Enabled feedback loops change self-play allocation and training."""
 
-import json
 import dataclasses
+import json
 from collections import Counter
 
 import pytest
