@@ -43,7 +43,7 @@ OUTSIDER = "outsider"
 FAULTS = ("freeze", "kill", "reboot")
 POLL_INTERVAL_S = 5.0
 SETTLE_TIMEOUT_S = 1200.0
-FROM_SCRATCH = {**SETTINGS, "pipeline": {"initial_models": "random"}}
+FROM_SCRATCH = {**SETTINGS, "pipeline": SETTINGS["pipeline"] | {"initial_models": "random"}}
 """Two CPU slots cannot improve on the built-in model within an hour."""
 PIPELINE = (
     "pipeline.games_per_shard=16 pipeline.evaluation_simulations=8 pipeline.undo_grace_s=86400"

@@ -45,6 +45,8 @@ class Host:
             "RINGRIFT_NODE_NAME": name,
             "RINGRIFT_DISCOVERY_MDNS": "false",
             "RINGRIFT_DISCOVERY_TAILSCALE": "false",
+            # Two cores would take hours to train a champion for each of twelve configurations.
+            "RINGRIFT_PIPELINE_INITIAL_CONFIGS": "default",
         }
         self.launcher: tuple[str, ...] = ()
         self._stack = network.stack

@@ -46,6 +46,7 @@ INSTALL_ENV = {
 SETTINGS = {
     "discovery": {"mdns": False, "tailscale": False},
     "node": {"disk_floor_bytes": 0, "memory_tiers": [96.0, 97.0, 98.0, 99.0]},
+    "pipeline": {"initial_configs": "default"},
 }
 NODE_ENV = {
     "RINGRIFT_DISCOVERY_MDNS": "false",
