@@ -2,43 +2,18 @@
 
 import json
 
-import torch
-
 from ringrift import load_model
-from ringrift.builtin import get_model_path
 from ringrift.engine.config import Config
 from ringrift.player.levels import get_level
 from ringrift.train.network import initial_network
-from ringrift.train.network.weights import WeightsInfo, load_weights, save_weights
 from tests.support.integration.cluster import StandaloneNode
 from tests.support.integration.hosts import RINGRIFT, Network, wait_for
 from tests.support.simulated_gpu import build_environment
+from tests.support.train.damaged_models import save_damaged_model, save_model
 
 CONFIG = Config("hexagonal", 2)
 TIMEOUT_S = 3600.0
 URL = "http://127.0.0.1:8780"
-
-
-def save_model(directory, network):
-    info = WeightsInfo(
-        config=CONFIG.name,
-        architecture=network.architecture,
-        parent=None,
-        run_id="0" * 32,
-        budget="",
-    )
-    return save_weights(directory, network, info)
-
-
-def build_damaged_scout(seed):
-    """Return the built-in model with noise that makes it much weaker."""
-    _, network = load_weights(get_model_path(CONFIG.name), CONFIG, None)
-    generator = torch.Generator().manual_seed(seed)
-    with torch.no_grad():
-        for weights in network.parameters():
-            noise = torch.randn(weights.shape, generator=generator)
-            weights.add_(0.5 * weights.square().mean().sqrt() * noise)
-    return network
 
 
 def play_opening():
@@ -59,8 +34,8 @@ def test_cpu_champion_stays_fast_and_follows_only_stronger_models(network: Netwo
         "RINGRIFT_PIPELINE_EVALUATION_SHARE": "1",
     }
     node = StandaloneNode(host, "cuda")
-    first, weak = (save_model(host.home, build_damaged_scout(seed)) for seed in range(2))
-    large = save_model(host.home, initial_network(CONFIG, 0, "v3", outlook=True))
+    first, weak = (save_damaged_model(host.home, CONFIG, 0.5, seed) for seed in range(2))
+    large = save_model(host.home, CONFIG, initial_network(CONFIG, 0, "v3", outlook=True))
     node.command("drain")  # Matches on the simulated GPU would take the move server's core.
     for model in (first, large):
         node.command("import", str(model.path))

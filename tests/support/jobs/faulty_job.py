@@ -4,6 +4,7 @@ Usage: faulty_job.py FAULT RECORD
 
 `crash` aborts every evaluation job, and runs other jobs normally. `lie` runs every job, but puts an
 impossible value in each shard report and result. Each injected fault is a line in the file RECORD.
+`noise` replaces every network output with random numbers while the file RECORD exists.
 """
 
 import dataclasses
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import NoReturn, TypeVar
 
 import msgspec
+import numpy as np
 
 from ringrift.train import job
 from ringrift.train.base.context import JobContext
@@ -91,6 +93,25 @@ def lie(spec: JobSpec, context: JobContext) -> Finished | Failed:
     return msgspec.structs.replace(outcome, result=falsify(outcome.result, rng))
 
 
+def add_noise(evaluate):
+    rng = np.random.default_rng(0)
+    trigger = Path(sys.argv[2])
+
+    def evaluate_with_noise(*arguments):
+        outputs = evaluate(*arguments)
+        if not trigger.exists():
+            return outputs
+        return tuple(rng.random(output.shape, np.float32) for output in outputs)
+
+    return evaluate_with_noise
+
+
 if __name__ == "__main__":
-    job._dispatch = {"crash": crash, "lie": lie}[sys.argv[1]]
+    if sys.argv[1] == "noise":
+        from ringrift.train.inference.evaluator import Evaluator
+
+        Evaluator.evaluate = add_noise(Evaluator.evaluate)
+        Evaluator.evaluate_wanted = add_noise(Evaluator.evaluate_wanted)
+    else:
+        job._dispatch = {"crash": crash, "lie": lie}[sys.argv[1]]
     os._exit(job.main())

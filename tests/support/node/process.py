@@ -13,6 +13,8 @@ import httpx
 import psutil
 
 from ringrift.client import Client, ClientError, RefusedError
+from ringrift.node.lifecycle.backup import load
+from ringrift.node.state.state import ClusterState
 from ringrift.wire.actions import ActionReply, ActionRequest
 from ringrift.wire.views import StatusView
 from tests.support.paths import FAKE_JOB
@@ -117,6 +119,11 @@ class NodeProcess:
     def until(self, predicate: Callable[[StatusView], bool]) -> StatusView:
         """Poll until the node's status satisfies `predicate`, and return that status."""
         return wait_for_all([self], lambda statuses: predicate(statuses[0]))[0]
+
+    def read_state(self) -> ClusterState:
+        path = self.profile.with_name("snapshot")
+        path.write_bytes(b"".join(self.client.snapshot()))
+        return load(path).state
 
     def sentinel(self) -> dict[str, object]:
         return httpx.get(f"http://127.0.0.1:{8790 + self.offset}/status").json()

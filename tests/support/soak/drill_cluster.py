@@ -23,8 +23,8 @@ HEALTHY_WORKERS = 2
 DASHBOARD_COLUMNS = 160
 
 ONE_MACHINE = '[discovery]\nmdns = false\ntailscale = false\n[peers]\nlisten = "127.0.0.1"\n'
-FROM_SCRATCH = '[pipeline]\ninitial_models = "random"\n'
-"""The drill needs several promotions within an hour, which only a weak model allows."""
+FROM_SCRATCH = '[pipeline]\ninitial_models = "random"\nconfigs = ["hex8_2p"]\n'
+"""The drill needs several promotions within an hour, which only one weak model allows."""
 VOTER_PROFILE = f'extends = "voter"\n{ONE_MACHINE}{FROM_SCRATCH}'
 WORKER_PROFILE = f'extends = "ephemeral"\n{ONE_MACHINE}[worker]\nslots = 1\n'
 
@@ -79,6 +79,15 @@ class DrillCluster(Cluster):
 
     def found(self) -> None:
         """Create the cluster, and start its voters and workers."""
+        self.start_voters()
+        for _ in range(HEALTHY_WORKERS):
+            self.add_healthy_worker()
+        for name, fault in FAULTS.items():
+            command = [sys.executable, str(FAULTY_JOB), fault, str(self._get_fault_record(name))]
+            self.add_worker(name, f"command = {json.dumps(command)}\n")
+
+    def start_voters(self) -> None:
+        """Create the cluster without workers."""
         first = self.sites["first"]
         self.run(
             "first", "init", "--name", "first", "--profile", first.profile, "--root", self._root_key
@@ -94,11 +103,6 @@ class DrillCluster(Cluster):
         self._restart("second")
         token = self.run("first", "token", "create", "--reusable", "--lifetime", "7d")
         self._worker_token.write_text(token)
-        for _ in range(HEALTHY_WORKERS):
-            self._add_healthy_worker()
-        for name, fault in FAULTS.items():
-            command = [sys.executable, str(FAULTY_JOB), fault, str(self._get_fault_record(name))]
-            self._add_worker(name, f"command = {json.dumps(command)}\n")
 
     def start(self, name: str, *options: str | Path) -> None:
         """Run `ringrift node`, and wait until the node knows the leader."""
@@ -116,7 +120,7 @@ class DrillCluster(Cluster):
         if not kill:
             self.run(old, "stop")
         self._kill(old)
-        return old, self._add_healthy_worker()
+        return old, self.add_healthy_worker()
 
     def list_injected_faults(self, name: str) -> list[str]:
         record = self._get_fault_record(name)
@@ -172,14 +176,14 @@ class DrillCluster(Cluster):
         site.profile.write_text(profile)
         return site
 
-    def _add_healthy_worker(self) -> str:
+    def add_healthy_worker(self) -> str:
         name = f"worker{self._next_worker}"
         self._next_worker += 1
-        self._add_worker(name)
+        self.add_worker(name)
         self._healthy.append(name)
         return name
 
-    def _add_worker(self, name: str, worker_settings: str = "") -> None:
+    def add_worker(self, name: str, worker_settings: str = "") -> None:
         self._add_site(name, f'{WORKER_PROFILE}{worker_settings}[node]\nname = "{name}"\n')
         self.start(name, "--join-file", self._worker_token)
 
