@@ -88,14 +88,15 @@ class Cluster:
         assert not isinstance(result, Refused), result
         return result
 
-    def run(self, work: c.Command) -> None:
-        """Queue, claim and complete an item."""
+    def run(self, work: c.Command, label: str = "") -> None:
+        """Queue, claim and complete an item. `label` distinguishes runs of the same payload."""
         self.apply(work)
         claimed = self.apply(c.ClaimWork(node=NODE, boot=1, kinds=WORK_KINDS, slots=1))
         assert isinstance(claimed, Claimed)
         item = self.state.work.rows[claimed.items[0]]
         # The name covers the payload, so a changed plan never reuses the results of another.
-        run_id = hashlib.sha256(repr((self._seed, item.id, item.payload)).encode()).hexdigest()[:32]
+        name = repr((self._seed, item.id, item.payload)) + label
+        run_id = hashlib.sha256(name.encode()).hexdigest()[:32]
         path = self._directory / f"{run_id}.msgpack"
         if not path.exists():
             partial = path.with_suffix(".partial")
