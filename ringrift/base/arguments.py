@@ -21,7 +21,6 @@ from ringrift.base.paths import expand_home
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_SCALARS: Final = (bool, int, float, str, bytes, NoneType)
 _COLLECTIONS: Final = (tuple, Sequence, Collection, Iterable)
 _DESCRIPTIONS: Final[dict[object, str]] = {
     int: "an integer",
@@ -60,11 +59,13 @@ def _wrap(function: Callable[..., Any]) -> Callable[..., Any]:
 
     def call(*args: Any, **kwargs: Any) -> Any:
         hints = _resolve_hints(function)
-        named = zip(spec.args, args, strict=False)
-        positional = [_convert(name, value, hints.get(name, Any)) for name, value in named]
+        positional = list(args)
+        for index, name in enumerate(spec.args[: len(args)]):
+            if name in hints:
+                positional[index] = _convert(name, args[index], hints[name])
         for name, value in kwargs.items():
             kwargs[name] = _convert(name, value, hints.get(name, Any))
-        return function(*positional, *args[len(positional) :], **kwargs)
+        return function(*positional, **kwargs)
 
     async def call_async(*args: Any, **kwargs: Any) -> Any:
         return await call(*args, **kwargs)
@@ -93,7 +94,7 @@ def _convert(name: str, value: Any, hint: Any) -> Any:
     kinds = _split_union(hint)
     if getattr(value, "ndim", None) == 0:  # NumPy and PyTorch are too slow to import here.
         value = value.item()
-    if value.__class__ in _SCALARS and value.__class__ in kinds:
+    if value.__class__ in kinds and value.__class__ not in (tuple, dict):
         return value
     for kind, parameters in kinds.items():
         if (converted := _convert_to(name, value, kind, parameters)) is not None:
@@ -132,6 +133,7 @@ def _convert_to(name: str, value: Any, kind: Any, parameters: tuple[Any, ...]) -
 
 def _convert_fields(struct: msgspec.Struct) -> None:
     """Convert a struct in place, because a field that holds an iterator can be read only once."""
-    for field, hint in _resolve_hints(type(struct)).items():
+    hints = _resolve_hints(type(struct))
+    for field in struct.__struct_fields__:
         value = getattr(struct, field)
-        msgspec.structs.force_setattr(struct, field, _convert(field, value, hint))
+        msgspec.structs.force_setattr(struct, field, _convert(field, value, hints[field]))
