@@ -124,6 +124,8 @@ class UncertifiedSource:
         nodes = {item.claim.node for item, _ in self._matches if item.claim is not None}
         for tally in self._state.tallies.list_tallies(self.model.sha256):
             nodes.update(tally.nodes)
+        # The games of a quarantined node have been discarded.
+        nodes -= {row.id for row in self._state.members.rows.values() if row.is_quarantined}
         return replace(verdict, rolled_back=False, nodes=len(nodes))
 
     def list_remaining_opponents(self) -> tuple[str, ...]:

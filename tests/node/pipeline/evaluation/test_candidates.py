@@ -252,7 +252,9 @@ def test_only_remaining_evaluator_is_trusted_after_a_wait() -> None:
 
 def test_evaluator_that_failed_its_check_is_not_awaited():
     cluster, model = start(2)
-    cluster.do(c.FailCheck(node="n1", boot=1, started_at_index=cluster.state.index, error="noise"))
+    cluster.lead()
+    cluster.run_job("n1")
+    cluster.do(c.FailCheck(node="n1", boot=1, started_at_index=0, error="noise"))
     verdict = cluster.run(model, seconds=evaluators.RECENT_S - 30)
     assert (verdict.decision, verdict.nodes) == ("promoted", 1)
 
