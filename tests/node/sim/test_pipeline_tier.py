@@ -10,6 +10,7 @@ from itertools import count, islice
 import pytest
 
 from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, SCENARIOS, generate_plan
+from ringrift.node.sim.pipeline.progress import ProgressChecker
 from ringrift.node.sim.pipeline.simulation import run_plan
 from ringrift.node.sim.pipeline_coverage import COMMAND_NAMES, PipelineCounts
 from ringrift.node.sim.runner import run_seed
@@ -19,6 +20,7 @@ from tests.support.node.sim.pipeline_mutants import PIPELINE_MUTANTS
 
 SEEDS_PER_MUTANT = 6
 """Most seeds of a scenario catch its mutant. Trying several survives changes to the controllers."""
+ACCUSATIONS = {"results_differ", "wrong_answers", "jobs_failing", "node_quarantined"}
 REPLAY = """
 from ringrift.node.sim.runner import run_seed
 for seed, detail in (0, "{}"), (12, "none"):
@@ -111,3 +113,30 @@ def test_planted_bug_is_caught_by_a_seed_that_otherwise_passes(name: str) -> Non
     # These errors mean that the mutant no longer fits the code, not that it was caught.
     assert not violation.text.startswith(("AttributeError", "TypeError"))
     assert run_seed("pipeline", seed, mutant.nodes).violation is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [2, 5])
+def test_healthy_mixed_fleet_accuses_no_node_in_two_days(monkeypatch, workers):
+    plan = replace(
+        generate_plan(SCENARIOS.index("churn"), None, 48),
+        workers=workers,
+        gpu_workers=1,
+        has_mixed_backends=True,
+        stay_s=4 * 3600.0,
+        game_s=1.0,
+        first_format=NEWEST,
+        upgrade_at_s=0.0,
+    )
+    reported = Counter()
+
+    def record(_, problems):
+        reported.update(problem.kind for problem in problems)
+
+    # This replaces the promotion deadline, which GPU models on CPU evaluators can exceed.
+    monkeypatch.setattr(ProgressChecker, "check", record)
+    result = run_plan(0, plan)
+    print(dict(reported), dict(result.coverage.events))
+    assert result.violation is None
+    assert not reported.keys() & ACCUSATIONS
+    assert not result.coverage.applied["FailAudit"]
