@@ -57,7 +57,12 @@ def _wrap(function: Callable[..., Any]) -> Callable[..., Any]:
     if not spec.annotations.keys() - {"return"}:
         return function
 
+    # Controllers call `Config.parse` for every work item, so its usual call must stay cheap.
+    takes_text_first = spec.annotations.get(spec.args[0] if spec.args else "") is str
+
     def call(*args: Any, **kwargs: Any) -> Any:
+        if takes_text_first and len(args) == 1 and not kwargs and type(args[0]) is str:
+            return function(*args)
         hints = _resolve_hints(function)
         positional = list(args)
         for index, name in enumerate(spec.args[: len(args)]):

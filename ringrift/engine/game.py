@@ -72,9 +72,8 @@ class Game:
         self._scratch = new_scratch(tables)
         self._legal: dict[str, int] | None = None
         self._history: list[Row] = []
-        self._lock = (
-            ForkSafeLock()
-        )  # Kernels release the GIL, and even queries write to `_scratch`.
+        # Kernels release the GIL, and even queries write to `_scratch`.
+        self._lock = ForkSafeLock()
 
     def __getstate__(self) -> dict[str, Any]:
         with self._lock:
