@@ -135,6 +135,9 @@ class MatchRunner:
         if isinstance(outcome, Failed):
             raise MatchError(outcome.reason)
         if isinstance(outcome.result, EvaluationDone):
+            # A job that takes less than a second reports no progress of its own.
+            games = len(outcome.result.blocks) * outcome.result.rotations
+            self._count_games(plan_index, job.first_opening, games)
             self.on_part(plan_index, outcome.result)
         if outcome.partial:
             raise MatchError("A job was interrupted.")
@@ -144,10 +147,12 @@ class MatchRunner:
 
     async def _on_job_line(self, plan_index: int, first_opening: int, line: JobLine) -> None:
         if isinstance(line, Progress) and line.unit == GAMES_UNIT:
-            self._games[plan_index, first_opening] = line.done
-            self.on_progress(
-                plan_index, sum(n for (m, _), n in self._games.items() if m == plan_index)
-            )
+            self._count_games(plan_index, first_opening, line.done)
+
+    def _count_games(self, plan_index: int, first_opening: int, games: int) -> None:
+        self._games[plan_index, first_opening] = games
+        total = sum(count for (index, _), count in self._games.items() if index == plan_index)
+        self.on_progress(plan_index, total)
 
 
 def merge_results(parts: Sequence[EvaluationDone]) -> EvaluationDone:
