@@ -1,4 +1,4 @@
-"""Estimate the compute and GPU memory that work with large models needs.
+"""Estimate what work costs: the compute and GPU memory of large models, and the time of games.
 
 Nodes measure their own speed at startup. The state machine compares the two when a node claims
 work (`state.capacity`). Work with small models carries no estimate, because any node can finish it.
@@ -6,6 +6,7 @@ work (`state.capacity`). Work with small models carries no estimate, because any
 
 from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,7 +18,7 @@ from ringrift.node.state.capacity import compute_gflop_limit, find_missing_capab
 from ringrift.node.state.commands import AddWork, Command
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import EvaluationWork, Kind, Needs, TrainingWork
+from ringrift.node.state.work import EvaluationWork, Kind, Needs, SelfplayWork, TrainingWork
 from ringrift.wire.presets import LARGE_MODEL_BYTES, PARAMETERS, TRAINING_FLOPS_FACTOR
 
 CUDA_CONTEXT_BYTES: Final = 1_000_000_000
@@ -29,6 +30,8 @@ MIN_MICRO_BATCH: Final = 16
 ACTIVATION_BYTES_PER_CELL: Final = 1 / 90
 """Training activations per sample, cell and parameter, as estimated for `v3`."""
 _BYTES_PER_PARAMETER: Final = 4
+PRICED_SHARDS: Final = 20
+"""The newest shards from which the cost of a game is estimated."""
 
 
 def _estimate_gflop(config: str, parameters: float, positions: float) -> int:
@@ -120,3 +123,17 @@ def place_matches(
                 continue
         placed.append(command)
     return placed
+
+
+def estimate_simulation_cost_s(state: ClusterState, config: str) -> float:
+    """Return the cost of a recent game per simulation of its budget, or 0 if it is not recorded.
+
+    The search budget changes with the throughput, so a cost per game would soon be outdated.
+    """
+    cost_ms = simulations = 0
+    for shard in islice(state.shards.newest_first(config, archive=False), PRICED_SHARDS):
+        item = state.work.rows.get(shard.item)
+        if shard.facts.cost_ms and item is not None and isinstance(item.payload, SelfplayWork):
+            cost_ms += shard.facts.cost_ms
+            simulations += shard.facts.games * item.payload.full_simulations
+    return cost_ms / 1000 / simulations if simulations else 0.0

@@ -5,11 +5,11 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
+from ringrift.node.pipeline.cluster.costs import estimate_simulation_cost_s
 from ringrift.node.pipeline.cluster.deadlines import compute_evaluation_deadline_s
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes, find_cpu_opponent
-from ringrift.node.pipeline.selfplay.usage import estimate_simulation_cost_s
 from ringrift.node.pipeline.training.training_jobs import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model

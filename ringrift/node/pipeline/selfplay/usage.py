@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from ringrift.engine.config import Config
+from ringrift.node.pipeline.cluster.costs import estimate_simulation_cost_s
 from ringrift.node.state.shards import Shard
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import SelfplayWork
@@ -29,8 +30,6 @@ MAX_RECENT_SHARDS: Final = 1_000
 """Recent shards per configuration beyond which those with nearly the same time are merged."""
 MAX_SHARDS_PER_UPDATE: Final = 100
 """Shards read per configuration in one update, limited to avoid blocking the event loop."""
-PRICED_SHARDS: Final = 20
-"""The newest shards from which the cost of a game is estimated."""
 _DEFAULT_GAME_S = 1.0
 _SMALLEST_BOARD_CELLS = 61
 """Assumed seconds per game on the smallest board, and its cell count."""
@@ -158,20 +157,6 @@ class RecentUsage:
             age_ms = now_ms - at_ms + 1000 * group_s / shards
             cost_s += group_s * max(0.0, 1 - age_ms / HOUR_MS)
         return cost_s
-
-
-def estimate_simulation_cost_s(state: ClusterState, config: str) -> float:
-    """Return the cost of a recent game per simulation of its budget, or 0 if it is not recorded.
-
-    The search budget changes with the throughput, so a cost per game would soon be outdated.
-    """
-    cost_ms = simulations = 0
-    for shard in islice(state.shards.newest_first(config, archive=False), PRICED_SHARDS):
-        item = state.work.rows.get(shard.item)
-        if shard.facts.cost_ms and item is not None and isinstance(item.payload, SelfplayWork):
-            cost_ms += shard.facts.cost_ms
-            simulations += shard.facts.games * item.payload.full_simulations
-    return cost_ms / 1000 / simulations if simulations else 0.0
 
 
 def estimate_missing(per_game: Mapping[str, float], configs: Iterable[str]) -> dict[str, float]:
