@@ -8,15 +8,10 @@ from ringrift.node.worker.sample_cache import scan_sample_caches
 from tests.support.integration.cluster import StandaloneNode, data_directory
 from tests.support.integration.hosts import Network, wait_for
 
-DISK_BYTES, FLOOR_BYTES = 200_000_000, 50_000_000
+DISK_BYTES, FLOOR_BYTES = 400_000_000, 50_000_000
 TIMEOUT_S = 3600.0
-SETTINGS = {
-    "INITIAL_CONFIGS": "all",
-    "INITIAL_MODELS": "random", "TRANSFER": "false", "MIN_NEW_SAMPLES": 200, "MAX_REUSE": 1,
-    "FULL_SIMULATIONS": 2, "CHEAP_SIMULATIONS": 2, "EVALUATION_SIMULATIONS": 2,
-    "FULL_ROOT_MOVES": 2, "CHEAP_ROOT_MOVES": 2, "SELFPLAY_GAMES_PER_ITEM": 8,
-    "PARALLEL_GAMES": 8, "GAMES_PER_SHARD": 2,
-}  # fmt: skip
+SETTINGS = {"INITIAL_CONFIGS": "all", "FULL_SIMULATIONS": 2, "FULL_ROOT_MOVES": 2, "MAX_REUSE": 1}
+"""A shallow search fills the caches sooner."""
 
 
 def test_node_keeps_working_within_its_disk(network: Network) -> None:
@@ -40,7 +35,7 @@ def test_node_keeps_working_within_its_disk(network: Network) -> None:
         largest_cache["bytes"] = max(largest_cache["bytes"], sum(file.size for file in files))
         state = node.state()
         assert not [item for item in state.work.rows.values() if item.state == "failed"]
-        trained = [row for row in state.configs.rows.values() if row.generation >= 2]
+        trained = {model.config for model in state.models.rows.values() if model.training}
         return len(trained) == 12 and sum(written.values()) > DISK_BYTES - FLOOR_BYTES
 
     wait_for("all configurations are trained", has_outgrown_the_disk, TIMEOUT_S)

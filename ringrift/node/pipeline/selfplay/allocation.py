@@ -89,6 +89,7 @@ class ShareAllocator:
         self._effects = EffectTracker()
         self._computed_ms = -REFRESH_INTERVAL_MS
         self._shares = NO_SHARES
+        self._averaged_ms = 0.0
         self._rated_at = -math.inf
         self._are_architectures_due = False
 
@@ -189,8 +190,13 @@ class ShareAllocator:
         """
         previous = self._shares.recent_targets
         if previous.keys() != views.keys():
+            self._averaged_ms = 0.0
             return {config: view.wanted for config, view in views.items()}
-        kept = math.exp(-abs(now_ms - self._computed_ms) / USAGE_MEMORY_MS)
+        # At first the average covers less time, as the usage does.
+        elapsed_ms = abs(now_ms - self._computed_ms)
+        past_ms = self._averaged_ms * math.exp(-elapsed_ms / USAGE_MEMORY_MS)
+        self._averaged_ms = past_ms + min(elapsed_ms, USAGE_MEMORY_MS)
+        kept = past_ms / self._averaged_ms if past_ms else 0.0
         return {
             config: kept * previous[config] + (1 - kept) * view.wanted
             for config, view in views.items()

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.selfplay.fair_share import TARGET_ITEM_S, FairShareScheduler
 from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
+from ringrift.node.pipeline.selfplay.usage import HOUR_MS
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.state import ClusterState
@@ -88,10 +89,11 @@ def test_raised_target_does_not_make_up_for_the_past():
     ledger = Ledger.bootstrap()
     ledger.do(c.SetConfigMode(config="hexagonal_4p", mode="active", by="n"))
     allocator = ShareAllocator()
-    before = allocator.compute(ledger.state, SETTINGS, None, 1_000).recent_targets["hex8_2p"]
+    allocator.compute(ledger.state, SETTINGS, None, 1_000)
+    before = allocator.compute(ledger.state, SETTINGS, None, HOUR_MS).recent_targets["hex8_2p"]
     raised = replace(SETTINGS, priorities=("hex8_2p=4",))
-    soon = allocator.compute(ledger.state, raised, None, 61_000)
+    soon = allocator.compute(ledger.state, raised, None, HOUR_MS + 60_000)
     wanted = soon.views["hex8_2p"].wanted
     assert before < soon.recent_targets["hex8_2p"] < before + 0.1 * (wanted - before)
-    later = allocator.compute(ledger.state, raised, None, 3 * 3_600_000)
+    later = allocator.compute(ledger.state, raised, None, 4 * HOUR_MS)
     assert later.recent_targets["hex8_2p"] == pytest.approx(wanted, abs=0.01)
