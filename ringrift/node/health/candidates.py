@@ -47,7 +47,11 @@ def build_candidate_views(
     for current, *newer in group_candidates(state, config):
         views.append(_build_view(current, *_explain_test(state, observed, current)))
         text = f"waits for the verdict on generation {current.generation}"
-        views += (_build_view(model, "behind", text) for model in newer)
+        for model in newer:
+            if model.matches or state.panels.find_open(model.sha256) is not None:
+                views.append(_build_view(model, *_explain_test(state, observed, model)))
+            else:
+                views.append(_build_view(model, "behind", text))
     return tuple(views)
 
 

@@ -3,10 +3,11 @@
     published ──> tested ──> promoted or rejected
         └───────────┴──────> undecided: superseded, or its test could not finish
 
-Each track tests one candidate at a time. Its evidence comes from a panel (`panels`) or from
-ordinary matches (`uncertified`). A newer candidate supersedes one that is waiting. It ends a test
-only if training has advanced substantially since, and the test has started weakly or is long,
-because small gains show only in long tests and every new test uses part of the error budget.
+Each track tests one candidate at a time, or two while the test of a GPU model is long. The evidence
+comes from a panel (`panels`) or from ordinary matches (`uncertified`). A newer candidate supersedes
+one that is waiting. It ends a track's first test only if training has advanced substantially since,
+and the test has started weakly or is long, because small gains show only in long tests and every
+new test uses part of the error budget.
 """
 
 import random
@@ -15,7 +16,7 @@ from typing import NamedTuple, Protocol
 
 from msgspec import UNSET
 
-from ringrift.node.pipeline.cluster.tracks import find_track
+from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
 from ringrift.node.pipeline.evaluation.evaluators import EvaluatorHistory, Evaluators
 from ringrift.node.pipeline.evaluation.matches import (
     build_undecided_verdict,
@@ -70,7 +71,7 @@ class EvidenceSource(Protocol):
 
 
 class _Track(NamedTuple):
-    """A track's current test, and the older candidates that it supersedes with the reasons."""
+    """A current test of a track, and the older candidates that it supersedes with the reasons."""
 
     source: EvidenceSource
     superseded: list[tuple[Model, str]]
@@ -148,17 +149,21 @@ class Candidates:
         configs = self._evaluators.settings.pipeline.configs
         for config in filter(self._state.configs.is_active, configs):
             for *older, newest in group_candidates(self._state, config):
-                current = newest
+                sources: list[EvidenceSource] = []
                 superseded: list[tuple[Model, str]] = []
                 for model in older:
-                    if (when := self._check_superseded(model, newest)) is not None:
+                    is_second = bool(sources) and _allows_second_test(self._state, sources[0])
+                    if (when := self._check_superseded(model, newest, is_second)) is not None:
                         reason = f"superseded by generation {newest.generation} {when}"
                         superseded.append((model, reason))
-                    elif current is newest:
-                        current = model
-                yield _Track(self._choose_source(current), superseded)
+                    else:
+                        sources.append(self._choose_source(model))
+                first, *waiting = *sources, self._choose_source(newest)
+                yield _Track(first, superseded)
+                if waiting and _allows_second_test(self._state, first):
+                    yield _Track(waiting[0], [])
 
-    def _check_superseded(self, model: Model, newest: Model) -> str | None:
+    def _check_superseded(self, model: Model, newest: Model, is_second: bool) -> str | None:
         """Return the point at which a newer candidate ends a test, or None if it continues."""
         if not self._has_started(model):
             # Training keeps producing candidates, but an imported model gets only one chance.
@@ -166,11 +171,11 @@ class Candidates:
         if model.imported is UNSET and self._must_restart(model):
             return "after the champion changed"
         source = self._choose_source(model)
-        if _is_outdated(self._state, model, newest, OVERTAKING_GROWTH):
-            games = source.count_undecided_games()
-            if games >= LONG_TEST_GAMES:
-                return f"after {games} games"
-        if _is_outdated(self._state, model, newest, SUPERSEDING_GROWTH):
+        games = source.count_undecided_games()
+        is_long = games >= LONG_TEST_GAMES
+        if is_long and _is_outdated(self._state, model, newest, OVERTAKING_GROWTH):
+            return f"after {games} games"
+        if (is_long and is_second) or _is_outdated(self._state, model, newest, SUPERSEDING_GROWTH):
             return source.describe_weak_start()
         return None
 
@@ -263,6 +268,14 @@ def group_candidates(state: ClusterState, config: str) -> list[list[Model]]:
         track = None if candidate.sha256 == cpu_champion else find_track(state, candidate)
         tracks.setdefault(track, []).append(candidate)
     return list(tracks.values())
+
+
+def _allows_second_test(state: ClusterState, first: EvidenceSource) -> bool:
+    """Return whether a later candidate is tested beside a track's first.
+
+    A small gain of a GPU model can take hours to prove, and must not hold up a large one.
+    """
+    return is_gpu_model(state, first.model) and first.count_undecided_games() >= LONG_TEST_GAMES
 
 
 def _is_outdated(state: ClusterState, model: Model, newest: Model, growth: float) -> bool:

@@ -169,7 +169,10 @@ class PanelSource:
         size = max(MIN_PANEL_SIZE, min(promotion.panel_size, healthy))
         champion = state.models.rows.get(self._champion or "")
         baseline = None if champion is None else champion.matches.get(HEURISTIC)
+        # Open panels have used their part of the error budget, but have recorded no match yet.
+        running = (it.terms for it in state.panels.iter_open() if it.terms.config == model.config)
         restarts = int(self._champion in model.matches)
+        restarts += sum(terms.champion == self._champion for terms in running)
         baseline_simulations = matches.choose_match_simulations(state, model.config, pipeline)
         test_simulations = matches.choose_test_simulations(state, model.config, pipeline)
         terms = Terms(

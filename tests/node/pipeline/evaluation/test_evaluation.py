@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from ringrift.node.pipeline.evaluation import matches
 from ringrift.node.pipeline.evaluation.budget import may_start_match
@@ -17,6 +18,7 @@ from ringrift.train.stats.promotion import HEURISTIC, RANDOM, expected_win_rate,
 from ringrift.tui.notable import NOTABLE_EVENTS
 from ringrift.wire.events import CandidateSkipped, PromotionRejected
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
+from tests.support.node.pipeline.tracks import Cluster
 from tests.support.node.state.cluster import (
     CONFIG,
     Ledger,
@@ -628,3 +630,35 @@ def test_candidate_worse_than_random_is_not_used_for_selfplay() -> None:
     assert select_selfplay_model(ledger) is None
     second = ledger.publish(6)
     assert select_selfplay_model(ledger) == second
+
+
+def test_long_test_of_a_gpu_model_does_not_hold_up_its_successors():
+    cluster = Cluster()
+    cluster.add_gpu()
+    ledger, champion = cluster.ledger, cluster.row.champion
+
+    def train():
+        """Publish a candidate that has not trained on substantially more samples."""
+        model = ledger.state.models.rows[cluster.train()["gpu"]]
+        ledger.state.models.rows[model.sha256] = replace(model, rows_seen=1_000)
+        return model.sha256
+
+    def list_tested():
+        planned = schedule_evaluations(ledger.state, PIPELINE)
+        return {model for model, _ in opponents(planned)} & set(candidates)
+
+    def record(model, *histogram):
+        played = ledger.state.models.rows[model].matches.get(champion)
+        first = 0 if played is None else sum(played.histogram)
+        ledger.add(EvaluationWork(model, champion, sum(histogram), 8, first_opening=first))
+        play(ledger, *histogram)
+
+    candidates = [train()]
+    record(candidates[0], 4, 10, 6)
+    candidates.append(train())
+    assert list_tested() == {candidates[0]}
+    record(candidates[0], 90, 196, 114)
+    assert list_tested() == set(candidates)
+    record(candidates[1], 97, 200, 103)
+    candidates.append(train())
+    assert list_tested() == {candidates[0], candidates[2]}
