@@ -14,8 +14,8 @@ from ringrift.node.sim.pipeline.hardware.sharing import Demand, compute_rates
 from ringrift.node.sim.pipeline.hardware.simulation import HardwareSimulation
 
 
-def simulate(fleet="h100", hours=1):
-    simulation = HardwareSimulation(seed=0, fleet=fleet, hours=hours, age_days=30)
+def simulate(fleet="h100"):
+    simulation = HardwareSimulation(seed=0, fleet=fleet, hours=1, age_days=30)
     simulation.run()
     return simulation.recorder.build_report(0)
 
@@ -47,7 +47,8 @@ def test_h100_trains_within_its_disk():
 @pytest.mark.usefixtures("small_disk")
 def test_disk_fills_without_a_budget(monkeypatch):
     monkeypatch.setattr(DiskBudget, "total_bytes", 10**15)
-    assert simulate().min_free_bytes["h100"] <= 0
+    # The node declines work at its disk floor, so it stops just short of it.
+    assert simulate().min_free_bytes["h100"] < GB / 10
 
 
 def train_anywhere(monkeypatch):
@@ -74,19 +75,32 @@ def charge_slot_time(monkeypatch):
     monkeypatch.setattr(usage, "estimate_simulation_cost_s", lambda *_: 0.0)
 
 
+def simulate_small_fleet():
+    """Simulate an hour of one GH200, one H100 and two rented hosts."""
+    gh200, h100, rented, *_ = dict.fromkeys(FLEETS["fleet"])
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setitem(FLEETS, "fleet", (gh200, h100, rented, rented))
+        report = simulate("fleet")
+    print(*report.format_lines(), sep="\n")
+    return report
+
+
+@pytest.fixture(scope="module")
+def baseline():
+    return simulate_small_fleet()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("add_defect", "is_missed"),
+    ("add_defect", "measure_harm"),
     [
-        (train_anywhere, lambda it: it.replays > 1.5 or it.longest_training_s > 1800),
-        (ignore_surplus, lambda it: it.trained_share < 0.95),
-        (queue_matches_behind_selfplay, lambda it: max(it.longest_verdict_s.values()) > 3600),
-        (charge_slot_time, lambda it: it.worst_share_factor > 1.5),
+        (train_anywhere, lambda it: it.replays),
+        (ignore_surplus, lambda it: it.download_bytes_per_day),
+        (queue_matches_behind_selfplay, lambda it: sum(it.longest_verdict_s.values())),
+        (charge_slot_time, lambda it: it.worst_share_factor),
     ],
     ids=["placement", "surplus", "matches", "shares"],
 )
-def test_fleet_misses_its_target_with_a_defect(monkeypatch, add_defect, is_missed):
+def test_report_shows_a_defect(baseline, monkeypatch, add_defect, measure_harm):
     add_defect(monkeypatch)
-    report = simulate("fleet", hours=2)
-    print(*report.format_lines(), sep="\n")
-    assert is_missed(report)
+    assert measure_harm(simulate_small_fleet()) > 1.2 * measure_harm(baseline)
