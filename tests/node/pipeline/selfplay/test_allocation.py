@@ -56,7 +56,7 @@ class Slots:
         """Return the actual usage with the target shares overridden."""
         known = self.allocation.compute(self.ledger.state, PIPELINE, None, 1000 * self.now_s)
         views = {name: replace(view, wanted=wanted[name]) for name, view in known.views.items()}
-        return dataclasses.replace(known, views=views)
+        return dataclasses.replace(known, views=views, recent_targets=wanted)
 
     def play(self, until_s: int, **wanted: float) -> None:
         while self.now_s < until_s:
