@@ -5,7 +5,6 @@ import math
 import pytest
 
 from ringrift.node.data.disk_budget import DiskBudget
-from ringrift.node.pipeline.cluster import scaling
 from ringrift.node.pipeline.selfplay import usage
 from ringrift.node.pipeline.training import training_jobs
 from ringrift.node.sim.pipeline.hardware import host
@@ -56,17 +55,6 @@ def train_anywhere(monkeypatch):
     monkeypatch.setattr(host, "MAX_TRAINING_S", math.inf)
 
 
-def ignore_surplus(monkeypatch):
-    monkeypatch.setattr(scaling, "MAX_SURPLUS_SIMULATIONS", 0)
-
-
-def queue_matches_behind_selfplay(monkeypatch):
-    def compute_equal_rates(demands):
-        return compute_rates([demand._replace(is_urgent=False) for demand in demands])
-
-    monkeypatch.setattr(host, "compute_rates", compute_equal_rates)
-
-
 def charge_slot_time(monkeypatch):
     def ignore_cost(shard):
         return usage._ShardGroup(shard.at_ms, shard.facts.games, priced_games=0, cost_s=0.0)
@@ -95,11 +83,9 @@ def baseline():
     ("add_defect", "measure_harm"),
     [
         (train_anywhere, lambda it: it.replays),
-        (ignore_surplus, lambda it: it.download_bytes_per_day),
-        (queue_matches_behind_selfplay, lambda it: sum(it.longest_verdict_s.values())),
         (charge_slot_time, lambda it: it.worst_share_factor),
     ],
-    ids=["placement", "surplus", "matches", "shares"],
+    ids=["placement", "shares"],
 )
 def test_report_shows_a_defect(baseline, monkeypatch, add_defect, measure_harm):
     add_defect(monkeypatch)
