@@ -1,4 +1,4 @@
-"""Tell a file that a newer version of ringrift wrote from one that is damaged."""
+"""Distinguish files from a newer version of ringrift from damaged files."""
 
 import re
 from typing import Final
