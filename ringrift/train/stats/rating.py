@@ -184,7 +184,7 @@ def fit_ratings(
         games[match.b] += match.games
     played = [match for match in matches if match.games]
     fixed = {**(fixed or {}), anchor: anchor_elo}
-    names = sorted(_find_connected_players(played, fixed) - fixed.keys())
+    names = sorted(find_connected_players(played, fixed) - fixed.keys())
     rated = {name: Rating(elo, 0.0, games[name]) for name, elo in fixed.items()}
     if names:
         order = {name: place for place, name in enumerate([anchor, *names])}
@@ -220,7 +220,8 @@ def head_to_head_difference(matches: Sequence[Match], a: str, b: str) -> Differe
     return Difference(rating.elo, rating.standard_error, rating.games)
 
 
-def _find_connected_players(matches: Sequence[Match], anchors: Iterable[str]) -> set[str]:
+def find_connected_players(matches: Sequence[Match], anchors: Iterable[str]) -> set[str]:
+    """Return the anchors, and the players that a chain of matches links to one of them."""
     neighbors: dict[str, set[str]] = defaultdict(set)
     for match in matches:
         neighbors[match.a].add(match.b)

@@ -10,6 +10,9 @@ A lead over the champion also overstates the gain against other players, however
 it. Each test therefore has a further error that grows with its lead. A few games against a fixed
 player then outweigh a long chain of tests.
 
+Scores against the heuristic stop rising long before strength does, especially with three or four
+players. They are therefore left out for the models that the ladder's searching anchors can rate.
+
 `rating.fit_ratings` adds a virtual game to every pair. Once champions win all their games against
 the baselines, those virtual losses accumulate and compress the scale. Here a virtual game is added
 only where a rating would otherwise be infinite.
@@ -19,12 +22,21 @@ only where a rating would otherwise be infinite.
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from functools import cache
+from itertools import takewhile
 
 import numpy as np
 
-from ringrift.train.stats.rating import ELO_PER_NAT, Match, Rating, Vector, fit_ratings
+from ringrift.train.stats.rating import (
+    ELO_PER_NAT,
+    Match,
+    Rating,
+    Vector,
+    find_connected_players,
+    fit_ratings,
+)
 
 NEIGHBOURS = 12
 """Number of tests on each side of a test that determine its prior."""
@@ -68,14 +80,15 @@ def estimate_ratings(
         A rating for the anchor and every player in `matches`, as for `fit_ratings`.
     """
     played = [match for match in matches if match.games]
-    tests = _shrink_tests([match for match in played if match.early])
-    fixed = [match for match in played if not match.early]
     players = {name for match in played for name in (match.a, match.b)} - {anchor}
     known = {
         name: (rating.elo, rating.standard_error or 0.0)
         for name, rating in (ladder or {}).items()
         if name in players and rating.elo is not None
     }
+    played = _drop_saturated_matches(played, anchor, known.keys())
+    tests = _shrink_tests([match for match in played if match.early])
+    fixed = [match for match in played if not match.early]
     usable = list(_bound_one_sided_matches([*tests, *fixed], anchor, known))
 
     def fit(shift: float) -> dict[str, Rating]:
@@ -88,6 +101,21 @@ def estimate_ratings(
     # Each baseline is calibrated against those below it, so their errors are treated as one.
     shifted = fit(1)
     return {name: _add_inherited_error(it, shifted[name]) for name, it in ratings.items()}
+
+
+def _drop_saturated_matches(
+    matches: Sequence[Match], heuristic: str, anchors: AbstractSet[str]
+) -> list[Match]:
+    """Omit the heuristic's matches, from the first model that has played an anchor onwards.
+
+    A model keeps them if its rating would otherwise be missing or rest on a one-sided match.
+    """
+    links = [it for it in matches if it.b != heuristic and not _is_one_sided(it)]
+    connected = find_connected_players(links, anchors)
+    first_anchored = next((match.a for match in links if match.b in anchors), None)
+    earlier = set(takewhile(lambda model: model != first_anchored, (it.a for it in matches)))
+    outgrown = connected - earlier
+    return [match for match in matches if match.b != heuristic or match.a not in outgrown]
 
 
 def _add_inherited_error(rating: Rating, shifted: Rating) -> Rating:

@@ -64,6 +64,32 @@ def test_anchor_match_corrects_a_chain_that_overstates_its_gains():
     assert anchored["m5"].elo == pytest.approx(1600, abs=20)
 
 
+def test_saturated_heuristic_scores_do_not_lower_anchored_ratings():
+    """Every model leads the heuristic by only 100 Elo, as real three-player models do."""
+    matches = [
+        play("m", HEURISTIC, 100, 240, seats=3),
+        play("m", "high", 0, 60, seats=3),
+        play("next", "m", 0, 600, seats=3, early=True),
+        play("next", HEURISTIC, 100, 60, seats=3),
+    ]
+    rated = estimate_ratings(matches, HEURISTIC, ladder=LADDER)
+    assert [rated[name].elo for name in ("m", "next")] == pytest.approx([1700, 1700], abs=10)
+
+
+def test_heuristic_rates_the_models_that_no_anchor_can():
+    matches = [
+        play("early", HEURISTIC, -50, 4_000),
+        play("m", "early", 400, 40, early=True),
+        play("m", "high", 0, 400),
+        play("unlinked", HEURISTIC, 100, 400),
+        Match("swept", "m", 1, 0, 40, early=True),
+        play("swept", HEURISTIC, -200, 400),
+    ]
+    rated = estimate_ratings(matches, HEURISTIC, ladder=LADDER)
+    elos = [rated[name].elo for name in ("early", "unlinked", "swept")]
+    assert elos == pytest.approx([1150, 1300, 1000], abs=10)
+
+
 @pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.name)
 def test_every_configuration_has_a_calibrated_ladder(config: Config):
     ladder = load_ladder(config.name)

@@ -275,7 +275,10 @@ def test_intervals_cover_the_true_ratings_after_30_promotions(players: int) -> N
     """A slice of `benchmarks/experiments/ratings.py`."""
     runs = [Run(Scenario(players, "large"), seed).run() for seed in range(4)]
     results = [measure_accuracy(run, rate_after(run)) for run in runs]
-    assert all(abs(result.error) <= result.margin < 500 for result in results)
+    for run, result in zip(runs, results, strict=True):
+        # These champions are thousands of Elo above the anchors, so the margin grows with the gain.
+        gain = run.elos[run.champion] - run.scenario.first_elo
+        assert abs(result.error) <= result.margin < gain / 4
     assert statistics.fmean(result.covered for result in results) >= 0.9
 
 
