@@ -10,82 +10,17 @@ the same budget and noise as `Model.best_move`.
 """
 
 import argparse
-from collections.abc import Sequence
 from itertools import pairwise
 
 import torch
 
-from ringrift import builtin
+from benchmarks.arena import Arena, format_win_rate
 from ringrift.engine.config import Config
 from ringrift.engine.state import Tables, tables_for
-from ringrift.player.levels import Level, get_level
-from ringrift.player.search import WinEvaluator, plan_budget
+from ringrift.player.levels import get_level
 from ringrift.serve.webgame.positions import get_default_rules
-from ringrift.train.base.boards import is_large_board
 from ringrift.train.base.process import retain_freed_memory
-from ringrift.train.games.match import play_match
-from ringrift.train.games.openings import make_value_function
-from ringrift.train.games.player import Player, Position, baseline
-from ringrift.train.network.weights import load_weights
-from ringrift.train.search.search import Search
-from ringrift.train.stats.scores import confidence_interval
-
-CONCURRENT_GAMES = 32
-LARGE_BOARD_CONCURRENT_GAMES = 8
-
-
-class LevelPlayer:
-    """Chooses moves for a batch of games at one level."""
-
-    def __init__(self, tables: Tables, evaluator: WinEvaluator, level: Level, slots: int) -> None:
-        self._search = Search(tables, evaluator, slots=slots, simulations=level.simulations)
-        self._level = level
-
-    def choose(self, positions: Sequence[Position]) -> list[int]:
-        budget = plan_budget(self._level.simulations)
-        for slot, position in enumerate(positions):
-            self._search.begin(
-                slot, position.state, budget, position.rng, temperature=self._level.temperature
-            )
-        while len(self._search.step()) < len(positions):
-            pass
-        decisions = [self._search.result(slot) for slot in range(len(positions))]
-        return [int(decision.moves[decision.winner]) for decision in decisions]
-
-
-class Arena:
-    """The rules and the built-in model of one game configuration."""
-
-    def __init__(self, config: Config, *, web_rules: bool) -> None:
-        self._config = config
-        self._tables = create_web_tables(config) if web_rules else tables_for(config)
-        _, network = load_weights(builtin.get_model_path(config.name), config)
-        self._evaluator = WinEvaluator(network, self._tables)
-        is_large = is_large_board(config.name)
-        self._slots = LARGE_BOARD_CONCURRENT_GAMES if is_large else CONCURRENT_GAMES
-
-    def play(self, lone: Level | str, others: Level | str, games: int, seed: int) -> str:
-        """Return the win rate of `lone` and its 95% interval."""
-        match = play_match(
-            self._tables,
-            self._create_player(lone),
-            self._create_player(others),
-            seed=seed,
-            openings=games // self._tables.players,
-            judge=make_value_function(self._tables, self._evaluator),
-            stopping=lambda: False,
-            progress=lambda finished, decisions: None,
-            concurrent_games=self._slots,
-        )
-        assert match is not None
-        score, low, high = confidence_interval(match.histogram)
-        return f"{score:.1%} [{100 * low:.1f}, {100 * high:.1f}] of {match.score.games} games"
-
-    def _create_player(self, player: Level | str) -> Player:
-        if isinstance(player, str):
-            return baseline(player, self._tables)
-        level = Level(player.get_simulations(self._config.name), player.temperature)
-        return LevelPlayer(self._tables, self._evaluator, level, self._slots)
+from ringrift.train.games.player import Player, baseline
 
 
 def create_web_tables(config: Config) -> Tables:
@@ -95,8 +30,10 @@ def create_web_tables(config: Config) -> Tables:
     )
 
 
-def parse_player(name: str) -> Level | str:
-    return get_level(int(name)) if name.isdigit() else name
+def create_player(arena: Arena, name: str) -> Player:
+    if name.isdigit():
+        return arena.create_player(get_level(int(name)))
+    return baseline(name, arena.tables)
 
 
 def main() -> None:
@@ -109,12 +46,14 @@ def main() -> None:
     options = parser.parse_args()
     torch.set_num_threads(1)
     retain_freed_memory()
-    arena = Arena(options.config, web_rules=options.web_rules)
+    config = options.config
+    arena = Arena(config, create_web_tables(config) if options.web_rules else tables_for(config))
     for weaker, stronger in pairwise(options.players):
-        score = arena.play(
-            parse_player(stronger), parse_player(weaker), options.games, options.seed
+        lone = create_player(arena, stronger)
+        histogram = arena.play(lone, create_player(arena, weaker), options.games, options.seed)
+        print(
+            f"{config.name}: {stronger} against {weaker}: {format_win_rate(histogram)}", flush=True
         )
-        print(f"{options.config.name}: {stronger} against {weaker}: {score}", flush=True)
 
 
 if __name__ == "__main__":

@@ -20,6 +20,7 @@ import msgspec
 import torch
 
 from benchmarks.experiments.ratings import Run, Scenario
+from benchmarks.experiments.saved_jobs import load_or_compute
 from ringrift.base.config_names import count_players
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.pipeline.evaluation.matches import choose_match_simulations
@@ -27,7 +28,6 @@ from ringrift.node.state.work import EvaluationOutcome, EvaluationWork, Item
 from ringrift.node.worker.kinds.base import BuildContext
 from ringrift.node.worker.kinds.evaluation import EvaluationHandler
 from ringrift.registry import ModelRegistry, ModelUnavailableError
-from ringrift.train.base.artifacts import write_file
 from ringrift.train.base.context import JobContext
 from ringrift.train.games.evaluation import run_evaluation
 from ringrift.train.stats.ladder import find_nearest_anchor, load_ladder
@@ -46,11 +46,8 @@ RatedModel = tuple[str, Weights, RatingView]
 def play_once(directory: Path, job: EvaluationJob) -> EvaluationDone:
     """Play a match, or return its saved result."""
     path = directory / f"{hashlib.sha256(msgspec.json.encode(job)).hexdigest()}.json"
-    if not path.exists():
-        context = JobContext(time.process_time, lambda line: None, lambda: False)
-        result = msgspec.json.encode(run_evaluation(job, context).result)
-        write_file(path, lambda file: file.write(result))
-    return msgspec.json.decode(path.read_bytes(), type=EvaluationDone)
+    context = JobContext(time.process_time, lambda line: None, lambda: False)
+    return load_or_compute(path, EvaluationDone, lambda: run_evaluation(job, context).result)
 
 
 class RealRun(Run):

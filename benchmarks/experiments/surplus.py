@@ -9,24 +9,24 @@ and are saved in DIR, so the same command resumes an interrupted run.
 
 import argparse
 import subprocess
+import sys
 from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from benchmarks.experiments.first_job import SOURCE, Cluster, install_champion
-from benchmarks.experiments.larger_network import RINGRIFT
+from benchmarks.experiments.saved_jobs import Cluster, import_champion, play_selfplay
 from ringrift.builtin import get_model_path
 from ringrift.node.pipeline.cluster.scaling import MIN_WIDE_SIMULATIONS, WIDE_ROOT_MOVES
-from ringrift.node.pipeline.selfplay.selfplay_jobs import build_selfplay_item
 from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.training import learner
 
-GAMES_PER_JOB = 100
-CONTROL = PipelineSettings(configs=(SOURCE,), max_reuse=4.0, window_start_rows=1_000_000)
+RINGRIFT = Path(sys.executable).with_name("ringrift")
+CONFIG = "hex8_2p"
+CONTROL = PipelineSettings(configs=(CONFIG,), max_reuse=4.0, window_start_rows=1_000_000)
 
 
 class Variant(NamedTuple):
@@ -49,10 +49,8 @@ def train(variant: Variant, games: int, directory: Path) -> Path:
     """Return the file of a variant's model. Variants with the same search share their games."""
     settings = variant.settings
     cluster = Cluster(directory, seed=0)
-    install_champion(cluster, get_model_path(SOURCE), SOURCE, settings)
-    selfplay = build_selfplay_item(SOURCE, settings)
-    for _ in range(games // GAMES_PER_JOB):
-        cluster.run(replace(selfplay, payload=replace(selfplay.payload, games=GAMES_PER_JOB)))
+    import_champion(cluster, get_model_path(CONFIG), CONFIG)
+    play_selfplay(cluster, CONFIG, settings, games)
     (training,) = schedule_training(cluster.state, settings)
     rate = variant.rate_factor * training.payload.learning_rate
     with patch.object(learner, "HALF_LIFE_JOB_FRACTION", variant.average_fraction):
@@ -60,7 +58,7 @@ def train(variant: Variant, games: int, directory: Path) -> Path:
             replace(training, payload=replace(training.payload, learning_rate=rate)),
             label=f"average {variant.average_fraction}",
         )
-    return cluster.blobs.path(next(cluster.state.models.newest_first(SOURCE)).sha256)
+    return cluster.blobs.path(next(cluster.state.models.newest_first(CONFIG)).sha256)
 
 
 def main() -> None:
