@@ -77,7 +77,7 @@ def play_matches(
             on_progress=lambda index, games: matches[index].report_progress(games),
             on_part=lambda index, part: matches[index].add_part(part),
         )
-        jobs = [match.resume() for match in matches]
+        jobs = [match.resume(runner.cores) for match in matches]
         trio.run(_play_until_signal, runner, jobs, clock=EventLoopClock())
     if runner.stop_reason is not None:
         for match in matches:
@@ -105,7 +105,7 @@ class _Match:
     def _played_openings(self) -> int:
         return sum(len(part.blocks) for part in self._parts)
 
-    def resume(self) -> list[EvaluationJob]:
+    def resume(self, cores: int) -> list[EvaluationJob]:
         """Load the saved parts, and return the jobs that remain."""
         if self._out is not None:
             with as_user_error(ResultsError, option="--out"):
@@ -114,7 +114,7 @@ class _Match:
             self._resumed_games = self.compute_score().games
             self._reporter.note(f"{self._name}: found {plural(self._resumed_games, 'saved game')}.")
             self._report_final_score()
-        return self.plan.split_into_jobs(self._parts)
+        return self.plan.split_into_jobs(self._parts, cores)
 
     def add_part(self, part: EvaluationDone) -> None:
         self._parts.append(part)

@@ -5,6 +5,7 @@ the outcome does not depend on the number of cores.
 """
 
 import itertools
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -29,7 +30,7 @@ from ringrift.wire.job import (
 
 COMMAND = (*PYTHON, "-m", "ringrift.train.job")
 LIMITS = ProcessLimits(silence_s=120.0, run_s=24 * 3600.0, grace_s=60.0)
-_OPENINGS_PER_JOB = 20  # the minimum size of an evaluation job
+_MIN_JOB_OPENINGS = 20
 
 
 class MatchError(Exception):
@@ -57,15 +58,19 @@ class MatchPlan:
         """The opponent's hash, or its name if it is a baseline."""
         return self.opponent if isinstance(self.opponent, str) else self.opponent.sha256
 
-    def split_into_jobs(self, played: Sequence[EvaluationDone] = ()) -> list[EvaluationJob]:
+    def split_into_jobs(
+        self, played: Sequence[EvaluationDone] = (), cores: int = 1
+    ) -> list[EvaluationJob]:
         """Return jobs for the openings that the sorted parts in `played` do not cover."""
         starts = [0, *(part.first_opening + len(part.blocks) for part in played)]
         ends = [*(part.first_opening for part in played), self.openings]
         gaps = [range(start, end) for start, end in zip(starts, ends, strict=True)]
-        return [job for gap in gaps if gap for job in self._split_range(gap)]
+        return [job for gap in gaps if gap for job in self._split_range(gap, cores)]
 
-    def _split_range(self, openings: range) -> list[EvaluationJob]:
-        count = max(1, len(openings) // _OPENINGS_PER_JOB)
+    def _split_range(self, openings: range, cores: int) -> list[EvaluationJob]:
+        # Starting a process can take as long as 20 openings, so longer matches use larger jobs.
+        rounds = math.ceil(math.sqrt(len(openings) / _MIN_JOB_OPENINGS / cores))
+        count = max(1, min(rounds * cores, len(openings) // _MIN_JOB_OPENINGS))
         edges = [openings.start + len(openings) * i // count for i in range(count + 1)]
         return [
             EvaluationJob(

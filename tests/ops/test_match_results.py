@@ -74,6 +74,16 @@ def list_remaining(out, wanted):
     return [job.first_opening + offset for job in jobs for offset in range(job.openings)]
 
 
+@pytest.mark.parametrize(
+    ("openings", "cores", "count"), [(5, 8, 1), (100, 8, 5), (2_000, 1, 10), (2_000, 64, 100)]
+)
+def test_long_match_starts_few_processes_but_uses_every_core(openings, cores, count):
+    jobs = replace(LONG, openings=openings).split_into_jobs(cores=cores)
+    assert len(jobs) == count
+    played = [job.first_opening + offset for job in jobs for offset in range(job.openings)]
+    assert played == list(range(openings))
+
+
 @pytest.mark.parametrize("order", list(permutations([0, 20, 40])))
 def test_parts_in_any_order_become_one_line(tmp_path, order):
     remaining = set(range(60))
@@ -127,5 +137,6 @@ def test_terminated_match_resumes_although_its_model_file_is_replaced(tmp_path, 
     (saved,) = read_raw(request.out / "matches.jsonl")
     _, (score,) = play(lambda: Path(model).write_text("replaced"))
     (finished,) = read_raw(request.out / "matches.jsonl")
-    assert saved.finals == finished.finals[:20]
+    assert 0 < len(saved.finals) < 60
+    assert saved.finals == finished.finals[: len(saved.finals)]
     assert (score.games, score.distinct_openings) == (120, 60)
