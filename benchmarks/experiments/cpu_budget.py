@@ -1,12 +1,12 @@
-"""Train `hex8_2p` on a real node within a CPU budget, and play the result against a reference.
+"""Train `hex8_2p` from random weights on a real node, and measure its strength against CPU time.
 
-    python -m benchmarks.experiments.cpu_budget --against FILE --out DIR [--cpu-seconds 5100]
-    python -m benchmarks.experiments.cpu_budget --against FILE --out DIR --import --generations 5
+    python -m benchmarks.experiments.cpu_budget --out DIR [--cpu-seconds 2400] [--chart FILE]
 
-The node uses the `laptop` profile with one slot, on loopback. It starts from random weights, or
-with `--import` from FILE. Each DIR is an independent run, and the same command
-resumes it. The CPU time covers every process that the node starts, and is attributed to the kind of
-job that is running. The final self-play model plays FILE from fresh balanced openings.
+The node uses the `laptop` profile with one slot, on loopback. The CPU time covers every process
+that the node starts, and is attributed to the kind of job that is running. Whenever that time
+doubles, the self-play model is exported to DIR. Each export then plays `heuristic-3` at level 7.
+Each DIR is an independent run, and the same command resumes it. `--chart` needs `pip install
+matplotlib`.
 """
 
 import argparse
@@ -21,12 +21,24 @@ from pathlib import Path
 
 import msgspec
 import psutil
+import torch
 
+from benchmarks.arena import Arena, format_win_rate
+from benchmarks.experiments.saved_jobs import load_or_compute
 from ringrift.base.writing import atomic_write
+from ringrift.builtin import get_model_path
 from ringrift.client import Client, ClientError, node_socket_path
+from ringrift.engine.config import Config
+from ringrift.engine.state import tables_for
+from ringrift.player.levels import get_level
+from ringrift.train.games.player import baseline
+from ringrift.train.stats.scores import Histogram, confidence_interval
 from ringrift.wire.views import StatusView
 
-CONFIG = "hex8_2p"
+CONFIG = Config.parse("hex8_2p")
+OPPONENT = "heuristic-3"
+LEVEL = 7
+FIRST_EXPORT_S = 75
 RINGRIFT = (sys.executable, "-c", "from ringrift.cli.main import main; main()")
 POLL_INTERVAL_S = 2.0
 VARIABLES = {
@@ -42,9 +54,6 @@ class Progress(msgspec.Struct):
 
     cpu_s: dict[str, float] = {}
     games: int = 0
-    generation: int = 0
-    imported_generation: int = 0
-    model: str | None = None
 
     @property
     def total_cpu_s(self) -> float:
@@ -70,14 +79,18 @@ def await_status(client: Client, node: subprocess.Popen[bytes]) -> StatusView:
     sys.exit(f"The node exited with code {node.returncode}. See node.log in the run's directory.")
 
 
-def is_finished(progress: Progress, options: argparse.Namespace) -> bool:
-    if options.generations is None:
-        return progress.total_cpu_s >= options.cpu_seconds
-    return progress.generation >= progress.imported_generation + options.generations
+def list_export_times(budget_s: int) -> list[int]:
+    """Return the budget and its halvings, in ascending order."""
+    halvings = (budget_s >> shift for shift in range(1, budget_s.bit_length()))
+    return sorted([budget_s, *(time_s for time_s in halvings if time_s >= FIRST_EXPORT_S)])
+
+
+def get_export_path(directory: Path, time_s: int) -> Path:
+    return directory / f"{time_s}s.safetensors"
 
 
 def train(options: argparse.Namespace, progress: Progress, saved: Path) -> None:
-    """Run the node until the budget is used, saving the progress after each poll."""
+    """Run the node until the last export, saving the progress after each poll."""
     data = options.out / "data"
     command = (*RINGRIFT, "node", "--profile", "laptop", "--data", data)
     with (
@@ -92,69 +105,80 @@ def train(options: argparse.Namespace, progress: Progress, saved: Path) -> None:
         Client(node_socket_path(data)) as client,
     ):
         try:
-            await_status(client, node)
-            if options.imports and not progress.imported_generation:
-                subprocess.run((*RINGRIFT, "import", options.against, "--data", data), check=True)
-                progress.imported_generation = await_status(client, node).configs[0].generation
             counted = Counter[int]()
-            while not is_finished(progress, options):
-                status = await_status(client, node)
-                kind = next((item.kind for item in status.work if item.state == "claimed"), "other")
-                used_s = max(0.0, read_job_cpu_s(status.pid) - counted[status.pid])
-                counted[status.pid] += used_s
-                progress.cpu_s[kind] = progress.cpu_s.get(kind, 0.0) + used_s
-                progress.games = status.configs[0].games
-                progress.generation = status.configs[0].generation
-                progress.model = status.configs[0].generator
-                with atomic_write(saved) as file:
-                    file.write(msgspec.json.encode(progress))
+            for time_s in list_export_times(options.cpu_seconds):
+                export = get_export_path(options.out, time_s)
+                while not export.exists():
+                    status = await_status(client, node)
+                    running = (item.kind for item in status.work if item.state == "claimed")
+                    kind = next(running, "other")
+                    used_s = max(0.0, read_job_cpu_s(status.pid) - counted[status.pid])
+                    counted[status.pid] += used_s
+                    progress.cpu_s[kind] = progress.cpu_s.get(kind, 0.0) + used_s
+                    progress.games = status.configs[0].games
+                    with atomic_write(saved) as file:
+                        file.write(msgspec.json.encode(progress))
+                    if progress.total_cpu_s >= time_s and (model := status.configs[0].generator):
+                        arguments = ("models", "export", model, export, "--data", data)
+                        subprocess.run((*RINGRIFT, *arguments), check=True)
         finally:
             node.send_signal(signal.SIGINT)
 
 
-def print_match(options: argparse.Namespace, progress: Progress) -> None:
-    assert progress.model is not None
-    arguments = {
-        "--data": options.out / "data",
-        "--model": progress.model,
-        "--against": options.against,
-        "--judge": options.against,
-        "--openings": options.games // 2,
-        "--simulations": options.simulations,
-        "--seed": f"fresh-{progress.model[:32]}",
-        "--out": options.out,
-        "--cores": 1,
-    }
-    flags = (f"{name}={value}" for name, value in arguments.items())
-    subprocess.run((*RINGRIFT, "match", *flags), check=True)
+def evaluate(label: str, model: Path, options: argparse.Namespace) -> Histogram:
+    """Play a model against the opponent, or load that match, and print its result."""
+    arena = Arena(CONFIG, tables_for(CONFIG))
+    players = arena.create_player(get_level(LEVEL), model), baseline(OPPONENT, arena.tables)
+    saved = options.out / f"match-{model.stem}-{options.games}.json"
+    histogram = load_or_compute(saved, Histogram, arena.play, *players, options.games, 1)
+    print(f"{label}: {format_win_rate(histogram)}", flush=True)
+    return histogram
+
+
+def draw_chart(results: dict[int, Histogram], builtin: Histogram, path: Path) -> None:
+    from matplotlib import pyplot
+    from matplotlib.ticker import PercentFormatter
+
+    pyplot.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "ringrift"})
+    figure, axes = pyplot.subplots(figsize=(7, 3.4), layout="constrained")
+    minutes = [time_s / 60 for time_s in results]
+    scores, lows, highs = zip(*map(confidence_interval, results.values()), strict=True)
+    axes.plot(minutes, scores, marker="o", label="Trained from random weights")
+    axes.fill_between(minutes, lows, highs, alpha=0.2, label="95% interval")
+    axes.axhline(confidence_interval(builtin)[0], color="gray", ls="--", label="Built-in model")
+    axes.set(xscale="log", xlabel="CPU minutes", ylim=(0, 1), ylabel=f"Win rate against {OPPONENT}")
+    axes.set_xticks(minutes, [f"{each:g}" for each in minutes])
+    axes.minorticks_off()
+    axes.yaxis.set_major_formatter(PercentFormatter(1))
+    axes.grid(alpha=0.3)
+    axes.legend(loc="lower right")
+    figure.savefig(path, metadata={"Date": None})
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--against", type=Path, required=True, help=f"a {CONFIG} model file")
     parser.add_argument("--out", type=Path, required=True, help="the run's directory")
-    parser.add_argument("--cpu-seconds", type=float, default=5100, help="the budget for jobs")
-    parser.add_argument(
-        "--generations", type=int, help="stop after this many training jobs instead"
-    )
-    parser.add_argument("--import", dest="imports", action="store_true", help="start from FILE")
-    parser.add_argument("--games", type=int, default=800, help="the length of the match")
-    parser.add_argument("--simulations", type=int, default=8, help="per move in the match")
+    parser.add_argument("--cpu-seconds", type=int, default=2400, help="the budget for jobs")
+    parser.add_argument("--games", type=int, default=100, help="the length of each match")
+    parser.add_argument("--chart", type=Path, help="draw the results in this SVG file")
     parser.add_argument("--port-offset", type=int, default=700)
     options = parser.parse_args()
     options.out = options.out.resolve()
     options.out.mkdir(parents=True, exist_ok=True)
     saved = options.out / "progress.json"
     progress = msgspec.json.decode(saved.read_bytes() if saved.exists() else b"{}", type=Progress)
-    if not is_finished(progress, options):
+    if not get_export_path(options.out, options.cpu_seconds).exists():
         train(options, progress, saved)
     shares = (f"{kind} {used / progress.total_cpu_s:.1%}" for kind, used in progress.cpu_s.items())
-    print(
-        f"{progress.games:,} games and generation {progress.generation} after "
-        f"{progress.total_cpu_s:,.0f} CPU seconds: {', '.join(shares)}",
-        flush=True,
-    )
-    print_match(options, progress)
+    print(f"{progress.games:,} games in {progress.total_cpu_s:,.0f} CPU s: {', '.join(shares)}")
+    torch.set_num_threads(1)
+    results = {
+        time_s: evaluate(f"{time_s} s", get_export_path(options.out, time_s), options)
+        for time_s in list_export_times(options.cpu_seconds)
+    }
+    builtin = evaluate("built-in", get_model_path(CONFIG.name), options)
+    if options.chart:
+        draw_chart(results, builtin, options.chart)
 
 
 if __name__ == "__main__":
