@@ -6,8 +6,8 @@
 Each track tests one candidate at a time, or two while the test of a GPU model is long. The evidence
 comes from a panel (`panels`) or from ordinary matches (`uncertified`). A newer candidate supersedes
 one that is waiting. It ends a track's first test only if training has advanced substantially since,
-and the test has started weakly or is long, because small gains show only in long tests and every
-new test uses part of the error budget.
+and the test has started weakly, is long or waits for the evaluation budget, because small gains
+show only in long tests and every new test uses part of the error budget.
 """
 
 import random
@@ -17,6 +17,7 @@ from typing import NamedTuple, Protocol
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
+from ringrift.node.pipeline.evaluation.budget import may_start_match
 from ringrift.node.pipeline.evaluation.evaluators import EvaluatorHistory, Evaluators
 from ringrift.node.pipeline.evaluation.matches import (
     build_undecided_verdict,
@@ -36,7 +37,7 @@ from ringrift.node.state.commands import (
 )
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import MAX_PENDING
+from ringrift.node.state.work import MAX_PENDING, EvaluationWork
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
@@ -46,6 +47,8 @@ SUPERSEDING_GROWTH = 1.25
 OVERTAKING_GROWTH = 1.5
 LONG_TEST_GAMES = 800
 """A test that is undecided after this many games has found less than that growth is worth."""
+STALE_GROWTH = 2.0
+"""Testing a model with this many times the samples takes fewer games than finishing a test."""
 
 
 class EvidenceSource(Protocol):
@@ -175,9 +178,22 @@ class Candidates:
         is_long = games >= LONG_TEST_GAMES
         if is_long and _is_outdated(self._state, model, newest, OVERTAKING_GROWTH):
             return f"after {games} games"
+        if games and self._is_stale(model, newest):
+            return f"after {games} games"
         if (is_long and is_second) or _is_outdated(self._state, model, newest, SUPERSEDING_GROWTH):
             return source.describe_weak_start()
         return None
+
+    def _is_stale(self, model: Model, newest: Model) -> bool:
+        """Return whether training has left a test far behind while it waits for the budget."""
+        state = self._state
+        live = (item.payload for item in state.work.live(model.config, "evaluation"))
+        return (
+            model.imported is UNSET
+            and _is_outdated(state, model, newest, STALE_GROWTH)
+            and not any(isinstance(it, EvaluationWork) and not it.rating for it in live)
+            and not may_start_match(state, model, self._evaluators.settings.pipeline)
+        )
 
     def _must_restart(self, model: Model) -> bool:
         """Return whether a candidate has played only champions that have since been replaced."""

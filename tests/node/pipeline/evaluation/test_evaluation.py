@@ -177,6 +177,20 @@ def test_started_test_is_superseded_only_after_substantially_more_training() -> 
     assert verdicts(ledger) == ["promoted", *["undecided"] * 3]
 
 
+@pytest.mark.parametrize(
+    ("samples", "share", "is_kept"), [(1_900, 0.0, True), (2_000, 1.0, True), (2_000, 0.0, False)]
+)
+def test_promising_test_without_budget_yields_to_twice_the_training(samples, share, is_kept):
+    ledger = Ledger.bootstrap(NEWEST)
+    win_promotion(ledger, ledger.publish(5))
+    model = ledger.publish(6, games=1_000)
+    queue_chunks(ledger)
+    play(ledger, 4, 10, 6)
+    ledger.publish(7, games=samples)
+    queue_chunks(ledger, replace(PIPELINE, evaluation_share=share))
+    assert (ledger.state.models.rows[model].verdict is None) == is_kept
+
+
 @pytest.mark.parametrize(("samples", "is_kept"), [(1_400, True), (1_500, False)])
 def test_long_test_of_a_small_gain_yields_to_much_more_training(samples, is_kept):
     ledger = Ledger.bootstrap(NEWEST)
