@@ -5,7 +5,7 @@
 The built-in `hex8_2p` model plays the games with default settings. Each network starts from random
 weights, uses lookahead features, and draws the same samples in six jobs. The matches use the search
 of `Model.best_move`, at equal simulations and at equal time. Time is measured without batching, as
-a person meets it. Everything runs on one core and is saved in DIR, so the same command resumes an
+in `ringrift play`. Everything runs on one core and is saved in DIR, so the same command resumes an
 interrupted run.
 """
 

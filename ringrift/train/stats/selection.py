@@ -11,7 +11,7 @@ it. Each test therefore has a further error that grows with its lead. A few game
 player then outweigh a long chain of tests.
 
 Scores against the heuristic stop rising long before strength does, especially with three or four
-players. They are therefore left out for the models that the ladder's searching anchors can rate.
+players. They are therefore omitted for the models that an anchor can rate.
 
 `rating.fit_ratings` adds a virtual game to every pair. Once champions win all their games against
 the baselines, those virtual losses accumulate and compress the scale. Here a virtual game is added
@@ -106,7 +106,7 @@ def estimate_ratings(
 def _drop_saturated_matches(
     matches: Sequence[Match], heuristic: str, anchors: AbstractSet[str]
 ) -> list[Match]:
-    """Omit the heuristic's matches, from the first model that has played an anchor onwards.
+    """Omit the heuristic matches of the first model that played an anchor, and of later models.
 
     A model keeps them if its rating would otherwise be missing or rest on a one-sided match.
     """

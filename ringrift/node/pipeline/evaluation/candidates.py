@@ -48,7 +48,7 @@ OVERTAKING_GROWTH = 1.5
 LONG_TEST_GAMES = 800
 """A test that is undecided after this many games has found less than that growth is worth."""
 STALE_GROWTH = 2.0
-"""Testing a model with this many times the samples takes fewer games than finishing a test."""
+"""The factor in training samples by which a test that waits for the budget is outdated."""
 
 
 class EvidenceSource(Protocol):
@@ -185,7 +185,7 @@ class Candidates:
         return None
 
     def _is_stale(self, model: Model, newest: Model) -> bool:
-        """Return whether training has left a test far behind while it waits for the budget."""
+        """Return whether a test is outdated and waiting for the evaluation budget."""
         state = self._state
         live = (item.payload for item in state.work.live(model.config, "evaluation"))
         return (
