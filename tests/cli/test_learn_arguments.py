@@ -1,5 +1,6 @@
 """Test argument validation for `learn` and `match`, and graceful shutdown of `learn`."""
 
+import json
 import subprocess
 import sys
 import time
@@ -84,8 +85,14 @@ def test_learn_stops_gracefully_on_sigterm_and_resumes(tmp_path: Path) -> None:
     arguments = ["learn", "--config", "hex8_2p", "--out", str(tmp_path / "run"), "--json"]
     for _ in range(2):
         with open_process(
-            [sys.executable, "-c", command, *arguments], stderr=subprocess.PIPE, text=True
+            [sys.executable, "-c", command, *arguments],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
         ) as run:
+            # A child process alone does not show that the run has started: importing trio runs
+            # ldconfig.
+            assert json.loads(run.stdout.readline())["type"] == "started"
             while not (children := psutil.Process(run.pid).children(recursive=True)):
                 assert run.poll() is None
                 time.sleep(0.05)
