@@ -21,17 +21,17 @@ from benchmarks.experiments.saved_jobs import load_or_compute, play_builtin_game
 from ringrift import Game, Model, load_model, read_shard
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
+from ringrift.node.pipeline.cluster.scaling import get_width_factor
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.player.levels import Level
 from ringrift.train.base.process import retain_freed_memory
 from ringrift.train.stats.rating import Match, head_to_head_difference
 from ringrift.train.stats.scores import Histogram
 from ringrift.train.training.trainer import TrainingContext, train_model
-from ringrift.wire.job import TrainingDone, TrainingJob, Weights
+from ringrift.wire.job import Preset, TrainingDone, TrainingJob, Weights
 
 CONFIG = Config.parse("hex8_2p")
-RATE_FACTORS = {"scout": 1.0, "scout64": 1.0, "v2": 32 / 96}
-"""The presets, and the factor that a cluster applies to their learning rate."""
+PRESETS: tuple[Preset, ...] = ("scout", "scout64", "v2")
 JOBS = 6
 MATCH_GAMES = {32: 600, 512: 200}
 """The length of the matches, by the simulations of `scout`."""
@@ -39,7 +39,7 @@ TIMED_GAMES = 6
 TIMING_ROUNDS = 3
 
 
-def train(preset: str, shards: Sequence[Weights], samples: int, out: Path) -> TrainingDone:
+def train(preset: Preset, shards: Sequence[Weights], samples: int, out: Path) -> TrainingDone:
     """Train a preset on `samples` draws, and return its last job's result."""
     settings = PipelineSettings()
     directory = out / preset
@@ -56,7 +56,7 @@ def train(preset: str, shards: Sequence[Weights], samples: int, out: Path) -> Tr
             window_rows=samples,
             parent=result and Weights(result.sha256, result.path),
             parent_state=result and Weights(result.state_sha256, result.state_path),
-            learning_rate=settings.learning_rate * RATE_FACTORS[preset],
+            learning_rate=settings.learning_rate * get_width_factor(preset),
             batch_size=settings.batch_size,
             preset=preset,
             lookahead=True,
@@ -145,7 +145,7 @@ def main() -> None:
     print(f"{options.games:,} games have {samples:,} samples", flush=True)
     positions = list_decisions(shards[0])
     models: dict[str, str] = {}
-    for preset in RATE_FACTORS:
+    for preset in PRESETS:
         result = train(preset, shards, int(options.reuse * samples), out)
         models[preset] = result.path
         print(

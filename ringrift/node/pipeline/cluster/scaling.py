@@ -150,6 +150,11 @@ def count_selfplay_samples(
     return round(totals.full_rows / factor), factor
 
 
+def get_width_factor(preset: Preset | None) -> float:
+    """Return the factor by which a preset's width scales the default learning rate."""
+    return _TUNED_WIDTH / _WIDTHS.get(preset, _TUNED_WIDTH)
+
+
 def scale_learning_rate(
     state: ClusterState,
     settings: PipelineSettings,
@@ -165,6 +170,6 @@ def scale_learning_rate(
     if not _is_enabled(state, settings):
         return work
     factor = math.sqrt(work.batch_size / settings.batch_size)
-    factor *= _TUNED_WIDTH / _WIDTHS.get(preset, _TUNED_WIDTH)
+    factor *= get_width_factor(preset)
     factor /= 2**plateaus
     return replace(work, learning_rate=min(1.0, work.learning_rate * factor))
