@@ -183,6 +183,12 @@ def expected_win_rate(elo: float, seats: int) -> float:
     return strength / (strength + seats - 1)
 
 
+def leads_by(histogram: Histogram, elo: float) -> bool:
+    """Return whether the score so far corresponds to an advantage of at least `elo`."""
+    match = Score(histogram)
+    return match.score is not None and match.score >= expected_win_rate(elo, match.rotations)
+
+
 def log_likelihood_ratio(histogram: Histogram, elo: float) -> float:
     """Return the log-likelihood ratio of an advantage of `elo` versus equal strength."""
     match = Score(histogram)

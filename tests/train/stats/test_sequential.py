@@ -24,6 +24,7 @@ from ringrift.train.stats.promotion import (
     error_budget,
     expected_win_rate,
     find_stopping_point,
+    leads_by,
     log_likelihood_ratio,
     promotion_test,
     run_sequential_test,
@@ -219,3 +220,17 @@ def test_negated_log_likelihood_ratio_is_detected(instead: ObjectPatcher):
         test_only_clear_results_stop_the_test()
     with pytest.raises(AssertionError):
         test_simulated_acceptance_matches_implementation()
+
+
+@pytest.mark.parametrize(
+    ("histogram", "expected"),
+    [
+        ((0, 0, 0), False),
+        ((0, 84, 16), True),
+        # The same multiple of an even score is only 35 Elo with four players.
+        ((0, 84, 16, 0, 0), False),
+        ((0, 76, 24, 0, 0), True),
+    ],
+)
+def test_lead_is_measured_in_elo_for_any_player_count(histogram, expected):
+    assert leads_by(histogram, 50) == expected

@@ -17,7 +17,6 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayOutcome, SelfplayWork
 from ringrift.train.stats import promotion as rules
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.scores import Score
 from ringrift.wire.work_kinds import WORK_KINDS
 
 DEADLINE_FRACTION = 0.5
@@ -28,8 +27,8 @@ FIRST_CHAMPION_FACTOR = 4
 It also applies to an imported candidate, and while an imported champion generates the games,
 because only a match lets its successors take over.
 """
-CLEAR_LEAD = 1.15
-"""Multiple of an even score that counts as a clear lead: about 50 Elo with two players."""
+CLEAR_LEAD_ELO = 50.0
+"""A test with this lead ends within about 800 games, before a newer candidate can replace it."""
 RATING_FRACTION = 0.25
 """The part of the share that rating matches may use. A long test would otherwise leave nothing."""
 
@@ -159,8 +158,7 @@ def _is_overdue_winner(state: ClusterState, model: Model) -> bool:
     newest = next(state.shards.newest_first(model.config), None)
     if played is None or newest is None:
         return False
-    score = Score(played.histogram)
-    is_leading = score.wins >= CLEAR_LEAD * score.even * score.games
+    is_leading = rules.leads_by(played.histogram, CLEAR_LEAD_ELO)
     deadline_s = compute_evaluation_deadline_s(state, model.config)
     return is_leading and newest.at_ms - model.at_ms >= 1000 * deadline_s
 
