@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from ringrift.engine.config import Config
 from ringrift.train.feedback import FeedbackError, clamp, require_in_range
 from ringrift.train.feedback.curriculum import MAX_WEIGHT, MIN_WEIGHT
+from ringrift.train.stats.scores import NORMAL_95
 from ringrift.train.stats.velocity import Pace
 
 MIN_SHARE = 1 / 50
@@ -92,7 +93,10 @@ def starvation_factor(games: int) -> float:
 
 def factors(config: Config, need: AllocationInputs) -> dict[str, float]:
     """Return the factors of a configuration's score. Their names are part of the HTTP API."""
-    target = target_games(config, need.elo)
+    # Ratings on the large boards can be hundreds of Elo too high, so the goal counts as reached
+    # only when the lower bound reaches it.
+    margin = NORMAL_95 * (need.elo_error or 0.0)
+    target = target_games(config, None if need.elo is None else need.elo - margin)
     left = 1.0 if target is None else clamp(1 - need.games / max(1, target), 0, 1)
     stale = clamp(((need.hours_since_data or 0) - 1) / 3, 0, 1)
     # 1.39 Elo per hour is 33.3 Elo per day.

@@ -204,6 +204,15 @@ def test_missing_measurements_give_equal_shares():
         selfplay_shares({})
 
 
+def test_uncertain_rating_does_not_reach_the_goal():
+    uncertain = AllocationInputs(
+        games=700, elo=2100.0, elo_error=240.0, hours_since_data=0.0, training_waits=False
+    )
+    certain = dataclasses.replace(uncertain, elo_error=40.0)
+    assert factors(HEXAGONAL4, uncertain)["games to go"] > 0.99
+    assert factors(HEXAGONAL4, certain)["games to go"] == 0.25
+
+
 def test_weakness_factor_scales_with_rating_confidence():
     assert (
         weakness_factor(None, 50) == weakness_factor(1200, None) == weakness_factor(1500, 50) == 1
