@@ -1,9 +1,10 @@
-"""The documented upgrades from version 0.2.0, on three voters that train with default settings."""
+"""The documented upgrades from releases, on three voters that train with default settings."""
 
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
@@ -23,6 +24,7 @@ from tests.support.integration.hosts import RINGRIFT, wait_for
 from tests.support.integration.servers import (
     INSTALL_ENV,
     NODE_ENV,
+    SETTINGS,
     SHARED,
     VOTER,
     WORKER,
@@ -32,8 +34,17 @@ from tests.support.integration.servers import (
 )
 from tests.support.integration.wheels import ROOT, build_wheel, export_commit
 
-RELEASE, RELEASE_VERSION, RELEASE_FORMAT = "85ae028", "0.2.0", 14
 HOSTS = {"voter1": {**WORKER, "role": "voter"}, "voter2": VOTER, "voter3": VOTER}
+RELEASED_SETTINGS = {section: SETTINGS[section] for section in ("discovery", "node")}
+
+
+class Release(NamedTuple):
+    commit: str
+    version: str
+    format: int
+
+
+RELEASES = (Release("85ae028", "0.2.0", 14), Release("b8d5557", "0.3.0", 15))
 
 
 @pytest.fixture
@@ -42,9 +53,14 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
         yield servers
 
 
+@pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.version)
+def release(request: pytest.FixtureRequest) -> Release:
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def old_source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return export_commit(RELEASE, tmp_path_factory.mktemp("source"))
+def old_source(release: Release, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return export_commit(release.commit, tmp_path_factory.mktemp("source"))
 
 
 @pytest.fixture(scope="module")
@@ -61,21 +77,25 @@ def read_versions(servers: Servers) -> set[str]:
     return {build.partition("+")[0] for build in read_builds(servers)}
 
 
+def find_promoted_models(server: Server) -> set[str]:
+    return {model.sha256 for model in server.state().models.rows.values() if model.promoted}
+
+
 def wait_for_new_model(server: Server) -> None:
     before = set(server.state().models.rows)
     wait_for("a new model", lambda: server.state().models.rows.keys() - before, JOB_TIMEOUT_S)
 
 
 @contextmanager
-def check_training_continues(servers: Servers) -> Iterator[None]:
-    """Check that the upgraded cluster keeps the old games and models, and trains on them."""
+def check_training_continues(servers: Servers, release: Release) -> Iterator[None]:
+    """Check that the upgraded cluster keeps its games, models and configurations, and trains."""
     first = servers["voter1"]
     wait_for_new_model(first)
-    assert (read_versions(servers), first.status().active_format) == (
-        {RELEASE_VERSION},
-        RELEASE_FORMAT,
-    )
+    champions = wait_for("a champion", lambda: find_promoted_models(first), JOB_TIMEOUT_S)
+    assert read_versions(servers) == {release.version}
+    assert first.status().active_format == release.format
     models = set(first.state().models.rows)
+    configs = set(first.state().configs.rows)
     with check_games_are_kept(servers):
         yield
         wait_for("the new format", lambda: first.status().active_format == NEWEST)
@@ -83,26 +103,31 @@ def check_training_continues(servers: Servers) -> Iterator[None]:
         wait_for_new_model(first)
     assert read_versions(servers) == {__version__}
     assert first.state().models.rows.keys() > models
+    assert find_promoted_models(first) >= champions
+    assert all(row.champion for row in first.state().configs.rows.values())
+    assert first.state().configs.rows.keys() == configs
     assert [problem for problem in first.status().problems if problem.severity == "problem"] == []
 
 
 def test_fleet_that_the_release_deployed_is_upgraded(
-    servers: Servers, old_source: Path, old_wheel: Path, new_wheel: Path
+    servers: Servers, release: Release, old_source: Path, old_wheel: Path, new_wheel: Path
 ) -> None:
-    servers.write_inventory(HOSTS)
+    servers.write_inventory(HOSTS, settings=RELEASED_SETTINGS)
     old_program = ("env", f"PYTHONPATH={old_source}", RINGRIFT)
     result = servers.run(*old_program, "fleet", "deploy", "--source", old_wheel)
     assert result.returncode == 0, result.stderr
 
-    with check_training_continues(servers):
+    with check_training_continues(servers, release):
         assert not servers.fleet("upgrade", new_wheel, "--dry-run")["changed"]
         assert sorted(list_upgraded(servers.fleet("upgrade", new_wheel)["log"])) == [*VOTERS]
-        assert servers.fleet("status")["format"] == RELEASE_FORMAT
+        assert servers.fleet("status")["format"] == release.format
         servers.fleet("finalize")
     assert not servers.fleet("deploy")["changed"]
 
 
-def test_nodes_are_upgraded_manually(servers: Servers, old_wheel: Path, new_wheel: Path) -> None:
+def test_nodes_are_upgraded_manually(
+    servers: Servers, release: Release, old_wheel: Path, new_wheel: Path
+) -> None:
     def install(server: Server, wheel: Path) -> None:
         # The hosts share a mount and a Python version, so one host's uv serves them all.
         shutil.copy(wheel, servers.shared)
@@ -127,7 +152,7 @@ def test_nodes_are_upgraded_manually(servers: Servers, old_wheel: Path, new_whee
         start(server)
     wait_for("three voters", lambda: len(first.status().voters) == 3)
 
-    with check_training_continues(servers):
+    with check_training_continues(servers, release):
         run(first, "operator snapshot save before-upgrade.snap")
         leader = find_leader(servers)
         for server in sorted(servers, key=lambda server: server.name == leader):
