@@ -93,8 +93,8 @@ def starvation_factor(games: int) -> float:
 
 def factors(config: Config, need: AllocationInputs) -> dict[str, float]:
     """Return the factors of a configuration's score. Their names are part of the HTTP API."""
-    # Ratings on the large boards can be hundreds of Elo too high, so the goal counts as reached
-    # only when the lower bound reaches it.
+    # Ratings on the large boards have margins of hundreds of Elo, so the target uses the lower
+    # bound.
     margin = NORMAL_95 * (need.elo_error or 0.0)
     target = target_games(config, None if need.elo is None else need.elo - margin)
     left = 1.0 if target is None else clamp(1 - need.games / max(1, target), 0, 1)

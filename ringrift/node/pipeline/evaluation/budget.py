@@ -28,7 +28,7 @@ It also applies to an imported candidate, and while an imported champion generat
 because only a match lets its successors take over.
 """
 CLEAR_LEAD_ELO = 50.0
-"""A test with this lead ends within about 800 games, before a newer candidate can replace it."""
+"""The lead at which an overdue test bypasses the budget. A smaller lead takes too long to prove."""
 RATING_FRACTION = 0.25
 """The part of the share that rating matches may use. A long test would otherwise leave nothing."""
 
