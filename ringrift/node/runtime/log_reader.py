@@ -96,24 +96,33 @@ def read_log(
         max_bytes: The size limit for the JSON encoding of the lines.
     """
     with ExitStack() as stack:
-        files = _open_files(path, stack)
+        files, has_current = _open_files(path, stack)
         if not files:
             return Page([], after or START)
         if after is None:
             return _read_last(files, limit, level, max_bytes)
-        return _read_after(files, after, limit, level, max_bytes)
+        position, has_gap = _find_position(list(files), after, has_current)
+        if position is None:
+            return Page([], after)
+        return _read_from(files, position, has_gap, limit, level, max_bytes)
 
 
-def _open_files(path: Path, stack: ExitStack) -> dict[str, BinaryIO]:
-    """Open the files that have a complete record, and return them by ID, oldest first."""
+def _open_files(path: Path, stack: ExitStack) -> tuple[dict[str, BinaryIO], bool]:
+    """Open the files that have a complete record.
+
+    Returns:
+        The files by ID, oldest first, and whether they include the current file.
+    """
     files: dict[str, BinaryIO] = {}
+    has_current = False
     # Rotation moves files to higher numbers, so this order cannot skip a file that is being moved.
     for name in (str(path), *(f"{path}.{number}" for number in range(1, FILES_KEPT + 1))):
         with suppress(FileNotFoundError, NotADirectoryError):
             file = stack.enter_context(open_bounded(Path(name), None))
             if _is_complete(first := file.readline(MAX_RECORD_BYTES)):
                 files.setdefault(_identify_file(first), file)
-    return dict(reversed(files.items()))
+                has_current |= name == str(path)
+    return dict(reversed(files.items())), has_current
 
 
 def _identify_file(first_record: bytes) -> str:
@@ -122,8 +131,13 @@ def _identify_file(first_record: bytes) -> str:
     return f"{digest}{int(100 * started_at) % 16**_TIME_DIGITS:0{_TIME_DIGITS}x}"
 
 
-def _find_position(ids: list[str], after: Position) -> tuple[Position, bool]:
-    """Return the position to continue from, and whether lines were deleted before it."""
+def _find_position(
+    ids: list[str], after: Position, has_current: bool
+) -> tuple[Position | None, bool]:
+    """Return the position to continue from, and whether lines were deleted before it.
+
+    The position is None while only older files exist.
+    """
     if after == START:
         return Position(ids[0]), False
     for file_id in ids:
@@ -131,19 +145,26 @@ def _find_position(ids: list[str], after: Position) -> tuple[Position, bool]:
             return after._replace(file=file_id), False
     # A file that another program renamed or deleted can leave older files behind.
     started_at = after.file[_HASH_DIGITS:] if len(after.file) == len(ids[0]) else ""
-    later = (file_id for file_id in ids if file_id[_HASH_DIGITS:] >= started_at)
-    return Position(next(later, ids[-1])), True
+    for file_id in ids:
+        if file_id[_HASH_DIGITS:] >= started_at:
+            return Position(file_id), True
+    # The current file is new regardless of its time, because the clock can be set back.
+    return (Position(ids[-1]) if has_current else None), True
 
 
 def _is_complete(record: bytes) -> bool:
     return record.endswith(b"\n") or len(record) == MAX_RECORD_BYTES
 
 
-def _read_after(
-    files: dict[str, BinaryIO], after: Position, limit: int, level: LogLevel, max_bytes: int
+def _read_from(
+    files: dict[str, BinaryIO],
+    position: Position,
+    has_gap: bool,
+    limit: int,
+    level: LogLevel,
+    max_bytes: int,
 ) -> Page:
     ids = list(files)
-    position, has_gap = _find_position(ids, after)
     lines = [GAP_NOTICE] if has_gap else []
     for file_id in ids[ids.index(position.file) :]:
         file = files[file_id]

@@ -59,6 +59,19 @@ def test_older_file_is_not_repeated_after_a_rename(tmp_path: Path) -> None:
     assert texts(read_log(path, 10, position)) == [GAP_NOTICE.text, "newer", "newest"]
 
 
+@pytest.mark.parametrize("next_at", [3.0, 0.5], ids=["steady clock", "clock set back"])
+def test_reader_waits_for_the_next_file_after_a_rename(tmp_path, next_at):
+    path = tmp_path / "node.jsonl"
+    Path(f"{path}.1").write_bytes(encode_record(1.0, "info", "node", "older"))
+    path.write_bytes(encode_record(2.0, "info", "node", "read"))
+    position = read_log(path, 1).end
+    path.rename(f"{path}-20260101")
+    page = read_log(path, 10, position)
+    assert texts(page) == []
+    path.write_bytes(encode_record(next_at, "info", "node", "new"))
+    assert texts(read_log(path, 10, page.end)) == [GAP_NOTICE.text, "new"]
+
+
 def test_position_from_an_earlier_version_stays_valid(tmp_path: Path) -> None:
     path, first = tmp_path / "node.jsonl", record("old")
     path.write_bytes(first + record("new"))
