@@ -3,6 +3,8 @@
 import shutil
 import sys
 
+import pytest
+
 from ringrift.engine.config import Config
 from ringrift.node.raft.ready import HardState, Ready
 from ringrift.node.raft.storage import Storage, bootstrap_empty_storage
@@ -36,6 +38,7 @@ load_weights(Path(model), Config.parse("hex8_2p"))
 """
 
 
+@pytest.mark.compatibility
 def test_release_reads_a_raft_snapshot_a_shard_with_statistics_and_a_model(directory, old):
     disk = RealDisk(directory / "log")
     _, fixture = Storage.recover(
