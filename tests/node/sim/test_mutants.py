@@ -61,6 +61,7 @@ def test_every_area_has_several_mutants() -> None:
 
 @pytest.mark.parametrize("name", list(MUTANTS))
 @pytest.mark.slow
+@pytest.mark.compatibility  # A violation can end a seed before it reaches the newest format.
 def test_mutant_is_caught_by_documented_seed(name: str) -> None:
     catch = CATCHES[name]
     violation = find_violation(catch.seed, MUTANTS[name])

@@ -17,7 +17,7 @@ from tests.support.node.sim.mutation import Mutant
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "tests/node/sim/README.md"
-SEEDS = 500
+SEEDS = 1000
 SIZE = 5
 TABLE_HEADER = "| area | planted bug | seed | rule |"
 
