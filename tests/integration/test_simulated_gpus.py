@@ -15,16 +15,16 @@ from tests.support.simulated_gpu import build_environment
 
 
 @pytest.mark.parametrize(
-    ("fault", "gpus", "cause"),
+    ("fault", "gpus", "feature", "cause"),
     [
-        ("graph_crash", 1, "graphs: killed by SIGABRT"),
-        ("wrong_bfloat16", 1, "bfloat16: the logits differ"),
-        ("nccl", 2, "multi_gpu: DistBackendError"),
-        ("wrong_gradients", 1, "training failed: the gradients differ"),
+        ("graph_crash", 1, "graphs", "killed by SIGABRT"),
+        ("wrong_bfloat16", 1, "bfloat16", "the logits differ"),
+        ("nccl", 2, "multi_gpu", "DistBackendError"),
+        ("wrong_gradients", 1, "training", "the gradients differ"),
     ],
 )
 def test_planted_fault_is_reported_and_work_continues(
-    network: Network, fault: str, gpus: int, cause: str
+    network: Network, fault: str, gpus: int, feature: str, cause: str
 ) -> None:
     host = network.add_host("node")
     host.env |= build_environment(gpus, [fault])
@@ -34,7 +34,8 @@ def test_planted_fault_is_reported_and_work_continues(
         problems = json.loads(node.command("status", "--json"))["problems"]
         return next((each["because"] for each in problems if "gpu_" in each["kind"]), None)
 
-    assert cause in wait_for("the fault is reported", find_problem)
+    reason = wait_for("the fault is reported", find_problem)
+    assert feature in reason and cause in reason
     wait_for("games are played", lambda: node.state().shards.rows)
 
 
