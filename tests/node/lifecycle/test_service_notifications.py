@@ -74,7 +74,16 @@ def test_missing_socket_warns_once(directory: Path, capsys: pytest.CaptureFixtur
     assert capsys.readouterr().err.count("NOTIFY_SOCKET") == 1
 
 
+@pytest.fixture
+def default_sighup() -> Iterator[None]:
+    """Undo `nohup`, whose ignored SIGHUP the sentinel would inherit and respect."""
+    previous = signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    yield
+    signal.signal(signal.SIGHUP, previous)
+
+
 @pytest.mark.extended
+@pytest.mark.usefixtures("default_sighup")
 def test_sighup_stops_the_node_before_the_sentinel(directory: Path, manager: socket.socket) -> None:
     site = NodeProcess(directory)
     site.profile.write_text("[worker]\nkinds = []\n")
