@@ -18,8 +18,8 @@ from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST, PANELS, RELEAS
 from tests.support.node.sim.find_seeds import PAGE
 from tests.support.node.sim.pipeline_mutants import PIPELINE_MUTANTS
 
-SEEDS_PER_MUTANT = 6
-"""Most seeds of a scenario catch its mutant. Trying several survives changes to the controllers."""
+SEEDS_PER_MUTANT = 20
+"""Some mutants need a rare event: about one seed in five adds a node to a full session table."""
 ACCUSATIONS = {"results_differ", "wrong_answers", "jobs_failing", "node_quarantined"}
 REPLAY = """
 from ringrift.node.sim.runner import run_seed

@@ -253,5 +253,7 @@ def test_small_models_and_cpu_only_clusters_require_no_gpu() -> None:
     for fleet in (Fleet(SMALL, *GPU_NODES), Fleet(LARGE)):
         fleet.events.run(HOUR_S)
         assert not any(item.needs.gpu for item in fleet.ledger.state.work.rows.values())
-        assert set(fleet.trainers(0.0)) & {*CPU_NODES, *VOTERS}
+        fleet.kill(*GPU_NODES)  # Training prefers them while they are reachable.
+        fleet.events.run(2 * HOUR_S)
+        assert set(fleet.trainers(HOUR_S)) & {*CPU_NODES, *VOTERS}
         assert fleet.problems == []

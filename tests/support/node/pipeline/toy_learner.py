@@ -184,7 +184,8 @@ class ToyLearner:
         found = self.allocation.compute(self.ledger.state, self.settings, self.rated, now_ms)
         if self.equal:
             views = {name: replace(view, wanted=1 / 3) for name, view in found.views.items()}
-            found = dataclasses.replace(found, views=views)
+            targets = {name: view.wanted for name, view in views.items()}
+            found = dataclasses.replace(found, views=views, recent_targets=targets)
         self.wanted[refresh] = {name: view.wanted for name, view in found.views.items()}
         return found
 
