@@ -592,6 +592,14 @@ PANELS_FAILING = ProblemKind(
     "`required`.",
     effect="promotions continue, but are uncertified",
 )
+SLOW_EVALUATOR = _node(
+    "slow_evaluator",
+    "warning",
+    "evaluation panels wait for {name}",
+    "Within two hours, a node delayed two stages of a panel by at least five minutes each, and "
+    "played at least four times slower than the other members.",
+    effect="promotions take longer",
+)
 NO_STRONGER = _config(
     "no_stronger",
     "warning",

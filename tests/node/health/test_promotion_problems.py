@@ -2,6 +2,9 @@
 
 from dataclasses import replace
 
+import pytest
+
+from ringrift.node.health.detectors import slow_evaluators
 from ringrift.node.health.problems import find_problems
 from ringrift.node.health.scan import Scan
 from ringrift.node.health.score import score_cluster_health
@@ -82,3 +85,43 @@ def test_required_consensus_names_the_missing_evaluator() -> None:
     assert not find(cluster)
     problem = find(cluster, n2=SoftState(hindered=(("evaluation", "disk"),)))["too_few_evaluators"]
     assert "n2" in problem.because and problem.fix[0].node == "n2"
+
+
+def play_stages(cluster: PanelCluster, late_s: list[int]) -> None:
+    """Play stages in which n2 takes `late_s` longer than the other members, which take 100 s."""
+    model = cluster.publish(0.6)
+    for delay_s in late_s:
+        cluster.lead()
+        panel = cluster.state.panels.rows[model]
+        tasks = cluster.state.work.find_panel_tasks(CONFIG, panel.current.id)
+        start_ms = cluster.ledger.clock_offset_ms
+        claims = {node: cluster.claim_job(node) for node in sorted(cluster.keys)}
+        outcomes = {}
+        for node, item in claims.items():
+            cluster.ledger.clock_offset_ms = start_ms + 1000 * (100 + delay_s * (node == "n2"))
+            outcomes[item.id] = cluster.finish_job(item)
+        results = tuple(outcomes[item.id] for _, item in sorted(tasks.items()))
+        for node in claims:
+            cluster.do(
+                c.ConfirmStage(candidate=model, stage=panel.current.id, node=node, results=results)
+            )
+
+
+@pytest.mark.parametrize(
+    ("late_s", "is_reported"), [([900, 900], True), ([900, 0], False), ([200, 200], False)]
+)
+def test_member_that_repeatedly_delays_its_panel_is_named(late_s, is_reported) -> None:
+    cluster = create_cluster(consensus="required")
+    play_stages(cluster, late_s)
+    named = [(kind, problem.about) for kind, problem in find(cluster).items()]
+    assert named == ([("slow_evaluator", "n2")] if is_reported else [])
+
+
+def test_slow_evaluator_problem_ends_with_time_or_a_drain() -> None:
+    cluster = create_cluster(consensus="required")
+    play_stages(cluster, [900, 900])
+    later_ms = cluster.ledger.clock_offset_ms + int(1000 * slow_evaluators.MEMORY_S)
+    later = replace(observe(cluster), now_ms=later_ms)
+    assert not list(slow_evaluators.detect(Scan(cluster.state, later)))
+    cluster.do(c.SetNodeMode(node="n2", mode="draining", by="n"))
+    assert "slow_evaluator" not in find(cluster)

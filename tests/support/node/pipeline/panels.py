@@ -105,12 +105,17 @@ class PanelCluster:
 
     def run_job(self, node: str):
         """Claim and finish one item on a node. Return its outcome, or None if there is none."""
+        item = self.claim_job(node)
+        return None if item is None else self.finish_job(item)
+
+    def claim_job(self, node: str):
         claimed = self.ledger.claim(node=node, boot=self.state.members.rows[node].boot)
-        if not claimed.items:
-            return None
-        item = self.state.work.rows[claimed.items[0]]
-        if node in self.broken:
-            self.do(c.FailWork(item=item.id, claim=claimed.claim, reason="crashed"))
+        return self.state.work.rows[claimed.items[0]] if claimed.items else None
+
+    def finish_job(self, item):
+        """Finish a claimed item. Return its outcome, or None if its node is broken."""
+        if item.claim.node in self.broken:
+            self.do(c.FailWork(item=item.id, claim=item.claim.index, reason="crashed"))
             return None
         if item.panel_task is not None:
             outcome = self._play(item, item.panel_task.seed, item.panel_task.games)
@@ -119,7 +124,7 @@ class PanelCluster:
             games = range(2 * first, 2 * (first + item.payload.openings))
             blocks = Counter(self._play(item, item.payload.candidate, games).count_block_wins(2))
             outcome = match(blocks[0], blocks[1], blocks[2])
-        self.do(c.CompleteWork(item=item.id, claim=claimed.claim, outcome=outcome))
+        self.do(c.CompleteWork(item=item.id, claim=item.claim.index, outcome=outcome))
         return outcome
 
     def run(self, model: str, seconds: float = 3600.0):
