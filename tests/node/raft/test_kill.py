@@ -38,7 +38,7 @@ async def test_acknowledged_commands_survive_sigkill(tmp_path: Path) -> None:
             finally:
                 child.kill()
             output = b"".join(lines) + child.stdout.read()
-        for line in output.decode().splitlines():
+        for line in output.decode().split("\n")[:-1]:  # The signal can cut the last line short.
             operation, _, index = line.partition(" ")
             (added if operation == "added" else cancelled).add(int(index))
         replica = await open_single_voter(
