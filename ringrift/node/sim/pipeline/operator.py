@@ -21,6 +21,7 @@ from ringrift.node.sim.pipeline.log import ForbiddenError
 from ringrift.node.sim.pipeline.plan import CONFIG
 from ringrift.node.sim.pipeline.worker import Worker
 from ringrift.node.state.commands import Command, CommandError
+from ringrift.node.state.formats import KNOWN_ANSWERS
 from ringrift.node.state.work import SelfplayWork
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.wire import actions as a
@@ -57,6 +58,8 @@ class Operator:
                 self._drain,
                 self._pause,
                 self._restart,
+                self._restart_after_failed_check,
+                self._record_action,
                 self._cancel_and_retry,
                 self._drop_games,
                 self._import_model,
@@ -171,6 +174,15 @@ class Operator:
 
     def _restart(self) -> None:
         self.submit(a.RestartNode(self._pick_worker().name), node=self._pick_node())
+
+    def _restart_after_failed_check(self) -> None:
+        if self._cluster.log.format >= KNOWN_ANSWERS:
+            worker = self._pick_worker()
+            worker.fail_check()
+            self._submit_later(a.RestartNode(worker.name))
+
+    def _record_action(self) -> None:
+        self.submit(a.RecordAction("restarted a service over SSH"), node=self._pick_node())
 
     def _cancel_and_retry(self) -> None:
         if claimed := sorted(item.id for item in self._cluster.state.work.claimed()):

@@ -14,7 +14,7 @@ from ringrift.node.state.formats import FROZEN_MATCHES, PANELS
 from ringrift.node.state.models import Model
 from ringrift.node.state.results import Applied, Queued, Refused
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork
-from ringrift.wire.events import ModelPublished, ShardRegistered
+from ringrift.wire.events import CandidateReopened, ModelPublished, ShardRegistered
 from ringrift.wire.votes import CertificateError, verify_votes
 
 CLEARLY_WEAKER_ELO: Final = 150.0
@@ -43,6 +43,9 @@ class SafetyChecker:
         if isinstance(applied.result, Refused):
             return
         self._count_events(applied)
+        for event in applied.events:
+            if isinstance(event, CandidateReopened):
+                self._frozen.pop(event.model, None)
         state = self._cluster.state
         match command:
             case c.Promote() | c.Reject():

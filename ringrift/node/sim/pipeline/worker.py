@@ -63,6 +63,25 @@ class Worker(Node):
         self._circuits = CircuitBreakers()
         self._circuits_generation = 0
         self._waiting_since: float | None = None
+        self._started_at_index = 0
+
+    def start(self) -> None:
+        """Begin a new boot, which passes the known-answer check if the previous boot failed it."""
+        super().start()
+        self._started_at_index = self.cluster.state.index
+        if self.row.failed_check is not None:
+            self.propose(c.PassCheck(node=self.name, boot=self.proposer.boot))
+
+    def fail_check(self) -> None:
+        """Report a wrong answer in the known-answer check."""
+        self.propose(
+            c.FailCheck(
+                node=self.name,
+                boot=self.proposer.boot,
+                started_at_index=self._started_at_index,
+                error="self-play gave a wrong answer",
+            )
+        )
 
     def stop(self) -> None:
         super().stop()
