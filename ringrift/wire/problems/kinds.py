@@ -596,8 +596,8 @@ SLOW_EVALUATOR = _node(
     "slow_evaluator",
     "warning",
     "evaluation panels wait for {name}",
-    "Within two hours, a node delayed two stages of a panel by at least five minutes each, and "
-    "played at least four times slower than the other members.",
+    "Within two hours, a node delayed two or more panel stages by ten minutes in total, and played "
+    "at least four times slower than the other members.",
     effect="promotions take longer",
 )
 NO_STRONGER = _config(

@@ -8,6 +8,7 @@ from ringrift.node.health.detectors import slow_evaluators
 from ringrift.node.health.problems import find_problems
 from ringrift.node.health.scan import Scan
 from ringrift.node.health.score import score_cluster_health
+from ringrift.node.pipeline.evaluation.speeds import MEMORY_MS
 from ringrift.node.state import commands as c
 from ringrift.wire.peer import SoftState
 from tests.support.node.health.observations import observed
@@ -87,7 +88,7 @@ def test_required_consensus_names_the_missing_evaluator() -> None:
     assert "n2" in problem.because and problem.fix[0].node == "n2"
 
 
-def play_stages(cluster: PanelCluster, late_s: list[int]) -> None:
+def play_stages(cluster: PanelCluster, late_s: list[int]) -> str:
     """Play stages in which n2 takes `late_s` longer than the other members, which take 100 s."""
     model = cluster.publish(0.6)
     for delay_s in late_s:
@@ -97,18 +98,20 @@ def play_stages(cluster: PanelCluster, late_s: list[int]) -> None:
         start_ms = cluster.ledger.clock_offset_ms
         claims = {node: cluster.claim_job(node) for node in sorted(cluster.keys)}
         outcomes = {}
-        for node, item in claims.items():
+        for node, item in sorted(claims.items(), key=lambda claim: claim[0] == "n2"):
             cluster.ledger.clock_offset_ms = start_ms + 1000 * (100 + delay_s * (node == "n2"))
             outcomes[item.id] = cluster.finish_job(item)
         results = tuple(outcomes[item.id] for _, item in sorted(tasks.items()))
-        for node in claims:
+        for node in list(claims)[: panel.quorum]:
             cluster.do(
                 c.ConfirmStage(candidate=model, stage=panel.current.id, node=node, results=results)
             )
+    return model
 
 
 @pytest.mark.parametrize(
-    ("late_s", "is_reported"), [([900, 900], True), ([900, 0], False), ([200, 200], False)]
+    ("late_s", "is_reported"),
+    [([900, 900], True), ([900, 0], False), ([200, 200, 200], False), ([350, 350], True)],
 )
 def test_member_that_repeatedly_delays_its_panel_is_named(late_s, is_reported) -> None:
     cluster = create_cluster(consensus="required")
@@ -120,8 +123,19 @@ def test_member_that_repeatedly_delays_its_panel_is_named(late_s, is_reported) -
 def test_slow_evaluator_problem_ends_with_time_or_a_drain() -> None:
     cluster = create_cluster(consensus="required")
     play_stages(cluster, [900, 900])
-    later_ms = cluster.ledger.clock_offset_ms + int(1000 * slow_evaluators.MEMORY_S)
+    later_ms = cluster.ledger.clock_offset_ms + MEMORY_MS + 1
     later = replace(observe(cluster), now_ms=later_ms)
     assert not list(slow_evaluators.detect(Scan(cluster.state, later)))
     cluster.do(c.SetNodeMode(node="n2", mode="draining", by="n"))
     assert "slow_evaluator" not in find(cluster)
+
+
+@pytest.mark.parametrize(("size", "is_seated"), [(3, True), (4, False)])
+def test_slow_evaluator_is_seated_only_if_the_panel_needs_it(size, is_seated) -> None:
+    cluster = create_cluster(size, consensus="required")
+    cluster.run(play_stages(cluster, [900, 900]))
+    model = cluster.publish(0.75)
+    cluster.lead()
+    members = {member.node for member in cluster.state.panels.rows[model].terms.members}
+    assert len(members) == 3
+    assert ("n2" in members) == is_seated

@@ -22,6 +22,7 @@ from ringrift.node.pipeline.evaluation.panel_timers import (
     list_reachable_members,
     list_unfinished_members,
 )
+from ringrift.node.pipeline.evaluation.speeds import find_slow_evaluators
 from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import may_take_seat
 from ringrift.node.state.models import Model, Verdict
@@ -164,9 +165,12 @@ class PanelSource:
         if state.features.indexed_openings:
             seed = INDEXED_SEED_PREFIX + seed[len(INDEXED_SEED_PREFIX) :]
         nodes = self._evaluators.list_seatable(model, seed)
-        # Failing nodes rank last, and are seated only to reach the minimum size.
-        healthy = sum(not self._evaluators.is_failing(row.id) for row in nodes)
-        size = max(MIN_PANEL_SIZE, min(promotion.panel_size, healthy))
+        # Slow and then failing nodes rank last, and are seated only to reach the minimum size.
+        slow = find_slow_evaluators(state, self._now_ms)
+        failing = {row.id for row in nodes if self._evaluators.is_failing(row.id)}
+        nodes.sort(key=lambda row: (row.id in failing, row.id in slow))
+        reliable = sum(row.id not in failing and row.id not in slow for row in nodes)
+        size = max(MIN_PANEL_SIZE, min(promotion.panel_size, reliable))
         champion = state.models.rows.get(self._champion or "")
         baseline = None if champion is None else champion.matches.get(HEURISTIC)
         # Open panels have used their part of the error budget, but have recorded no match yet.
