@@ -39,9 +39,17 @@ def record_results(directory: Path) -> None:
         (kernel.py_func.__module__, kernel.py_func.__name__, signature)
         for kernel in kernels
         for signature in kernel.signatures
-        if kernel.py_func.__module__.startswith("ringrift.")
+        if _is_module_kernel(kernel)
     ]
     _save(directory / "signatures", signatures)
+
+
+def _is_module_kernel(dispatcher: Any) -> bool:
+    """Exclude the dispatchers that Numba creates for helper functions when the cache is cold."""
+    function = dispatcher.py_func
+    if not function.__module__.startswith("ringrift."):
+        return False
+    return getattr(sys.modules[function.__module__], function.__name__, None) is dispatcher
 
 
 def cross_compile(directory: Path) -> None:
