@@ -73,8 +73,8 @@ def share_time_s(limit_s: float, waited_s: float, workers: int, requests: int) -
 class WorkerPool:
     """Workers that all hold the current models, and take requests in order of arrival.
 
-    Evaluations yield to moves: they start only if no move is waiting, end early when one arrives,
-    and are the first to be dropped from a full queue.
+    Evaluations yield to moves: they start only if no move is waiting, end early if a move finds no
+    free worker, and are the first to be dropped from a full queue.
 
     Args:
         size: The number of workers.
