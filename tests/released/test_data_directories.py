@@ -1,6 +1,7 @@
 """A standalone node's data from each release opens, and upgrades to the newest format."""
 
 import json
+import re
 import shutil
 import tempfile
 from contextlib import closing
@@ -34,6 +35,18 @@ def extract(commit: str, directory: Path) -> dict:
 
 def test_every_released_format_has_fixtures() -> None:
     assert set(RELEASES.values()) == set(RELEASED)
+
+
+def test_every_release_in_the_changelog_has_fixtures() -> None:
+    changelog = (HERE.parents[1] / "CHANGELOG.md").read_text()
+    versions = re.findall(r"^## ([\d.]+)(?: \([\d-]+\))?$", changelog, re.MULTILINE)
+    row = r"^\| ([\d.]+)[^|]* \| (\w{7}) \| (\d+) \| `(.+)` \|$"
+    rows = re.findall(row, (HERE / "README.md").read_text(), re.MULTILINE)
+    assert {version for version, *_ in rows} == set(versions)
+    assert {commit: int(number) for _, commit, number, _ in rows} == RELEASES
+    for _, commit, _, data in rows:
+        assert (HERE / data).exists()
+        assert (HERE / f"interfaces/{commit}.txt").exists()
 
 
 @pytest.mark.parametrize("commit", ARCHIVED)

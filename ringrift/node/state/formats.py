@@ -162,7 +162,7 @@ INDEXED_OPENINGS = 16
 NEWEST = 16
 """The newest format that this version supports."""
 
-RELEASED = (1, 9, 14, 15)
+RELEASED = (1, 9, 14, 15, 16)
 """The newest format of each release. A cluster uses the others only during an upgrade."""
 
 SINCE: dict[str, int] = {
