@@ -36,7 +36,6 @@ services:
   app:
     environment:
       AI_SERVICE_URL: http://ai-proxy:8001
-      RINGRIFT_AI_SERVICE_URL: http://ai-proxy:8001
     depends_on:
       ai-proxy:
         condition: service_started

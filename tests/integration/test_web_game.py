@@ -105,8 +105,7 @@ def test_override_replaces_the_games_service(base: object, tmp_path: Path) -> No
     assert server.keys().isdisjoint({"build", "ports", "volumes", "environment"})
     assert server == {name: value for name, value in standby.items() if name != "profiles"}
     assert app["depends_on"]["ai-service"]["condition"] == "service_healthy"
-    for name in ("AI_SERVICE_URL", "RINGRIFT_AI_SERVICE_URL"):
-        assert app["environment"][name] == "http://ai-proxy:8001"
+    assert app["environment"]["AI_SERVICE_URL"] == "http://ai-proxy:8001"
     assert app["networks"] == server["networks"] == services["ai-proxy"]["networks"]
     assert Path(services["ai-proxy"]["volumes"][0]["source"]).is_file()
 
