@@ -48,10 +48,12 @@ class PlayedGame(NamedTuple):
     winner: int
 
 
-def play_games(name: str, count: int, seed: int, *, swap: bool = False) -> Iterator[PlayedGame]:
-    """Yield random games of a game configuration."""
+def play_games(
+    name: str, count: int, seed: int, *, swap: bool = False, **rules: int
+) -> Iterator[PlayedGame]:
+    """Yield random games of a game configuration. `rules` are passed to `tables_for`."""
     config, rng = Config.parse(name), random.Random(seed)
-    t = tables_for(config)
+    t = tables_for(config, **rules)
     scratch, legal = new_scratch(t), np.zeros(t.max_moves, np.int64)
     list_moves = specialize(legal_moves, t, new_state(t), legal, scratch)
     play = specialize(apply_move, t, new_state(t), 0, scratch)

@@ -431,3 +431,39 @@ def test_web_games_training_export_is_named_as_the_cause(games):
     record = {"boardType": "hex8", "numPlayers": 2, "moves": stored}
     assert reject(record | {"metadata": {"source": "online_game"}}) == "omitted_moves"
     assert reject(record | {"metadata": {"source": "self_play"}}) == "illegal_move"
+
+
+@pytest.mark.parametrize(
+    ("config", "rules", "seed", "reason"),
+    [
+        ("hex8_3p", {"line_length": 4}, 0, "web_line_length"),
+        ("square8_4p", {"territory_threshold": 33}, 0, "web_territory"),
+        ("square8_2p", {"lps_rounds": 99}, 4, "web_last_standing"),
+    ],
+)
+def test_web_game_is_rejected_with_the_rule_that_differs(config, rules, seed, reason):
+    (game,) = play_games(config, 1, seed, **rules)
+    assert reject(build_final_state(game)) == reason
+
+
+def test_web_game_that_stops_at_an_unclaimed_line_is_not_completed():
+    (game,) = play_games("hex8_3p", 1, 0)
+    line = next(at for at, text in enumerate(notation(game)) if text.startswith("process_line"))
+    assert reject(build_final_state(game._replace(moves=game.moves[:line]))) == "web_line_length"
+
+
+@pytest.mark.parametrize(
+    ("moves", "reason"),
+    [
+        (["move_stack 0,1 0,2"], "web_other_stack"),
+        (["move_stack 5,5 3,3", "overtaking_capture 0,1 3,1 4,1"], "web_other_stack"),
+        (["move_stack 3,1 3,2"], "illegal_move"),
+        (["move_stack 5,5 6,7"], "illegal_move"),
+    ],
+)
+def test_web_game_that_moves_another_stack_has_its_own_reason(moves, reason):
+    played = [(1, "place_ring 0,0 1"), (1, "move_stack 0,0 0,1")]
+    played += [(2, "place_ring 3,0 1"), (2, "move_stack 3,0 3,1"), (1, "place_ring 5,5 1")]
+    game = PlayedGame(Config.parse("square8_2p"), played + [(1, move) for move in moves], 1)
+    assert reject(build_final_state(game)) == reason
+    assert reject(build_record(game)) == "illegal_move"

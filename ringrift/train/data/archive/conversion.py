@@ -42,6 +42,7 @@ from ringrift.engine.state import (
     new_state,
     tables_for,
 )
+from ringrift.train.data.archive import web_rules
 from ringrift.train.data.archive.errors import RejectedGameError
 from ringrift.train.data.archive.matching import MoveMatcher
 from ringrift.train.data.archive.records import RecordedGame, RecordedMove
@@ -112,6 +113,7 @@ class Converter:
     """Converts the games of one game configuration. Instances are not thread-safe."""
 
     def __init__(self, config: Config) -> None:
+        self._config = config
         t = self._tables = tables_for(config)
         scratch = self._scratch = new_scratch(t)
         state = self._state = new_state(t)
@@ -127,6 +129,7 @@ class Converter:
         self._samples: list[_Sample] = []
         self._random_seats = frozenset[int]()
         self._is_web_export = False
+        self._has_web_rules = False
 
     def convert(self, game: RecordedGame) -> ConvertedGame:
         """Replay a game to its end under the current rules, or raise RejectedGameError."""
@@ -134,12 +137,15 @@ class Converter:
         self._state = new_state(self._tables, swap)
         self._moves, self._samples, self._random_seats = [], [], game.random_seats
         self._is_web_export = game.is_web_export
+        self._has_web_rules = game.has_web_rules
         self._list_moves()
         ending: Ending = "exact"
         for move in game.moves:
             if move.name in _SKIP_PHASES:
                 self._replay_skip(move)
             elif not self._replay_action(move):
+                if game.has_web_rules:
+                    web_rules.check_early_victory(game.config, self._state)
                 ending = "truncated"
                 break
         if self._count and self._finish_turn(game.winner):
@@ -160,9 +166,13 @@ class Converter:
                 if index is not None:
                     self._play_recorded(index)
                     return True
+                if self._has_web_rules:
+                    web_rules.check_moved_stack(self._config, state, move)
             if (index := self._find_pass()) is None:
                 break
             self._play(self._buffer.item(index))
+        if self._has_web_rules:
+            web_rules.check_unclaimed_line(self._config, self._state)
         raise self._explain_illegal_move(move)
 
     def _replay_skip(self, move: RecordedMove) -> None:
@@ -190,6 +200,8 @@ class Converter:
         self._pass_to_end_of_turn(turn)
         if self._count == 0:
             return False
+        if self._has_web_rules:
+            web_rules.check_unclaimed_line(self._config, self._state)
         pending = [] if winner is None or start[PHASE] == RING_PLACEMENT else [list[int]()]
         for _ in range(MAX_ENDINGS_TRIED):
             if not pending:

@@ -58,6 +58,7 @@ class RecordedGame:
         winner: The recorded winner's seat, from 1.
         random_seats: The seats, from 1, that are known to have played random moves.
         is_web_export: Whether it comes from the web game's training export, which omits moves.
+        has_web_rules: Whether it is a complete record of the web game, whose rules differ.
     """
 
     config: Config
@@ -65,6 +66,7 @@ class RecordedGame:
     winner: int | None
     random_seats: frozenset[int]
     is_web_export: bool = False
+    has_web_rules: bool = False
 
 
 class _Point(msgspec.Struct, gc=False):
@@ -224,7 +226,8 @@ def _parse_web_state(record: Record, history: list[LegacyMove]) -> RecordedGame:
     random_seats = frozenset(
         each.player_number for each in players if each.type == "ai" and each.ai_difficulty == 1
     )
-    return RecordedGame(config, _parse_legacy_moves(history), record.winner or None, random_seats)
+    moves = _parse_legacy_moves(history)
+    return RecordedGame(config, moves, record.winner or None, random_seats, has_web_rules=True)
 
 
 def _parse_config(board: object, players: object) -> Config:
