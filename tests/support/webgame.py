@@ -2,11 +2,13 @@
 
 import random
 from dataclasses import dataclass, field
+from itertools import groupby
 
 from ringrift import Config, Game
 from ringrift.engine.state import new_state, tables_for
 
 _TARGET_WORD = {"place_ring": 1, "recovery_slide": 3}
+_TIME = "2026-01-01T00:00:00.000Z"
 
 
 def to_cell(name):
@@ -79,6 +81,45 @@ class WebGame:
             "victoryThreshold": t.threshold,
             "territoryVictoryThreshold": t.territory,
             "rulesOptions": {"swapRuleEnabled": self.swap},
+        }
+
+    def build_full_state(self):
+        """Add the fields that ringrift ignores, but the game's own AI service requires."""
+        state = self.build_state()
+        board = state["board"]
+        players = state["players"]
+        for name, stack in board["stacks"].items():
+            rings = stack["rings"]
+            owner, cap = next(groupby(rings))
+            stack |= {"position": to_cell(name), "controllingPlayer": owner}
+            stack |= {"stackHeight": len(rings), "capHeight": len(list(cap))}
+        for name, marker in board["markers"].items():
+            marker |= {"position": to_cell(name), "type": "regular"}
+        for seat, player in enumerate(players, 1):
+            player |= {"id": str(seat), "username": f"AI {seat}", "type": "ai", "isReady": True}
+            player["timeRemaining"] = 7_200_000
+            player["territorySpaces"] = list(board["collapsedSpaces"].values()).count(seat)
+        spec = Config.parse(self.game.config).board_spec
+        board |= {"type": spec.name, "territories": {}, "formedLines": []}
+        board["size"] = 2 * spec.radius + 1 if spec.is_hex else spec.side
+        board["eliminatedRings"] = {player["id"]: player["eliminatedRings"] for player in players}
+        if (must := read_fields(self.game)["must"]) != "-":
+            state["mustMoveFromStackKey"] = must
+        if self.game.phase == "chain_capture":
+            state["chainCapturePosition"] = to_cell(must)
+        return state | {
+            "moveHistory": [
+                move | {"id": "", "timestamp": _TIME, "moveNumber": number}
+                for number, move in enumerate(self.history, 1)
+            ],
+            "timeControl": {"type": "rapid", "initialTime": 7200, "increment": 0},
+            "spectators": [],
+            "gameStatus": "active",
+            "createdAt": _TIME,
+            "lastMoveAt": _TIME,
+            "isRated": False,
+            "maxPlayers": len(players),
+            "totalRingsEliminated": sum(board["eliminatedRings"].values()),
         }
 
     def build_request(self, difficulty=1, seed=1):
