@@ -19,6 +19,7 @@ from ringrift.engine.game import Game
 from ringrift.engine.kernels import fill_region, new_scratch
 from ringrift.play.advisors import Job
 from ringrift.play.controller import Controller, refuse_builtin
+from ringrift.play.double_click import Click
 from ringrift.play.draw.screen import draw_screen
 from ringrift.play.new_game import OpenBuiltin
 from ringrift.play.session import Session
@@ -65,6 +66,7 @@ class PlayApp(TerminalApp):
         self._move_timer: Timer | None = None
         self._job_started: float | None = None
         self._has_kernels = False
+        self._last_click: Click | None = None
 
     def compose(self) -> ComposeResult:
         yield self.canvas
@@ -104,7 +106,11 @@ class PlayApp(TerminalApp):
         elif isinstance(event, events.MouseDown) and event.button == _RIGHT_BUTTON:
             await self._apply(partial(controller.handle_key, "esc"))
         elif isinstance(event, events.MouseDown) and link is not None:
-            await self._apply(partial(controller.handle_click, link))
+            state = controller.session.game.state
+            click = Click(event.screen_x, event.screen_y, event.time, link, state)
+            if self._last_click is None or not click.is_slip_after(self._last_click):
+                self._last_click = click
+                await self._apply(partial(controller.handle_click, link))
         elif link != controller.hovered and self._is_last_motion(event):
             await self._apply(partial(controller.handle_hover, link))
 

@@ -4,6 +4,7 @@ import asyncio
 import signal
 import sys
 import threading
+from itertools import count as count_up
 
 import pytest
 from textual import events
@@ -14,12 +15,13 @@ from ringrift.play.app import PlayApp
 from ringrift.play.controller import Controller
 from ringrift.play.seats import choose_baseline_move
 from ringrift.play.session import Session
-from ringrift.tui.draw.lines import measure, to_plain
-from tests.support.play import ScriptedAdvisor, new_session, plan_clicks, plan_keys
+from ringrift.tui.draw.lines import Link, measure, to_plain
+from tests.support.play import ScriptedAdvisor, arrange, new_session, plan_clicks, plan_keys
 from tests.support.tui.terminal import TIMEOUT_S, run_in_terminal
 
 pytestmark = pytest.mark.extended
 PROGRAM = (sys.executable, "-c", "from ringrift.cli.main import main; main()", "play")
+CLICK_TIMES_S = count_up()
 
 
 async def send(app, event):
@@ -41,15 +43,39 @@ def use_keys(app, move):
         yield events.Key("escape" if key == "esc" else key, None)
 
 
+def locate(app, link):
+    return next(
+        (measure(line[:at]), y)
+        for y, line in enumerate(app.canvas.lines)
+        for at, span in enumerate(line)
+        if span.link == link
+    )
+
+
+def create_click(point, time_s=None, kind=events.MouseDown):
+    event = kind(None, *point, 0, 0, 1, False, False, False)
+    event.time = next(CLICK_TIMES_S) if time_s is None else time_s
+    return event
+
+
 def use_mouse(app, move):
     for link in plan_clicks(app.controller, move):
-        x, y = next(
-            (measure(line[:at]), y)
-            for y, line in enumerate(app.canvas.lines)
-            for at, span in enumerate(line)
-            if span.link == link
-        )
-        yield events.MouseDown(None, x, y, 0, 0, 1, False, False, False)
+        yield create_click(locate(app, link))
+
+
+@pytest.mark.asyncio
+async def test_double_click_does_not_activate_what_its_first_click_shows():
+    session = arrange("square8_2p", "movement", "00:11 53:1", "10:1 20:1 30:1", must="00")
+    app = PlayApp(Controller(session))
+    async with app.run_test(size=(80, 24)):
+        for link in (Link("cell", "2"), Link("key", "q")):
+            point = locate(app, link)
+            await send(app, create_click(point, 0.0))
+            await send(app, create_click(point, 0.2))
+        assert "pend=line" in session.game.state
+        assert session.asking_for_file and app.canvas.find_link(*point) is not None
+        await send(app, create_click(locate(app, Link("key", "esc")), 1.0))
+        assert not session.asking_for_file
 
 
 @pytest.mark.asyncio
