@@ -153,6 +153,8 @@ def restore_session(
         settings = Settings(session.level, session.simulations, settings.shows_estimate)
     session.restore(settings, resigned)
     session.own_files.add(path.resolve())
+    if RECORDED not in session.seats:  # Saving a replay would replace the players' names.
+        session.current_file = path
 
 
 @cache

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from ringrift.base.text import normalize_input
 from ringrift.engine.config import EngineError
 from ringrift.engine.notation import cell_names
 from ringrift.play.advisors import Advice, Advisor, Job, Question
@@ -12,9 +13,10 @@ from ringrift.play.narration import label_move
 from ringrift.play.new_game import NewGameForm, OpenBuiltin, create_branch, create_rematch
 from ringrift.play.refusals import explain_typed_move
 from ringrift.play.review import Review
+from ringrift.play.save_input import parse_save_command, separate_file_name
 from ringrift.play.seats import RECORDED
 from ringrift.play.selection import ARROW_OFFSETS, Selection
-from ringrift.play.session import NOT_YOUR_TURN, Session
+from ringrift.play.session import NO, NOT_YOUR_TURN, YES, Session
 from ringrift.play.turns import list_recent_turns
 from ringrift.play.viewport import Viewport
 from ringrift.tui.draw.lines import Link
@@ -54,6 +56,7 @@ class Controller:
         self.paused = session.is_spectating
         self.autoplay = False
         self.error: EngineError | None = None  # why a model cannot play
+        self.next_session: Session | None = None  # starts once the save prompt is answered
         self._seen = (len(session.played), session.resigned)
         self._reveal_recent_turns()
 
@@ -64,7 +67,53 @@ class Controller:
             self.message = str(error)
             return
         session.is_async = self.session.is_async
-        self._begin(session)
+        self._leave(session)
+
+    def _leave(self, next_session: Session | None) -> None:
+        """Start another game or quit, but first offer to save any changes."""
+        self.message = ""
+        if self.has_unsaved_game:
+            self.next_session = next_session
+            self.session.asking_for_file = True
+        elif next_session is None:
+            self.session.left = True
+        else:
+            self._begin(next_session)
+
+    def _answer_save_prompt(self, answer: str) -> None:
+        session = self.session
+        self.input = ""
+        (reply,) = session.run_command(answer.strip() or YES[0])
+        session.asking_for_file = not session.left  # After a failure, ask for another name.
+        if session.left and self.next_session is not None:
+            self._begin(self.next_session)
+            reply = reply if session.is_saved else ""
+        self.message = reply
+
+    @property
+    def has_unsaved_game(self) -> bool:
+        """Whether leaving would lose more than the computer's opening before a human's turn."""
+        session = self.session
+        has_begun = session.is_spectating or any(move.by == "person" for move in session.played)
+        return has_begun and not session.is_saved
+
+    @property
+    def input_notice(self) -> str:
+        """What Enter will do with the typed text, unless that is a move."""
+        session = self.session
+        name = parse_save_command(self.input)
+        question = ""
+        if session.asking_for_file:
+            name = self.input.strip()
+            if name.lower() in NO:
+                return "Enter discards this game."
+            name = "" if name.lower() in YES else name
+            question = "Save first? "
+        if name is None:
+            return "Press Enter to resign." if self.input == "r" else ""
+        if name:
+            return f"{question}Enter saves to {name}"
+        return f"{question}Enter saves to {session.suggest_file()}, or type another name."
 
     @property
     def is_typing(self) -> bool:
@@ -135,11 +184,12 @@ class Controller:
     def handle_key(self, name: str) -> None:
         """Handle a key press, given as a character or a key name such as "enter"."""
         self.hovered = None
-        if not self.is_typing:
-            self.message = ""
-        if name == "ctrl-c":
+        self.message = ""
+        if name == "ctrl-c" and self.session.asking_for_file and self.next_session is None:
+            self._answer_save_prompt(NO[0])
+        elif name == "ctrl-c":
             self.input = ""
-            self._run_command("" if self.session.asking_for_file else "q")
+            self._leave(None)
         elif self.is_typing:
             self._edit_input(name)
         elif self.help_page is not None:
@@ -150,7 +200,7 @@ class Controller:
         elif name == "?":
             self.help_page = 0
         elif name == "q":
-            self._run_command(name)
+            self._leave(None)
         elif name == "n":
             self.form = NewGameForm(self.session)
         elif name.startswith("shift-"):
@@ -164,10 +214,10 @@ class Controller:
     def handle_click(self, link: Link) -> None:
         if link.kind == "key":
             self.handle_key(link.key)
+        elif link.kind == "answer" and self.session.asking_for_file:
+            self._answer_save_prompt(link.key)
         elif self.is_typing:
             return
-        elif link.kind == "type":
-            self.input = link.key
         elif link.kind == "option" and self.form is not None:
             self.form.choose(link.table, link.key)
         elif link.kind == "turn" and self.review is not None:
@@ -203,7 +253,7 @@ class Controller:
         for line in text.splitlines(keepends=True):
             if self.session.left or not (self.shows_game or self.is_typing):
                 return
-            self.input = (self.input + "".join(filter(str.isprintable, line)))[:MAX_INPUT_LENGTH]
+            self._append_input("".join(filter(str.isprintable, line)))
             if self.input and line.endswith(("\r", "\n")):
                 self.handle_key("enter")
                 while self.key_timeout == 0:
@@ -271,31 +321,47 @@ class Controller:
         if name == "enter":
             line = self.input
             self.input = ""
-            self._run_command(line)
+            self._submit(line)
         elif name == "esc":
             self.input = ""
-            self.message = ""
+            self.next_session = None
             self.session.asking_for_file = False
         elif name == "backspace":
             self.input = self.input[:-1]
         elif name == "ctrl-u":
             self.input = ""
         elif len(name) == 1:
-            self.input += name
+            self._append_input(name)
+
+    def _append_input(self, text: str) -> None:
+        typed = (self.input + text)[:MAX_INPUT_LENGTH]
+        # Pasted text such as "some words" is not a press of the save key.
+        may_save = bool(self.input) and not self.session.asking_for_file
+        self.input = separate_file_name(typed) if may_save else typed
+
+    def _submit(self, line: str) -> None:
+        session = self.session
+        if session.asking_for_file:
+            self._answer_save_prompt(line)
+        elif (name := parse_save_command(line)) is not None:
+            (self.message,) = session.run_command(f"s {name or session.suggest_file()}")
+        elif normalize_input(line).strip().lower() == "q":
+            self._leave(None)
+        else:
+            self._run_command(line)
 
     def _run_command(self, line: str) -> None:
         session = self.session
         narrowed = session.narrowed
         refusal = None
-        is_file = session.asking_for_file or line.lower().startswith("s ")
-        if self.is_choosing and not is_file and not match_moves(session.legal, line.lower()):
+        if self.is_choosing and not match_moves(session.legal, line.lower()):
             refusal = explain_typed_move(self.selection.position, session.legal, line)
         replies = session.run_command(line)
         self.message = (refusal or replies[0]) if replies else ""
         if session.narrowed is not narrowed:
             self.selection.picked = []
             self.selection.at = 0
-        if line == "h" and session.hinted and self.is_choosing and not is_file:
+        if line == "h" and session.hinted and self.is_choosing:
             self._show_hint()
 
     def _show_hint(self) -> None:

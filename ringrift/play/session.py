@@ -1,8 +1,9 @@
 """An interactive game session: the game, its pending questions and the typed commands."""
 
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass
-from itertools import groupby, takewhile
+from itertools import count, groupby, takewhile
 from pathlib import Path
 from typing import Literal
 
@@ -37,6 +38,8 @@ _MAX_INDEX_DIGITS = 6
 _HINT_SALT = 1 << 40
 _STEP_SALT = 1 << 20
 
+YES = ("y", "yes")
+NO = ("n", "no")
 NOT_YOUR_TURN = "It is not your turn"
 HELP = (
     "Type a move, part of a move (3,4 5,6 or place 3,4 or skip) or its number in the list.",
@@ -113,6 +116,7 @@ class Session:
                 self._play(move)
         self._saved_key = self._record_key()
         self.own_files: set[Path] = set()
+        self.current_file: Path | None = None  # the file that was last saved or resumed
 
     @property
     def legal(self) -> list[str]:
@@ -395,9 +399,19 @@ class Session:
 
     def _save_and_quit(self, name: str) -> list[str]:
         self.asking_for_file = False
+        answer = normalize_input(name).lower()
+        if answer in (*YES, *NO):
+            name = self.suggest_file() if answer in YES else ""
         reply = self._save(name) if name else "Quit without saving"
         self.left = not name or self.is_saved
         return [reply]
+
+    def suggest_file(self) -> str:
+        """Return the game's file, or else an unused name in the working directory."""
+        if self.current_file is not None:
+            return str(self.current_file)
+        names = (f"game-{self.seed}{f'-{n}' if n > 1 else ''}.jsonl" for n in count(1))
+        return next(name for name in names if not os.path.lexists(name))
 
     def _save(self, name: str) -> str:
         moves = list(self.moves)
@@ -418,6 +432,7 @@ class Session:
         except (OSError, ValueError, RuntimeError) as error:
             return f"Cannot save: {getattr(error, 'strerror', None) or error}"
         self.own_files.add(path.resolve())
+        self.current_file = path
         self._saved_key = self._record_key()
         return f"Saved to {path}"
 

@@ -43,6 +43,7 @@ def test_review_opens_at_the_worst_turn_and_continues_from_any_other():
         assert text in read_screen(view)
     click(view, "turn", "4")
     click(view, "key", "c")
+    click(view, "answer", "n")
     assert view.is_choosing and view.session.game.turn == 5
     assert view.session.moves == session.moves[: len(view.session.moves)]
     assert not view.session.is_saved

@@ -11,7 +11,7 @@ def with_link(content: Content, link: Link) -> Line:
 
 
 def draw_key(shown: str, label: str, key: str = "", kind: str = "key") -> Line:
-    """Draw a key and its purpose. A click presses `key` or, with the kind `type`, types it."""
+    """Draw a key and its purpose. A click presses `key` or, with the kind `answer`, submits it."""
     return with_link([Span(shown, theme.FOCUS), Span(f" {label}")], Link(kind, key or shown))
 
 

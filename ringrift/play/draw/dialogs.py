@@ -19,7 +19,7 @@ _KEYS = {
     "h  u": "Show a hint. Undo your last decision.",
     "<  >  w": "Make the model weaker or stronger. Hide or show its win estimate.",
     "n  v  m": "Start a new game. Review this game. Play a rematch after the end.",
-    "r  s FILE": "Resign or save, followed by Enter.",
+    "r  s": "Resign or save, followed by Enter. A file name is optional.",
     "q": "Quit, with a prompt to save any changes.",
 }
 

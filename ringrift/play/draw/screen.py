@@ -46,7 +46,7 @@ def draw_screen(controller: Controller, width: int, height: int, progress: str =
     if controller.help_page is not None:
         body = draw_help(session.game.tables, controller.help_page, width, room)
     elif controller.form is not None:
-        body = draw_form(controller.form, session.is_saved, width, room)
+        body = draw_form(controller.form, not controller.has_unsaved_game, width, room)
     else:
         prompt = draw_prompt(controller) if review is None else draw_review_prompt(review)
         body = [*_draw_table(controller, width, room - 1), join(" ", prompt)]
@@ -92,8 +92,7 @@ def _draw_title(controller: Controller, width: int, progress: str) -> Line:
 
 
 def _draw_message(controller: Controller, width: int) -> list[Line]:
-    message = "Press Enter to resign." if controller.input == "r" else ""
-    if message := controller.message or message:
+    if message := controller.message or controller.input_notice:
         return wrap(printable(message), width, theme.WARN, " ")[:_MAX_MESSAGE_LINES]
     description = describe_pointed(controller) if controller.shows_game else ""
     return [join(" ", Span(description, theme.MUTED))]
@@ -101,7 +100,12 @@ def _draw_message(controller: Controller, width: int) -> list[Line]:
 
 def _draw_footer(controller: Controller, width: int) -> Line:
     if controller.is_typing:
-        buttons = join(draw_key("enter", "confirm  "), draw_key("esc", "cancel "))
+        buttons = draw_key("enter", "confirm  ")
+        if controller.session.asking_for_file and not controller.input:
+            buttons = join(
+                draw_key("n", "don't save  ", kind="answer"), draw_key("enter", "save  ")
+            )
+        buttons += draw_key("esc", "cancel ")
         room = width - measure(buttons) - 5
         text = printable(controller.input[-room:])
         while measure(join(text)) > room:
@@ -136,7 +140,7 @@ def _list_keys(controller: Controller) -> list[Line]:
         draw_key("u", "undo"),
         draw_key("n", "new game"),
         draw_key("v", "review"),
-        draw_key("s", "save", f"s game-{session.seed}.jsonl", kind="type"),
+        draw_key("s", "save"),
     ]
     if session.legal and not session.is_spectating:
         keys.append(draw_key("r", "resign"))
