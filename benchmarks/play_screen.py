@@ -45,7 +45,7 @@ def read_until(terminal, text):
 
 def time_start(checkout):
     started = time.monotonic()
-    with start_game(checkout, "--level", "1") as (terminal, process):
+    with start_game(checkout, "--seats", "human,builtin", "--level", "1") as (terminal, process):
         read_until(terminal, b"Place 1-3 rings")
         return time.monotonic() - started, sum(process.cpu_times()[:2])
 

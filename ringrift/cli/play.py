@@ -109,7 +109,16 @@ def play(
             saved_in = Path() if load is None else load.parent
             budget = simulations or DEFAULT_SIMULATIONS
             session = create_session(
-                trace, config, swap, seats, seed, budget, registry, saved_in, level
+                trace,
+                config,
+                swap,
+                seats,
+                seed,
+                budget,
+                registry,
+                saved_in,
+                level,
+                is_interactive=is_interactive,
             )
         if load is not None and not from_shard:
             has_strength = level is not None or simulations is not None

@@ -17,7 +17,14 @@ from ringrift.ops import Reporter
 from ringrift.ops.models import load_resolved_model
 from ringrift.play.advisors import Advice
 from ringrift.play.saved import Settings, read_settings
-from ringrift.play.seats import BUILT_IN_PLAYERS, HUMAN, RECORDED, parse_seats, split_seats
+from ringrift.play.seats import (
+    BUILT_IN_PLAYERS,
+    HUMAN,
+    RECORDED,
+    choose_fair_seat,
+    parse_seats,
+    split_seats,
+)
 from ringrift.play.session import Session
 from ringrift.player.levels import Level
 from ringrift.player.options import Deadline
@@ -90,13 +97,16 @@ def create_session(
     registry: ModelRegistry,
     saved_in: Path,
     level: int | None = None,
+    *,
+    is_interactive: bool = False,
 ) -> Session:
     """Resolve the players, and start a new game unless `trace` is given. Raises EngineError.
 
     Model paths in `trace` start at the directory `saved_in`, and those in `seats` at the working
     directory. Earlier releases saved paths as typed, so a model that is not in `saved_in` is
     looked up in the working directory too. With a `level` and no seats, one person plays against
-    the built-in model.
+    the built-in model: from a fair seat in a new interactive game, or else from seat 1, on which
+    scripts rely.
     """
     directory = saved_in if seats is None else Path()
     if trace is not None:
@@ -105,7 +115,8 @@ def create_session(
         seed = trace.seed if seed is None else seed
     if seats is None and level is not None:
         count = 2 if config is None else Config.parse(config.lower()).players
-        seats = ",".join((HUMAN, *[builtin.NAME] * (count - 1)))
+        own = choose_fair_seat(count) if is_interactive and trace is None else 1
+        seats = ",".join(HUMAN if seat == own else builtin.NAME for seat in range(1, count + 1))
     names = () if seats is None else split_seats(seats, is_model_reference)
     if RECORDED in names and (trace is None or set(names) != {RECORDED}):
         raise EngineError(f"The player {RECORDED} requires --load FILE and must be in every seat.")

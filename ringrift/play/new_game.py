@@ -60,6 +60,17 @@ class NewGameForm:
             choices["Pie rule"] = ["off", "on"]
         return choices
 
+    @property
+    def seat_note(self) -> str:
+        """How even the seats are, by the built-in models' estimates on the empty board."""
+        if self.config.players > 2:
+            return "Seat 1 starts. All seats have about the same chance."
+        if self.values["Pie rule"] == "on":
+            return "Seat 1 starts. Seat 2 can then take the better side."
+        if self.config.board == "hex8":
+            return "Seat 1 starts, but wins only 1 in 5 in strong play."
+        return "Seat 1 starts, but seat 2 has a small advantage."
+
     def choose(self, field: str, value: str) -> None:
         self.focus = field
         self.values[field] = value

@@ -1,6 +1,12 @@
 """The new-game dialog and the rematch."""
 
+from pathlib import Path
+
+import pytest
+
+from ringrift.ops.play import create_session
 from ringrift.play.controller import Controller
+from ringrift.registry import ModelRegistry
 from tests.support.play import ScriptedAdvisor, click, new_session, press, read_screen
 
 
@@ -36,3 +42,36 @@ def test_rematch_rotates_the_seats_and_keeps_the_level():
     assert view.session.seats == ("builtin", "human")
     assert view.session.level == 4
     assert view.session.waiting_for == "computer"
+
+
+@pytest.mark.parametrize(
+    ("config", "seats", "is_interactive", "seat"),
+    [
+        (None, None, True, 2),
+        (None, None, False, 1),
+        ("hex8_3p", None, True, 1),
+        (None, "human,builtin", True, 1),
+    ],
+)
+def test_level_gives_a_fair_seat_only_in_the_terminal(config, seats, is_interactive, seat):
+    session = create_session(
+        None,
+        config,
+        False,
+        seats,
+        1,
+        64,
+        ModelRegistry(list),
+        Path(),
+        3,
+        is_interactive=is_interactive,
+    )
+    assert session.player(seat) == "human"
+
+
+def test_dialog_explains_the_seats():
+    view = open_game()
+    press(view, "n")
+    assert "wins only 1 in 5" in read_screen(view)
+    click(view, "option", "3", "Players")
+    assert "the same chance" in read_screen(view)

@@ -89,11 +89,12 @@ def draw_form(form: NewGameForm, is_saved: bool, width: int, height: int) -> lis
         rows.append([line if field in form.choices else join(line, dim(" does not apply"))])
     board = form.config.board_spec
     notes = [join(dim(f"  {board.cells} cells, {board.rings} rings each. Level 1 is the easiest."))]
+    notes.append(join(f"  {form.seat_note}"))
     if "Pie rule" in form.choices:
         notes.append(join(dim("  The pie rule lets seat 2 swap sides after turn 1.")))
     if not is_saved:
         notes.append(join(warn("  This replaces the current game, which is not saved.")))
     start = [join("  ", Span("  Start  ", theme.BADGES["good"], Link("key", "enter")))]
-    body = stack(*rows, start, pad(notes, 3), gap=int(height >= 20))
+    body = stack(*rows, start, pad(notes, 4), gap=int(height >= 20))
     lines = center(panel("NEW GAME", body, _FORM_WIDTH), width)
     return pad([], (height - len(lines)) // 2) + lines
