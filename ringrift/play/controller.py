@@ -8,6 +8,7 @@ from ringrift.base.text import normalize_input
 from ringrift.engine.config import EngineError
 from ringrift.engine.notation import cell_names
 from ringrift.play.advisors import Advice, Advisor, Job, Question
+from ringrift.play.labels import expand_labels
 from ringrift.play.move_text import extract_cells, match_moves
 from ringrift.play.narration import label_move
 from ringrift.play.new_game import NewGameForm, OpenBuiltin, create_branch, create_rematch
@@ -48,10 +49,12 @@ class Controller:
     def _begin(self, session: Session) -> None:
         self.session = session
         self.selection = Selection(session)
-        self.viewport = Viewport(self.selection.position.board.name)
+        self.board = self.selection.position.board.name
+        self.viewport = Viewport(self.board)
         self.review: Review | None = None
         self.form: NewGameForm | None = None
         self.input = ""
+        self._was_hint_key = False
         self.message = ""
         self.paused = session.is_spectating
         self.autoplay = False
@@ -183,6 +186,10 @@ class Controller:
 
     def handle_key(self, name: str) -> None:
         """Handle a key press, given as a character or a key name such as "enter"."""
+        # `h` is the hint key, but also a column of every board. `h4` must not play move 4.
+        if self._was_hint_key and name.isdecimal() and not self.selection.listing:
+            self.input = "h"
+        self._was_hint_key = name == "h" and self.is_choosing and not self.is_typing
         self.hovered = None
         self.message = ""
         if name == "ctrl-c" and self.session.asking_for_file and self.next_session is None:
@@ -260,7 +267,7 @@ class Controller:
                     self.tick()
 
     def get_cell(self, link: Link) -> str:
-        return cell_names(self.selection.position.board.name)[int(link.key)]
+        return cell_names(self.board)[int(link.key)]
 
     def _handle_form_key(self, form: NewGameForm, name: str) -> None:
         if name == "enter":
@@ -348,7 +355,7 @@ class Controller:
         elif normalize_input(line).strip().lower() == "q":
             self._leave(None)
         else:
-            self._run_command(line)
+            self._run_command(expand_labels(self.board, line))
 
     def _run_command(self, line: str) -> None:
         session = self.session
@@ -356,8 +363,12 @@ class Controller:
         refusal = None
         if self.is_choosing and not match_moves(session.legal, line.lower()):
             refusal = explain_typed_move(self.selection.position, session.legal, line)
+        played = list(session.played)
         replies = session.run_command(line)
         self.message = (refusal or replies[0]) if replies else ""
+        if undone := played[len(session.played) :]:
+            move = next(each.text for each in reversed(undone) if each.by == undone[0].by)
+            self.message = f"Undone: {label_move(self.board, move)}"
         if session.narrowed is not narrowed:
             self.selection.picked = []
             self.selection.at = 0
@@ -365,7 +376,7 @@ class Controller:
             self._show_hint()
 
     def _show_hint(self) -> None:
-        self.message = f"Hint: {label_move(self.session.hinted)}"
+        self.message = f"Hint: {label_move(self.board, self.session.hinted)}"
         self.selection.point_at(self.session.hinted)
         self._reveal_selection()
 

@@ -4,7 +4,8 @@ from itertools import groupby
 
 from ringrift.base.format import inflect, join_names, plural
 from ringrift.engine.config import MAX_PLAYERS
-from ringrift.play.position import Position, shorten_cell
+from ringrift.play.labels import label_cells
+from ringrift.play.position import Position
 from ringrift.play.session import Session
 from ringrift.play.turns import SWAP, TRAVELS, Turn
 
@@ -23,22 +24,22 @@ _LABELS = {
 }
 
 
-def _name_cells(word: str) -> str:
-    first, *others = map(shorten_cell, word.split(";"))
+def _name_cells(board: str, word: str) -> str:
+    first, *others = (label_cells(board).get(each, each) for each in word.split(";"))
     return f"{first} to {others[-1]}" if others else first
 
 
-def label_move(move: str) -> str:
+def label_move(board: str, move: str) -> str:
     """Return a short label for a choice."""
     kind, *words = move.split(" ")
-    names = [_name_cells(word) for word in words]
+    names = [_name_cells(board, word) for word in words]
     if kind == "place_ring":
         return f"Place {plural(int(words[1]), 'ring')} on {names[0]}"
     if kind == "choose_line_option":
         return f"{'Whole line' if words[0] == '1' else 'Free part'} {names[1]}"
     if kind == "choose_territory_option":
         cells = words[0].split(";")
-        return f"Claim {plural(len(cells), 'cell')} at {shorten_cell(cells[0])}"
+        return f"Claim {plural(len(cells), 'cell')} at {label_cells(board)[cells[0]]}"
     if kind == "recovery_slide":
         cost = "line" if ";" in words[-1] else "pay from"
         return f"{names[1]} → {names[2]}, {cost} {names[-1]}"
@@ -63,7 +64,7 @@ def describe_turn(turn: Turn) -> str:
 
 def _describe_move(move: str, before: Position, after: Position) -> list[str]:
     kind, *words = move.split(" ")
-    names = [_name_cells(word) for word in words]
+    names = [_name_cells(before.board.name, word) for word in words]
     seat = before.seat - 1
     eliminated = int(after.eliminated[seat]) - int(before.eliminated[seat])
     rings = plural(eliminated, "ring")
@@ -106,7 +107,8 @@ def _describe_travel(steps: list[tuple[str, Position, Position]]) -> list[str]:
         captured += [before.stacks[cell][-1] for cell in jumped]
         flipped += sum(after.markers.get(cell, old) != old for cell, old in before.markers.items())
         landings += landing in before.markers
-    sentences = [f"Moves {' → '.join(map(shorten_cell, path))}"]
+    labels = label_cells(start.board.name)
+    sentences = [f"Moves {' → '.join(labels[cell] for cell in path)}"]
     if owners := sorted(set(captured)):
         seats = f"{inflect(len(owners), 'seat')} {join_names(owners, MAX_PLAYERS)}"
         sentences.append(f"Captures {plural(len(captured), 'ring')} of {seats}")

@@ -3,13 +3,15 @@
 from collections.abc import Sequence
 
 from ringrift.base.text import normalize_input
+from ringrift.play.labels import label_cells
 from ringrift.play.move_text import filter_by_selection
 from ringrift.play.position import Position, cap_height, shorten_cell
 
 
 def explain_refusal(position: Position, picked: Sequence[str], cell: str) -> str:
     """Explain why no legal move continues from the `picked` cells with `cell`."""
-    return f"Cannot select {shorten_cell(cell)}: {_find_reason(position, picked, cell)}."
+    label = label_cells(position.board.name)[cell]
+    return f"Cannot select {label}: {_find_reason(position, picked, cell)}."
 
 
 def explain_typed_move(position: Position, legal: list[str], typed: str) -> str | None:
@@ -48,7 +50,7 @@ def _find_reason(p: Position, picked: Sequence[str], cell: str) -> str:
     if picked:
         return _explain_destination(p, picked[0], cell)
     if p.must in p.stacks:
-        return f"only the stack on {shorten_cell(p.must)} may move now"
+        return f"only the stack on {label_cells(p.board.name)[p.must]} may move now"
     return (
         "that stack has no room to move" if cell in own else "choose a stack with your ring on top"
     )

@@ -122,8 +122,8 @@ def test_saved_game_survives_the_end_of_the_terminal_session(ending, tmp_path):
     saved = tmp_path / "[game].jsonl"
     with run_in_terminal([*PROGRAM, "--seed", "1", "--seats", "human,random"], 80, 24) as terminal:
         terminal.wait_for("Place 1-3 rings")
-        terminal.type("\x1b[<0;21;12M\x1b[<0;21;12m")
-        terminal.wait_for("2 Place 2 rings on 0,0")
+        terminal.type("\x1b[<0;23;12M\x1b[<0;23;12m")
+        terminal.wait_for("2 Place 2 rings on E5")
         terminal.type(f"2\rs {saved}\r")
         terminal.wait_for("Saved to")
         terminal.resize(50, 24)

@@ -121,7 +121,7 @@ def test_selected_stack_can_be_changed() -> None:
     view = Controller(session)
     move_cursor(view, "5,1")
     view.handle_key("enter")
-    assert view.message == "Cannot select 5,1: rings cannot be placed on a marker."
+    assert view.message == "Cannot select F7: rings cannot be placed on a marker."
 
 
 @pytest.mark.parametrize(
@@ -208,7 +208,7 @@ def test_clicking_an_own_stack_offers_to_move_it_without_placing() -> None:
     click(view, "cell", "0")
     assert not view.session.moves
     click(view, "move", "skip_placement")
-    assert "From 0,0: choose a destination" in read_screen(view)
+    assert "From A8: choose a destination" in read_screen(view)
 
 
 @pytest.mark.parametrize(

@@ -72,4 +72,4 @@ def test_replay_is_reviewed_whole_and_the_spectator_takes_over():
 def test_game_that_no_model_can_analyze_can_still_be_stepped_through():
     view = open_review(play_turns(arrange("square8_2p", "movement", "00:1"), 1))
     press(view, "left")
-    assert "NO ANALYSIS" in read_screen(view) and "Moves 0,0" in read_screen(view)
+    assert "NO ANALYSIS" in read_screen(view) and "Moves A8" in read_screen(view)

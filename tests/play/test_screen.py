@@ -1,6 +1,7 @@
 """Rendering and input handling in full-screen mode and line mode."""
 
 import io
+import re
 import subprocess
 import sys
 
@@ -11,6 +12,7 @@ from ringrift.play.board import to_plain_text
 from ringrift.play.controller import Controller
 from ringrift.play.deprecated import parse_keys
 from ringrift.play.draw.screen import draw_screen
+from ringrift.play.labels import label_cells
 from ringrift.play.line_mode import run_line_mode
 from ringrift.play.position import Position
 from ringrift.tui.draw.lines import measure
@@ -51,6 +53,27 @@ def test_board_scrolls_to_keep_the_cursor_visible() -> None:
         assert "[ · ]" in read_screen(view)
 
 
+@pytest.mark.parametrize("config", BOARDS)
+def test_cell_is_in_line_with_its_labels_while_the_board_scrolls(config: str) -> None:
+    view = Controller(new_session(config, *["human"] * int(config[-2])))
+    labels = label_cells(view.board)
+    assert len(set(labels.values())) == len(labels)
+    for cell in list(labels)[1 :: len(labels) // 4]:
+        move_cursor(view, cell)
+        lines = read_screen(view).splitlines()[1:]
+        header = next(line for line in lines if line[:30].strip())
+        row = next(line for line in lines if "[" in line)
+        assert header[row.index("[") + 2] + re.search(r"\d+", row)[0] == labels[cell]
+
+
+def test_labels_can_be_typed_even_in_the_hint_keys_column() -> None:
+    view = Controller(new_session("square8_2p", "human", "human"))
+    press(view, *"h4 2", "enter", *"H4e4", "enter")
+    assert view.session.moves == ("place_ring 7,4 2", "move_stack 7,4 4,4")
+    press(view, "u")
+    assert view.message == "Undone: Move H4 → E4"
+
+
 def test_board_is_readable_without_color() -> None:
     session = new_session("square8_2p", "human", "human")
     for line in ("3,4 2", "3,4 3,6", "0,0 1", "0,0 0,1"):
@@ -59,7 +82,7 @@ def test_board_is_readable_without_color() -> None:
     advance_to_human(session)
     view = Controller(session)
     rendered = read_screen(view)
-    for cell in ("│●2 │", "│ • │", "┊ ◦ ┊", "┃○1 ┃"):
+    for cell in ("│●2 │", "│ ● │", "┊ ○ ┊", "┃○1 ┃"):
         assert cell in rendered
 
 
@@ -148,7 +171,7 @@ def test_enter_plays_the_hinted_move() -> None:
     for key in ("enter", "enter", "h"):
         view.handle_key(key)
     hinted = view.session.hinted
-    assert hinted.split()[-1] in view.message
+    assert label_cells("square8")[hinted.split()[-1]] in view.message
     view.handle_key("enter")
     assert view.session.played[-1].text == hinted
 

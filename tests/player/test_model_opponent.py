@@ -82,7 +82,7 @@ def test_hint_appears_when_the_model_has_answered():
     assert not view.session.hinted
     advisor.release.set()
     finish_jobs(view)
-    assert view.message == "Hint: Place 3 rings on 4,0"
+    assert view.message == "Hint: Place 3 rings on I5"
     assert view.selection.cursor == view.session.hinted.split()[1]
 
 

@@ -1,15 +1,27 @@
 """Draw a position with the dashboard's board renderer, and scroll it if it does not fit."""
 
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
 from ringrift.engine.config import Board
 from ringrift.engine.notation import cell_numbers
 from ringrift.play.draw.controls import center, draw_key
+from ringrift.play.draw.overlay import BoardOverlay
+from ringrift.play.labels import label_cells
 from ringrift.play.position import Position, cap_height, locate_cells
 from ringrift.play.turns import Turn
 from ringrift.play.viewport import Viewport
-from ringrift.tui.board import ORIGIN, TARGET, Mark, render_cells, render_legend
-from ringrift.tui.board_grid import Layout, Shape
+from ringrift.present.board import MARKER_SYMBOLS, SEAT_SYMBOLS
+from ringrift.tui.board import (
+    ORIGIN,
+    SEAT_COLORS,
+    TARGET,
+    Mark,
+    render_cells,
+    render_legend,
+    render_mark_sample,
+)
+from ringrift.tui.board_grid import COMPACT, ROW_LABEL_WIDTH, Layout, Shape, choose_layout
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Line, dim, join, stack
 from ringrift.wire.games import CellChange
@@ -19,10 +31,27 @@ OPEN_STACK = Mark("()", OPEN.background, OPEN.style)
 PICKED = Mark("{}", "#25665c")
 CURSOR = Mark("[]", theme.TAB_BACKGROUND)
 SUGGESTED = Mark("‹›", "#54471c", theme.CHAMPION)
+_MARKER_TINTS = ("#1f4368", "#5e3f16", "#4b3266", "#1f5233")
+_MARKERS = tuple(
+    Mark("", tint, f"bold {color}", symbol=f" {symbol} ")
+    for tint, color, symbol in zip(_MARKER_TINTS, SEAT_COLORS, SEAT_SYMBOLS, strict=True)
+)
 
 
-def build_shape(board: Board) -> Shape:
-    return Shape(tuple(locate_cells(board.name).values()), board.is_hex, labeled=True)
+def build_shape(board: Board, *, labeled: bool = True) -> Shape:
+    return Shape(tuple(locate_cells(board.name).values()), board.is_hex, labeled)
+
+
+def _get_label_margins(board: Board) -> tuple[int, int]:
+    """Return the lines and columns to add for labels. Square layouts already include them."""
+    return (1, ROW_LABEL_WIDTH) if board.is_hex else (0, 0)
+
+
+def fit_board(board: Board, width: int, height: int) -> tuple[Layout, int]:
+    """Return the largest layout that `draw_board` can show, and its width with labels."""
+    top, left = _get_label_margins(board)
+    layout = choose_layout(build_shape(board, labeled=False), width - left, height - top, COMPACT)
+    return layout, layout.width + left
 
 
 def mark_turns(turns: Iterable[Turn]) -> dict[str, Mark]:
@@ -63,6 +92,49 @@ def render_marked(
     )
 
 
+def _mark_markers(position: Position, marks: Mapping[str, Mark]) -> dict[str, Mark]:
+    """Add a tile in its owner's color for each marker, so that lines and borders stand out."""
+    combined = dict(marks)
+    for cell, owner in position.markers.items():
+        tile = _MARKERS[int(owner) - 1]
+        if mark := marks.get(cell):
+            background = mark.background if mark.walls == CURSOR.walls else tile.background
+            tile = Mark(mark.walls, background, tile.style, f"{tile.symbol[:2]}{mark.symbol:1}")
+        combined[cell] = tile
+    return combined
+
+
+def draw_legend(players: int) -> list[Line]:
+    """Draw the dashboard's legend, with tiles for the markers."""
+    tiles = {
+        symbol: render_mark_sample(tile, " ")
+        for symbol, tile in zip(MARKER_SYMBOLS, _MARKERS, strict=True)
+    }
+    return [
+        join(*(tiles.get(span.text.strip(), span) for span in line))
+        for line in render_legend(players, "changed")
+    ]
+
+
+def _draw_window(
+    position: Position, layout: Layout, marks: Mapping[str, Mark], rows: range, columns: range
+) -> BoardOverlay:
+    top, left = _get_label_margins(position.board)
+    tiles = _mark_markers(position, marks)
+    rendered = render_marked(replace(position, markers={}), layout, tiles, (rows, columns))
+    lines = [join(" " * left, line) for line in [join(" " * len(columns))] * top + rendered]
+    middle = layout.density.content_width // 2
+    points = {
+        cell: (line - rows.start + top, column - columns.start + left)
+        for cell, (line, column) in zip(position.coordinates, layout.positions, strict=True)
+        if line in rows[1 - top :] and column + middle in columns[ROW_LABEL_WIDTH - left :]
+    }
+    overlay = BoardOverlay(lines, points, layout.density)
+    pointed = [cell for cell, mark in marks.items() if mark.walls == CURSOR.walls]
+    overlay.add_labels(label_cells(position.board.name), pointed)
+    return overlay
+
+
 def draw_board(
     position: Position,
     layout: Layout,
@@ -72,13 +144,16 @@ def draw_board(
     height: int,
 ) -> list[Line]:
     """Draw the board in the middle of its space, above a legend or scroll buttons."""
-    if layout.fits(width, height):
-        lines = center(render_marked(position, layout, marks), width)
-        legend = center(render_legend(len(position.hand), "changed"), width)
+    top, left = _get_label_margins(position.board)
+    fits = layout.fits(width - left, height - top)
+    rows, columns = viewport.place(layout, width - left, height - top - (not fits))
+    overlay = _draw_window(position, layout, marks, rows, columns)
+    lines = center(overlay.lines, width)
+    if fits:
+        legend = center(draw_legend(len(position.hand)), width)
         if len(lines) + len(legend) < height:
             lines = stack(lines, legend)
         return [*([] for _ in range((height - len(lines)) // 2)), *lines]
-    rows, columns = viewport.place(layout, width, height - 1)
     buttons = join(dim("scroll "))
     for arrow, direction, has_more in (
         ("←", "left", columns.start > 0),
@@ -87,5 +162,4 @@ def draw_board(
         ("→", "right", columns.stop < layout.width),
     ):
         buttons += draw_key(f" {arrow} ", "", f"shift-{direction}") if has_more else [dim(" ·  ")]
-    visible = render_marked(position, layout, marks, (rows, columns))
-    return center(visible, width) + center([buttons], width)
+    return lines + center([buttons], width)

@@ -1,11 +1,11 @@
 """Draw the help and the new-game dialog."""
 
 from ringrift.engine.state import Tables
-from ringrift.play.draw.board import CURSOR, OPEN, OPEN_STACK, PICKED, SUGGESTED
+from ringrift.play.draw.board import CURSOR, OPEN, OPEN_STACK, PICKED, SUGGESTED, draw_legend
 from ringrift.play.draw.controls import center, draw_entry
 from ringrift.play.new_game import NewGameForm
 from ringrift.play.session import KEYS_HELP
-from ringrift.tui.board import render_legend, render_mark_sample
+from ringrift.tui.board import render_mark_sample
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Line, Link, Span, accent, dim, join, pad, panel, stack, warn
 
@@ -14,7 +14,7 @@ _FORM_WIDTH = 58
 _KEYS = {
     "Mouse": "Click cells, choices and the keys in the bottom line. A right click goes back.",
     "Cursor": " ".join(KEYS_HELP),
-    "Typing": "A move, a part of one (3,4 5,6 or skip) or its number, then Enter.",
+    "Typing": "A move, a part of one (E2 E4 or skip) or its number, then Enter.",
     "Scrolling": "Shift and the arrows, or the wheel (sideways with Shift or Ctrl).",
     "h  u": "Show a hint. Undo your last decision.",
     "<  >  w": "Make the model weaker or stronger. Hide or show its win estimate.",
@@ -42,7 +42,7 @@ def _draw_rules(rules: Tables, width: int) -> list[Line]:
         "Stacks": "●5³ is 5 rings high. Its top 3, the cap, are ●'s, so ● controls it.",
         "1 Place": "1-3 rings on an empty cell, or 1 on any stack, which must then move. "
         "Or skip, and move any of your stacks.",
-        "2 Move": "In a straight line, at least the stack's height, leaving a marker •. Passed "
+        "2 Move": "In a straight line, at least the stack's height, leaving a marker ●. Passed "
         "markers become yours, or territory ▒ if they already are. Landing on a marker eliminates "
         "your top ring.",
         "  Capture": "Jump a stack whose cap is no taller than yours: its top ring goes under "
@@ -66,7 +66,7 @@ def draw_help(rules: Tables, page: int, width: int, height: int) -> list[Line]:
         render_mark_sample(OPEN_STACK, " selectable  "),
         render_mark_sample(SUGGESTED, " hint"),
     )
-    symbols = panel("SYMBOLS", [*render_legend(rules.players, "changed"), marks], inner)
+    symbols = panel("SYMBOLS", [*draw_legend(rules.players), marks], inner)
     parts = [_draw_rules(rules, inner), stack(_draw_section("KEYS", _KEYS, inner), symbols)]
     if len(whole := stack(*parts)) <= height:
         parts = [whole]

@@ -15,6 +15,7 @@ from ringrift.play.draw.board import (
 )
 from ringrift.play.draw.controls import draw_entry, draw_key, draw_seat, with_link
 from ringrift.play.draw.scores import draw_scores
+from ringrift.play.labels import label_cells
 from ringrift.play.move_text import build_prompt, extract_cells, selection_steps
 from ringrift.play.narration import announce_result, describe_turn, explain_result, label_move
 from ringrift.play.position import shorten_cell
@@ -81,7 +82,8 @@ def describe_pointed(controller: Controller) -> str:
             return describe_turn(try_moves(controller.session.game, moves))
     elif controller.hovered is None or controller.hovered.kind != "cell":
         return ""
-    return f"{shorten_cell(cell)}: {selection.position.describe(cell)}"
+    label = label_cells(controller.board)[cell]
+    return f"{label} ({shorten_cell(cell)}): {selection.position.describe(cell)}"
 
 
 def draw_prompt(controller: Controller) -> Line:
@@ -100,7 +102,7 @@ def draw_prompt(controller: Controller) -> Line:
         prompt = "Choose a stack to pay with a buried ring, or a part of the line"
     elif selection.picked:
         verb = "keep capturing" if position.phase == "chain_capture" else "choose a destination"
-        prompt = f"From {shorten_cell(selection.picked[0])}: {verb} (+)"
+        prompt = f"From {label_cells(controller.board)[selection.picked[0]]}: {verb} (+)"
     else:
         prompt = build_prompt(position.phase, position.pending, session.legal)
     return join(draw_seat(position.seat, f"Seat {position.seat} "), strong(prompt))
@@ -153,7 +155,8 @@ def _draw_choices(controller: Controller, width: int) -> list[Line]:
     lines: list[Line] = []
     for at, move in moves:
         number = f"{at + 1} " if is_numbered else ""
-        label = f"{'▸' if move == current else ' '}{number}{label_move(move)}".ljust(width - 1)
+        text = label_move(controller.board, move)
+        label = f"{'▸' if move == current else ' '}{number}{text}".ljust(width - 1)
         style = theme.ACTIVE_TAB if move == current else f"{theme.ACCENT} on {theme.BAR_BACKGROUND}"
         lines.append(with_link(fit(Span(label, style), width - 1), Link("move", move)))
     return panel("CHOICES", lines, width, note) if lines else []

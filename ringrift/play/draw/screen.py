@@ -1,12 +1,11 @@
 """Arrange the title, the board, the side panel and the footer."""
 
 from ringrift.play.controller import Controller
-from ringrift.play.draw.board import build_shape, draw_board
+from ringrift.play.draw.board import draw_board, fit_board
 from ringrift.play.draw.controls import draw_key
 from ringrift.play.draw.dialogs import draw_form, draw_help
 from ringrift.play.draw.game import describe_pointed, draw_game_panel, draw_prompt, mark_game
 from ringrift.play.draw.review import draw_review_panel, draw_review_prompt, mark_review
-from ringrift.tui.board_grid import COMPACT, choose_layout
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     COLUMN_GAP,
@@ -64,8 +63,8 @@ def _draw_table(controller: Controller, width: int, height: int) -> list[Line]:
     review = controller.review
     position = controller.selection.position if review is None else review.position
     room = width - COLUMN_GAP
-    layout = choose_layout(build_shape(position.board), room - MIN_PANEL_WIDTH, height, COMPACT)
-    right = max(MIN_PANEL_WIDTH, min(MAX_PANEL_WIDTH, room - layout.width))
+    layout, board_width = fit_board(position.board, room - MIN_PANEL_WIDTH, height)
+    right = max(MIN_PANEL_WIDTH, min(MAX_PANEL_WIDTH, room - board_width))
     left = room - right
     if review is None:
         marks = mark_game(controller)
