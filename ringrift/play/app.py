@@ -67,6 +67,7 @@ class PlayApp(TerminalApp):
         self._job_started: float | None = None
         self._has_kernels = False
         self._last_click: Click | None = None
+        self._held_click: Click | None = None
 
     def compose(self) -> ComposeResult:
         yield self.canvas
@@ -110,7 +111,13 @@ class PlayApp(TerminalApp):
             click = Click(event.screen_x, event.screen_y, event.time, link, state)
             if self._last_click is None or not click.is_slip_after(self._last_click):
                 self._last_click = click
+                self._held_click = click
                 await self._apply(partial(controller.handle_click, link))
+        elif isinstance(event, events.MouseUp):
+            click = self._held_click
+            self._held_click = None
+            if click and link and click.state == controller.session.game.state:
+                await self._apply(partial(controller.handle_drop, click.link, link))
         elif link != controller.hovered and self._is_last_motion(event):
             await self._apply(partial(controller.handle_hover, link))
 

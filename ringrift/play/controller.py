@@ -97,8 +97,7 @@ class Controller:
     def has_unsaved_game(self) -> bool:
         """Whether leaving would lose more than the computer's opening before a human's turn."""
         session = self.session
-        has_begun = session.is_spectating or any(move.by == "person" for move in session.played)
-        return has_begun and not session.is_saved
+        return (session.is_spectating or session.has_human_move) and not session.is_saved
 
     @property
     def input_notice(self) -> str:
@@ -238,6 +237,13 @@ class Controller:
             self.message = NOT_YOUR_TURN
         self._sync_selection()
 
+    def handle_drop(self, origin: Link, target: Link) -> None:
+        """Finish dragging the chosen piece. Any other drag does nothing."""
+        if origin.kind == target.kind == "cell" and self.is_choosing:
+            is_picked = self.selection.picked == [self.get_cell(origin)]
+            if is_picked and self.get_cell(target) in self.selection.selectable:
+                self.handle_click(target)
+
     def handle_hover(self, link: Link | None) -> None:
         self.hovered = link
         if link is not None and link.kind == "cell" and not self.is_typing:
@@ -362,6 +368,9 @@ class Controller:
         narrowed = session.narrowed
         refusal = None
         if self.is_choosing and not match_moves(session.legal, line.lower()):
+            if (reply := self.selection.type_move(line)) is not None:
+                self.message = reply
+                return
             refusal = explain_typed_move(self.selection.position, session.legal, line)
         played = list(session.played)
         replies = session.run_command(line)

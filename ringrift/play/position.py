@@ -69,6 +69,10 @@ class Position:
         """A mapping from cell names to (x, y) coordinates."""
         return locate_cells(self.board.name)
 
+    def list_own_stacks(self) -> list[str]:
+        """Return the cells of the stacks that the seat to act controls."""
+        return [cell for cell, rings in self.stacks.items() if int(rings[-1]) == self.seat]
+
     def count_rounds_alone(self, seat: int) -> int:
         """Count the consecutive rounds in which only `seat` could place, move or capture."""
         if self.last_standing == "-":

@@ -44,7 +44,7 @@ def _find_reason(p: Position, picked: Sequence[str], cell: str) -> str:
         return "it is not in a region that you can claim"
     if p.phase == "ring_placement":
         return _explain_placement(p, cell)
-    own = [each for each, rings in p.stacks.items() if int(rings[-1]) == p.seat]
+    own = p.list_own_stacks()
     if not own:
         return _explain_recovery(picked)
     if picked:

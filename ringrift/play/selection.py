@@ -1,13 +1,21 @@
 """Choose one move by pointing at cells, and from a list when cells do not determine it."""
 
-from ringrift.play.move_text import filter_by_selection, selectable_cells, selection_steps
+from dataclasses import replace
+from functools import cached_property
+
+from ringrift.play.move_text import (
+    extract_cells,
+    filter_by_selection,
+    match_moves,
+    selectable_cells,
+    selection_steps,
+)
 from ringrift.play.position import Position
-from ringrift.play.refusals import explain_refusal
-from ringrift.play.session import Session
+from ringrift.play.refusals import explain_refusal, explain_typed_move
+from ringrift.play.session import SKIP_PLACEMENT, Session
 
 ARROW_OFFSETS = {"left": (-1, 0), "right": (1, 0), "up": (0, -1), "down": (0, 1)}
 PAGE_MOVES = 10
-_SKIP_PLACEMENT = "skip_placement"
 
 
 class Selection:
@@ -32,16 +40,40 @@ class Selection:
         if session.waiting_for != "person":
             return
         selectable = self.selectable
-        has_skipped = bool(session.played) and session.played[-1].text == _SKIP_PLACEMENT
-        if len(selectable) == 1 and all(map(selection_steps, session.legal)):
+        has_skipped = bool(session.played) and session.played[-1].text == SKIP_PLACEMENT
+        carried = previous.picked if has_skipped and previous is not None else []
+        if carried and filter_by_selection(session.legal, carried):
+            self._narrow(carried)
+        elif len(selectable) == 1 and all(map(selection_steps, session.legal)):
             self.picked = list(selectable)
-        elif has_skipped and previous is not None and selectable.issuperset(previous.picked[:1]):
-            self.picked = previous.picked[:1]
         self._focus_nearest()
+
+    @cached_property
+    def _moves_after_skip(self) -> list[str]:
+        if SKIP_PLACEMENT not in self._session.legal:
+            return []
+        game = self._session.game.copy()
+        game.play(SKIP_PLACEMENT)
+        return game.legal()
+
+    @property
+    def skips_placement(self) -> bool:
+        """Whether a piece is chosen before the placement, so that a destination skips placing."""
+        return bool(self.picked) and SKIP_PLACEMENT in self._session.narrowed
+
+    @property
+    def _candidates(self) -> list[str]:
+        return self._moves_after_skip if self.skips_placement else self._session.listed_moves
 
     @property
     def selectable(self) -> frozenset[str]:
-        return selectable_cells(self._session.listed_moves, self.picked)
+        return selectable_cells(self._candidates, self.picked)
+
+    @property
+    def placements(self) -> list[str]:
+        """The moves that place rings on the chosen cell."""
+        moves = self._session.narrowed if self.picked else []
+        return [move for move in moves if move.startswith("place_ring")]
 
     @property
     def highlighted_move(self) -> str:
@@ -49,7 +81,7 @@ class Selection:
 
     def find_moves(self, cell: str) -> list[str]:
         """Return the moves that remain if `cell` is chosen next."""
-        return filter_by_selection(self._session.listed_moves, [*self.picked, cell])
+        return filter_by_selection(self._candidates, [*self.picked, cell])
 
     def handle_key(self, name: str) -> str:
         """Handle a key, and return why it was refused, if it was."""
@@ -75,16 +107,62 @@ class Selection:
         """Choose a cell with the mouse, and return why it was refused, if it was."""
         session = self._session
         self.cursor = cell
-        if self.picked[-1:] == [cell] and not self.selectable:
-            session.play_or_narrow([self.highlighted_move])
+        if self.picked[-1:] == [cell] and cell not in self.selectable:
+            if not self.selectable:
+                session.play_or_narrow([self.highlighted_move])
             return ""
-        is_own = self.position.stacks.get(cell, "").endswith(str(self.position.seat))
-        if is_own and _SKIP_PLACEMENT in session.legal:
-            # The player may mean to move the stack, so do not place a ring without asking.
-            self._narrow([cell])
-            session.narrowed = [*session.narrowed, _SKIP_PLACEMENT]
+        is_placing = self.position.phase == "ring_placement" and not self.skips_placement
+        if is_placing and self._pick_mover(cell):
+            return ""
+        if is_placing and len(filter_by_selection(session.legal, [cell])) == 1:
+            self._narrow([cell])  # A first click never places a ring.
             return ""
         return self._pick(cell)
+
+    def type_move(self, typed: str) -> str | None:
+        """Play a move that is typed before the placement.
+
+        Returns:
+            Why it was refused, "" if it was played, or None if the text is not such a move.
+        """
+        if len(extract_cells(typed)) < 2 or not self._moves_after_skip:
+            return None
+        if found := match_moves(self._moves_after_skip, typed.lower()):
+            self.picked = []
+            self._skip_and_play(found)
+            return ""
+        moving = replace(self.position, phase="movement")
+        return explain_typed_move(moving, self._moves_after_skip, typed)
+
+    def _pick_mover(self, cell: str) -> bool:
+        """Choose a stack or marker that can move without a placement, or return False."""
+        if not filter_by_selection(self._moves_after_skip, [cell]):
+            return False
+        self._narrow([cell])
+        self._session.narrowed.append(SKIP_PLACEMENT)
+        self.cursor = cell
+        self.listing = False
+        return True
+
+    def _pick_destination(self, cell: str) -> str:
+        """Move the chosen piece without placing. A wrong cell deselects it, and places nothing."""
+        origin = self.picked
+        if found := self.find_moves(cell):
+            self.picked = [*origin, cell]
+            self._skip_and_play(found)
+        elif origin == [cell] and self.placements:
+            self._session.play_or_narrow(self.placements)
+        elif not self._pick_mover(cell):
+            self._narrow([])
+            return explain_refusal(replace(self.position, phase="movement"), origin, cell)
+        return ""
+
+    def _skip_and_play(self, found: list[str]) -> None:
+        if len(found) == 1:
+            self._session.skip_and_play(found[0])
+        else:
+            self._session.play_or_narrow([SKIP_PLACEMENT])
+            self._session.play_or_narrow(found)
 
     def point_at(self, move: str) -> None:
         """Put the cursor or the list's highlight on the next choice that leads to a legal move."""
@@ -107,6 +185,8 @@ class Selection:
         self.at = next((at for at, move in enumerate(moves) if not selection_steps(move)), self.at)
 
     def _pick(self, cell: str) -> str:
+        if self.skips_placement:
+            return self._pick_destination(cell)
         session = self._session
         origin = self.picked or ([self.position.must] if self.position.must != "-" else [])
         attempts = (

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count, groupby, takewhile
 from pathlib import Path
 from typing import Literal
@@ -40,6 +40,7 @@ _STEP_SALT = 1 << 20
 
 YES = ("y", "yes")
 NO = ("n", "no")
+SKIP_PLACEMENT = "skip_placement"
 NOT_YOUR_TURN = "It is not your turn"
 HELP = (
     "Type a move, part of a move (3,4 5,6 or place 3,4 or skip) or its number in the list.",
@@ -62,6 +63,7 @@ class PlayedMove:
     seat: int
     turn: int
     by: Waiting
+    includes_skip: bool = False  # whether the same decision also skipped the placement
 
 
 class Session:
@@ -136,6 +138,10 @@ class Session:
     def is_spectating(self) -> bool:
         """Whether all seats are played by the computer."""
         return HUMAN not in self.seats
+
+    @property
+    def has_human_move(self) -> bool:
+        return any(played.by == "person" for played in self.played)
 
     def player(self, seat: int) -> str:
         """Return the name of the player in `seat`, accounting for a pie-rule swap."""
@@ -214,6 +220,12 @@ class Session:
         self.narrowed = []
         self.hinted = ""
         self._wants_hint = False
+
+    def skip_and_play(self, move: str) -> None:
+        """Skip the placement and play a move, as one decision to undo."""
+        self._play(SKIP_PLACEMENT)
+        self._play(move)
+        self.played[-1] = replace(self.played[-1], includes_skip=True)
 
     def step(self) -> PlayedMove:
         """Play one forced or computer move and return it."""
@@ -373,6 +385,8 @@ class Session:
         if at < 0:
             return ["Nothing to undo"]
         undone = self.played[at].text
+        if self.played[at].includes_skip:
+            at -= 1
         while len(self.played) > at:
             self.played.pop()
             self.rows.pop()

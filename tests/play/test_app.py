@@ -16,11 +16,19 @@ from ringrift.play.controller import Controller
 from ringrift.play.seats import choose_baseline_move
 from ringrift.play.session import Session
 from ringrift.tui.draw.lines import Link, measure, to_plain
-from tests.support.play import ScriptedAdvisor, arrange, new_session, plan_clicks, plan_keys
+from tests.support.play import (
+    ScriptedAdvisor,
+    arrange,
+    link_cell,
+    new_session,
+    plan_clicks,
+    plan_keys,
+)
 from tests.support.tui.terminal import TIMEOUT_S, run_in_terminal
 
 pytestmark = pytest.mark.extended
 PROGRAM = (sys.executable, "-c", "from ringrift.cli.main import main; main()", "play")
+BOARD_COLUMNS = 40
 CLICK_TIMES_S = count_up()
 
 
@@ -43,12 +51,12 @@ def use_keys(app, move):
         yield events.Key("escape" if key == "esc" else key, None)
 
 
-def locate(app, link):
+def locate(app, link, columns=80):
     return next(
         (measure(line[:at]), y)
         for y, line in enumerate(app.canvas.lines)
         for at, span in enumerate(line)
-        if span.link == link
+        if span.link == link and measure(line[:at]) < columns
     )
 
 
@@ -56,11 +64,6 @@ def create_click(point, time_s=None, kind=events.MouseDown):
     event = kind(None, *point, 0, 0, 1, False, False, False)
     event.time = next(CLICK_TIMES_S) if time_s is None else time_s
     return event
-
-
-def use_mouse(app, move):
-    for link in plan_clicks(app.controller, move):
-        yield create_click(locate(app, link))
 
 
 @pytest.mark.asyncio
@@ -79,8 +82,50 @@ async def test_double_click_does_not_activate_what_its_first_click_shows():
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("device", [use_mouse, use_keys])
-async def test_whole_game_is_played_with_one_device(device, monkeypatch):
+async def test_stack_can_be_dragged():
+    session = arrange("square8_2p", "ring_placement", "00:1 53:1")
+    app = PlayApp(Controller(session))
+    async with app.run_test(size=(80, 24)):
+        await send(app, create_click(locate(app, Link("cell", "0"))))
+        await send(app, create_click(locate(app, Link("cell", "3")), kind=events.MouseUp))
+    assert session.moves[:2] == ("skip_placement", "move_stack 0,0 0,3")
+
+
+@pytest.mark.asyncio
+async def test_whole_game_takes_two_clicks_per_move_and_three_with_a_placement(monkeypatch):
+    monkeypatch.setattr("ringrift.play.controller.MOVE_DELAY_S", 0.001)
+    session = new_session("hex8_2p", "human", "random")
+    view = Controller(session)
+    app = PlayApp(view)
+    clicks = set()
+    async with app.run_test(size=(80, 24)):
+        while session.legal:
+            count = len(session.moves)
+            game = session.game.copy()
+            moves = [choose_baseline_move("heuristic", game, count)]
+            links = plan_clicks(view, moves[0])
+            if game.phase == "ring_placement":
+                if game.turn % 3 == 0 and "skip_placement" in game.legal():
+                    moves = ["skip_placement"]
+                game.play(moves[0])
+                moves.append(choose_baseline_move("heuristic", game, count))
+                _, origin, *_, destination = moves[1].split()
+                links = [link_cell(view, origin), link_cell(view, destination)]
+                if moves[0] != "skip_placement":
+                    links.insert(1, Link("move", moves[0]))
+                clicks.add((moves[0].split()[0], len(links)))
+            for link in links:
+                if len(session.moves) < count + len(moves):  # A forced move needs no click.
+                    point = locate(app, link, BOARD_COLUMNS if len(moves) == 2 else 80)
+                    await send(app, create_click(point))
+            await wait_for(app, "▶● 1", "GAME OVER")
+            assert list(session.moves[count : count + len(moves)]) == moves
+        await wait_for(app, "Seat 1 (human) wins")
+    assert clicks == {("skip_placement", 2), ("place_ring", 3)}
+
+
+@pytest.mark.asyncio
+async def test_whole_game_is_played_with_the_keys(monkeypatch):
     monkeypatch.setattr("ringrift.play.controller.MOVE_DELAY_S", 0.001)
     session = new_session("hex8_2p", "human", "random")
     app = PlayApp(Controller(session))
@@ -88,7 +133,7 @@ async def test_whole_game_is_played_with_one_device(device, monkeypatch):
         while session.legal:
             count = len(session.moves)
             move = choose_baseline_move("heuristic", session.game, count)
-            for event in device(app, move):
+            for event in use_keys(app, move):
                 await send(app, event)
             await wait_for(app, "▶● 1", "GAME OVER")
             assert session.moves[count] == move

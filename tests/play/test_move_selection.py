@@ -8,11 +8,14 @@ from ringrift.engine.config import CONFIGS
 from ringrift.play.controller import Controller
 from ringrift.play.move_text import abbreviate_move, build_prompt, match_moves
 from ringrift.play.session import Session
+from ringrift.tui.draw.lines import Link
 from tests.support.play import (
     BOARDS,
     advance_to_human,
     arrange,
     click,
+    click_cell,
+    list_links,
     load_recorded_games,
     move_cursor,
     new_session,
@@ -201,6 +204,52 @@ def test_every_decision_can_be_made_with_the_mouse_and_with_the_keys(config: str
         "choose_territory_option",
         *(["swap_sides"] if config.endswith("2p") else []),
     }
+
+
+@pytest.mark.parametrize("is_typed", [False, True])
+def test_stack_moves_without_a_skip_and_is_undone_in_one_step(is_typed: bool) -> None:
+    view = Controller(arrange("square8_2p", "ring_placement", "00:1 20:2 53:1"))
+    if is_typed:
+        play_by_text(view, "a8 e8")
+    else:
+        click_cell(view, "5,3", "0,0", "0,0", "4,0")
+    assert view.session.moves == ("skip_placement", "overtaking_capture 0,0 2,0 4,0")
+    press(view, "u")
+    assert not view.session.moves
+
+
+def test_clicking_a_capture_target_places_no_ring() -> None:
+    view = Controller(arrange("square8_2p", "ring_placement", "00:1 20:2"))
+    click_cell(view, "0,0", "2,0")
+    assert "land beyond it" in view.message
+    click_cell(view, "2,0")
+    assert "+1" in read_screen(view) and not view.session.moves
+
+
+def test_marker_recovers_without_a_skip() -> None:
+    view = Controller(arrange("square8_2p", "ring_placement", "13:12 53:12", "11:1"))
+    click_cell(view, "1,1", "2,1", "5,3")
+    assert view.session.moves == ("skip_placement", "recovery_slide fallback 1,1 2,1 5,3")
+
+
+@pytest.mark.parametrize("config", BOARDS)
+def test_ring_button_hides_no_destination(config: str, monkeypatch) -> None:
+    view = Controller(arrange(config, "ring_placement", "22:1"))
+    (cell,) = view.selection.position.stacks
+    move_cursor(view, cell)
+    click_cell(view, cell)
+    assert Link("move", f"place_ring {cell} 1") in list_links(view)
+    shown = read_screen(view).count(" + ")
+    monkeypatch.setattr("ringrift.play.draw.screen.draw_ring_counts", lambda _: None)
+    assert read_screen(view).count(" + ") == shown
+
+
+def test_ring_counts_are_beside_the_cell() -> None:
+    view = Controller(new_session("hex8_2p", "human", "human"))
+    click_cell(view, "0,0,0")
+    lines = read_screen(view).splitlines()
+    row = next(at for at, line in enumerate(lines) if "{" in line)
+    assert lines[row - 1].index("▸1  2  3") == lines[row].index("{") - 2
 
 
 def test_clicking_an_own_stack_offers_to_move_it_without_placing() -> None:

@@ -109,6 +109,15 @@ def click(view: Controller, *link: str) -> None:
     view.handle_click(Link(*link))
 
 
+def link_cell(view: Controller, cell: str) -> Link:
+    return Link("cell", str(cell_numbers(view.board)[cell]))
+
+
+def click_cell(view: Controller, *cells: str) -> None:
+    for cell in cells:
+        click(view, *link_cell(view, cell))
+
+
 def plan_arrows(view: Controller, cell: str) -> Iterator[str]:
     places = view.selection.position.coordinates
     x, y = places[cell]
@@ -144,10 +153,9 @@ def plan_keys(view: Controller, text: str) -> Iterator[str]:
 def plan_clicks(view: Controller, text: str) -> Iterator[Link]:
     """Yield the visible links that play a move at 80×24, scrolling with the buttons as needed."""
     selection = view.selection
-    numbers = cell_numbers(selection.position.board.name)
     for at, cells in enumerate(selection_steps(text)):
         if cells.isdisjoint(selection.picked[at : at + 1]):
-            target = Link("cell", str(numbers[min(cells)]))
+            target = link_cell(view, min(cells))
             yield from _plan_scrolling(view, target)
             yield target
         if view.selection is not selection:

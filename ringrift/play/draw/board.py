@@ -1,7 +1,7 @@
 """Draw a position with the dashboard's board renderer, and scroll it if it does not fit."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from ringrift.engine.config import Board
 from ringrift.engine.notation import cell_numbers
@@ -36,6 +36,17 @@ _MARKERS = tuple(
     Mark("", tint, f"bold {color}", symbol=f" {symbol} ")
     for tint, color, symbol in zip(_MARKER_TINTS, SEAT_COLORS, SEAT_SYMBOLS, strict=True)
 )
+_CLICKABLE_COST = 1000
+"""Buttons may hide a piece to stay near their cell, but never a cell that the move needs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Popup:
+    """Buttons to draw beside a cell, without covering it or its `destinations`."""
+
+    cell: str
+    buttons: Line
+    destinations: frozenset[str]
 
 
 def build_shape(board: Board, *, labeled: bool = True) -> Shape:
@@ -142,12 +153,17 @@ def draw_board(
     viewport: Viewport,
     width: int,
     height: int,
+    popup: Popup | None = None,
 ) -> list[Line]:
     """Draw the board in the middle of its space, above a legend or scroll buttons."""
     top, left = _get_label_margins(position.board)
     fits = layout.fits(width - left, height - top)
     rows, columns = viewport.place(layout, width - left, height - top - (not fits))
     overlay = _draw_window(position, layout, marks, rows, columns)
+    if popup is not None:
+        costs = dict.fromkeys([*position.stacks, *position.markers], 1)
+        costs |= dict.fromkeys([popup.cell, *popup.destinations], _CLICKABLE_COST)
+        overlay.add_buttons(popup.cell, popup.buttons, costs)
     lines = center(overlay.lines, width)
     if fits:
         legend = center(draw_legend(len(position.hand)), width)

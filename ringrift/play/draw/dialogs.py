@@ -12,7 +12,8 @@ from ringrift.tui.draw.lines import Line, Link, Span, accent, dim, join, pad, pa
 MAX_HELP_WIDTH = 100
 _FORM_WIDTH = 58
 _KEYS = {
-    "Mouse": "Click cells, choices and the keys in the bottom line. A right click goes back.",
+    "Mouse": "Click or drag a stack to move it. Click an empty cell to place "
+    "rings. A right click goes back.",
     "Cursor": " ".join(KEYS_HELP),
     "Typing": "A move, a part of one (E2 E4 or skip) or its number, then Enter.",
     "Scrolling": "Shift and the arrows, or the wheel (sideways with Shift or Ctrl).",

@@ -10,6 +10,7 @@ from ringrift.play.draw.board import (
     OPEN_STACK,
     PICKED,
     SUGGESTED,
+    Popup,
     add_marks,
     mark_turns,
 )
@@ -20,7 +21,7 @@ from ringrift.play.move_text import build_prompt, extract_cells, selection_steps
 from ringrift.play.narration import announce_result, describe_turn, explain_result, label_move
 from ringrift.play.position import shorten_cell
 from ringrift.play.selection import PAGE_MOVES
-from ringrift.play.session import Session
+from ringrift.play.session import SKIP_PLACEMENT, Session
 from ringrift.play.turns import iterate_turns_backward, list_recent_turns, try_moves
 from ringrift.tui.board import Mark
 from ringrift.tui.draw import theme
@@ -30,8 +31,8 @@ from ringrift.wire.text import printable
 _MIN_TALL_HEIGHT = 20
 """The lines that the choices and the log need before the scores may use a line for each bar."""
 _WELCOME = (
-    "Each turn, place rings and then move that stack. Click a cell, or use the arrows and Enter. "
-    "Press ? for the rules."
+    "Click a cell, a ring count and a destination. Later, you can also just click a stack and "
+    "its destination. Arrows and Enter work too. Press ? for the rules."
 )
 
 
@@ -43,7 +44,7 @@ def mark_game(controller: Controller) -> dict[str, Mark]:
     if not controller.is_choosing:
         return marks
     selectable = selection.selectable
-    if position.phase == "ring_placement":
+    if position.phase == "ring_placement" and not selection.skips_placement:
         selectable = frozenset[str]()  # Nearly every cell is legal, so marks would only be noise.
     elif position.phase == "capture" and not selection.picked:
         steps = map(selection_steps, session.listed_moves)
@@ -63,6 +64,22 @@ def mark_game(controller: Controller) -> dict[str, Mark]:
     return marks
 
 
+def draw_ring_counts(controller: Controller) -> Popup | None:
+    """Draw a button for each number of rings that the chosen cell can take."""
+    selection = controller.selection
+    if not controller.is_choosing or not selection.placements:
+        return None
+    cell = selection.picked[0]
+    current = _find_listed_move(controller)
+    sign = "+" if cell in selection.position.stacks else " "
+    buttons: Line = []
+    for move in selection.placements:
+        background = theme.WHITE if move == current else theme.GOOD
+        text = f"▸{move[-1]} " if move == current and sign == " " else f"{sign}{move[-1]} "
+        buttons.append(Span(text, f"bold {theme.BACKGROUND} on {background}", Link("move", move)))
+    return Popup(cell, buttons, selection.selectable)
+
+
 def _find_listed_move(controller: Controller) -> str | None:
     """Return the move in the list that the pointer or the keys are on."""
     hovered = controller.hovered
@@ -79,6 +96,8 @@ def describe_pointed(controller: Controller) -> str:
         listed = _find_listed_move(controller)
         moves = [listed] if listed else selection.find_moves(cell)
         if len(moves) == 1 and (listed or cell not in selection.position.stacks):
+            if selection.skips_placement and not listed:
+                moves = [SKIP_PLACEMENT, *moves]
             return describe_turn(try_moves(controller.session.game, moves))
     elif controller.hovered is None or controller.hovered.kind != "cell":
         return ""
@@ -96,6 +115,8 @@ def draw_prompt(controller: Controller) -> Line:
         is_thinking = session.pending_question is not None and controller.error is None
         activity = "is thinking…" if is_thinking else "to move"
         prompt = f"({session.player_label(position.seat)}) {activity}"
+    elif selection.placements and not selection.skips_placement:
+        prompt = f"How many rings on {label_cells(controller.board)[selection.picked[0]]}?"
     elif selection.listing:
         prompt = "Choose a move from the list"
     elif len(selection.picked) > 1:
@@ -103,8 +124,12 @@ def draw_prompt(controller: Controller) -> Line:
     elif selection.picked:
         verb = "keep capturing" if position.phase == "chain_capture" else "choose a destination"
         prompt = f"From {label_cells(controller.board)[selection.picked[0]]}: {verb} (+)"
+        if selection.placements:
+            prompt += ", or add a ring first (+1)"
     else:
         prompt = build_prompt(position.phase, position.pending, session.legal)
+        if position.phase == "ring_placement" and position.list_own_stacks():
+            prompt = prompt.replace("or skip", "or click a stack to move it")
     return join(draw_seat(position.seat, f"Seat {position.seat} "), strong(prompt))
 
 
@@ -123,6 +148,8 @@ def draw_game_panel(controller: Controller, width: int, height: int) -> list[Lin
     lines = stack(scores, notice, gap=gap)
     if len(lines) > height:
         lines = notice
+    if session.legal and not (session.is_spectating or session.has_human_move):
+        lines = stack(lines, panel("HOW TO PLAY", wrap(_WELCOME, width - 1), width), gap=gap)
     return stack(lines, _draw_log(session, width, height - len(lines) - gap), gap=gap)
 
 
@@ -163,10 +190,8 @@ def _draw_choices(controller: Controller, width: int) -> list[Line]:
 
 
 def _draw_log(session: Session, width: int, height: int) -> list[Line]:
-    if height < 2:
+    if height < 2 or not session.played:
         return []
-    if not session.played and not session.is_spectating:
-        return panel("HOW TO PLAY", wrap(_WELCOME, width - 1), width)
     lines: list[Line] = []
     digits = len(str(session.game.turn))
     for turn in iterate_turns_backward(session):

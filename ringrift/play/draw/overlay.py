@@ -2,10 +2,13 @@
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
+from itertools import product
 
 from ringrift.tui.board_grid import ROW_LABEL_WIDTH, Density, Point
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import Line, Span, join, measure
+
+_MAX_OFFSET_LINES = 2
 
 
 @dataclass(slots=True)
@@ -36,6 +39,32 @@ class BoardOverlay:
             self._put(0, column, [letter])
         for line, number in numbers.items():
             self._put(line, 0, [number])
+
+    def add_buttons(self, cell: str, buttons: Line, costs: Mapping[str, int]) -> None:
+        """Draw buttons near a visible cell. `costs` gives each cell's penalty for covering it."""
+        if cell not in self.points:
+            return
+        line, column = self.points[cell]
+        size = self.density.content_width
+        width = measure(buttons)
+        centered = column + (size - width) // 2
+        covered = {
+            (y, x + offset): costs[each]
+            for each, (y, x) in self.points.items()
+            if each in costs
+            for offset in range(size)
+        }
+
+        def rate(point: Point) -> int:
+            y, x = point
+            distance = 3 * abs(y - line) + abs(x - centered)
+            return distance + sum(covered.get((y, at), 0) for at in range(x, x + width))
+
+        lines = range(
+            max(1, line - _MAX_OFFSET_LINES), min(len(self.lines), line + _MAX_OFFSET_LINES + 1)
+        )
+        columns = range(ROW_LABEL_WIDTH, measure(self.lines[0]) - width + 1)
+        self._put(*min(product(lines, columns), key=rate), buttons)
 
     def _put(self, line: int, column: int, spans: Line) -> None:
         old = self.lines[line]

@@ -4,7 +4,13 @@ from ringrift.play.controller import Controller
 from ringrift.play.draw.board import draw_board, fit_board
 from ringrift.play.draw.controls import draw_key
 from ringrift.play.draw.dialogs import draw_form, draw_help
-from ringrift.play.draw.game import describe_pointed, draw_game_panel, draw_prompt, mark_game
+from ringrift.play.draw.game import (
+    describe_pointed,
+    draw_game_panel,
+    draw_prompt,
+    draw_ring_counts,
+    mark_game,
+)
 from ringrift.play.draw.review import draw_review_panel, draw_review_prompt, mark_review
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
@@ -72,7 +78,8 @@ def _draw_table(controller: Controller, width: int, height: int) -> list[Line]:
     else:
         marks = mark_review(review)
         panel = draw_review_panel(review, right, height)
-    board = draw_board(position, layout, marks, controller.viewport, left, height)
+    popup = draw_ring_counts(controller)
+    board = draw_board(position, layout, marks, controller.viewport, left, height, popup)
     return beside((pad(board, height), left), (panel[:height], right))
 
 
