@@ -31,7 +31,8 @@ OPEN_STACK = Mark("()", OPEN.background, OPEN.style)
 PICKED = Mark("{}", "#25665c")
 CURSOR = Mark("[]", theme.TAB_BACKGROUND)
 SUGGESTED = Mark("‹›", "#54471c", theme.CHAMPION)
-_MARKER_TINTS = ("#1f4368", "#5e3f16", "#4b3266", "#1f5233")
+_MARKER_TINTS = ("#143160", "#452b08", "#3c2260", "#0e3a20")
+"""Dark enough to differ from territory in shades of gray."""
 _MARKERS = tuple(
     Mark("", tint, f"bold {color}", symbol=f" {symbol} ")
     for tint, color, symbol in zip(_MARKER_TINTS, SEAT_COLORS, SEAT_SYMBOLS, strict=True)
@@ -55,7 +56,7 @@ def build_shape(board: Board, *, labeled: bool = True) -> Shape:
 
 def _get_label_margins(board: Board) -> tuple[int, int]:
     """Return the lines and columns to add for labels. Square layouts already include them."""
-    return (1, ROW_LABEL_WIDTH) if board.is_hex else (0, 0)
+    return (1, ROW_LABEL_WIDTH + 1) if board.is_hex else (0, 0)
 
 
 def fit_board(board: Board, width: int, height: int) -> tuple[Layout, int]:
@@ -109,7 +110,8 @@ def _mark_markers(position: Position, marks: Mapping[str, Mark]) -> dict[str, Ma
     for cell, owner in position.markers.items():
         tile = _MARKERS[int(owner) - 1]
         if mark := marks.get(cell):
-            background = mark.background if mark.walls == CURSOR.walls else tile.background
+            is_chosen = mark.walls in (CURSOR.walls, PICKED.walls, SUGGESTED.walls)
+            background = mark.background if is_chosen else tile.background
             tile = Mark(mark.walls, background, tile.style, f"{tile.symbol[:2]}{mark.symbol:1}")
         combined[cell] = tile
     return combined
@@ -138,7 +140,7 @@ def _draw_window(
     points = {
         cell: (line - rows.start + top, column - columns.start + left)
         for cell, (line, column) in zip(position.coordinates, layout.positions, strict=True)
-        if line in rows[1 - top :] and column + middle in columns[ROW_LABEL_WIDTH - left :]
+        if line in rows[1 - top :] and column + middle in columns[0 if left else ROW_LABEL_WIDTH :]
     }
     overlay = BoardOverlay(lines, points, layout.density)
     pointed = [cell for cell, mark in marks.items() if mark.walls == CURSOR.walls]
