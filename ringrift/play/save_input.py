@@ -1,5 +1,7 @@
 """Tell the save key from typed moves that also start with `s`."""
 
+from ringrift.base.text import normalize_input
+
 _WORDS = (
     *("save", "segment", "sides", "slide", "stack_strike", "strike", "swap_sides"),
     *("skip_capture", "skip_placement", "skip_recovery", "skip_territory_processing"),
@@ -17,4 +19,4 @@ def separate_file_name(typed: str) -> str:
 def parse_save_command(typed: str) -> str | None:
     """Return the file name of a save command, "" if it has none, or None for other input."""
     first, _, name = typed.strip().partition(" ")
-    return name.strip() if first.lower() in ("s", "save") else None
+    return name.strip() if normalize_input(first).lower() in ("s", "save") else None
