@@ -290,11 +290,11 @@ class Controller:
             self._reveal_recent_turns()
         elif name == "s":
             self.input = name
-        elif name == "c" and not review.position.seat:
+        elif name == "c" and turn is None and not review.position.seat:
             self.message = "The game is over in this position. Step back to continue it."
         elif name == "c":
             count = len(self.session.moves) if turn is None else turn.first
-            seat = review.position.seat
+            seat = review.position.seat if turn is None else turn.seat
             self._replace_session(
                 partial(create_branch, self.session, count, seat, self._open_builtin)
             )

@@ -73,6 +73,19 @@ class Position:
         """Return the cells of the stacks that the seat to act controls."""
         return [cell for cell, rings in self.stacks.items() if int(rings[-1]) == self.seat]
 
+    def list_cells_between(self, origin: str, target: str) -> list[str] | None:
+        """Return the cells between two different cells, or None unless they are in line."""
+        x, y = self.coordinates[origin]
+        target_x, target_y = self.coordinates[target]
+        dx = target_x - x
+        dy = target_y - y
+        is_diagonal = dx == -dy or (dx == dy and not self.board.is_hex)
+        if dx and dy and not is_diagonal:
+            return None
+        distance = max(abs(dx), abs(dy))
+        names = {place: cell for cell, place in self.coordinates.items()}
+        return [names[x + n * dx // distance, y + n * dy // distance] for n in range(1, distance)]
+
     def count_rounds_alone(self, seat: int) -> int:
         """Count the consecutive rounds in which only `seat` could place, move or capture."""
         if self.last_standing == "-":

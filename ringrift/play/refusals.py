@@ -77,7 +77,7 @@ def _explain_destination(p: Position, origin: str, cell: str) -> str:
         return "it is already selected, so choose a destination"
     if cell in p.stacks:
         return "stacks cannot merge; to capture, land beyond it"
-    between = _list_cells_between(p, origin, cell)
+    between = p.list_cells_between(origin, cell)
     if between is None:
         return "stacks move in a straight line"
     if any(each in p.collapsed for each in between):
@@ -91,17 +91,3 @@ def _explain_destination(p: Position, origin: str, cell: str) -> str:
     if len(between) + 1 < len(rings):
         return f"a stack of {len(rings)} must move at least {len(rings)} cells"
     return "the stack has moved, and can now only capture"
-
-
-def _list_cells_between(p: Position, origin: str, target: str) -> list[str] | None:
-    """Return the cells between two different cells, or None unless they are in a straight line."""
-    x, y = p.coordinates[origin]
-    target_x, target_y = p.coordinates[target]
-    dx = target_x - x
-    dy = target_y - y
-    is_diagonal = dx == -dy or (dx == dy and not p.board.is_hex)
-    if dx and dy and not is_diagonal:
-        return None
-    distance = max(abs(dx), abs(dy))
-    names = {place: cell for cell, place in p.coordinates.items()}
-    return [names[x + n * dx // distance, y + n * dy // distance] for n in range(1, distance)]

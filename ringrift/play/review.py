@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -20,6 +21,16 @@ from ringrift.player.positions import check_position
 MAX_MISTAKES = 3
 MIN_COST = 0.005
 """A smaller loss of win probability would be displayed as 0 %."""
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One move of the played or the suggested turn. It is step `number` of `count`, from 1."""
+
+    move: Turn
+    number: int
+    count: int
+    is_suggested: bool
 
 
 class Review:
@@ -52,6 +63,7 @@ class Review:
         self._players = _find_reviewed_players(session, self.turns)
         self._viewport = viewport
         self._has_moved = False
+        self._steps_taken = 0
         humans = (seat for seat, name in enumerate(session.players, 1) if name == HUMAN)
         self.main_seat = next(humans, 1)
 
@@ -60,7 +72,27 @@ class Review:
         return self.turns[self.at] if self.at < len(self.turns) else None
 
     @property
+    def alternative(self) -> Turn | None:
+        """The model's turn, if it is known to differ from the played one."""
+        return None if self.turn is None or self.agrees(self.at) else self.suggestions.get(self.at)
+
+    @property
+    def step(self) -> Step | None:
+        """The move that is shown, or None for the start of the turn."""
+        return self._list_steps()[self._steps_taken - 1] if self._steps_taken else None
+
+    def _list_steps(self) -> list[Step]:
+        return [
+            Step(move, number, len(turn.steps), turn is not self.turn)
+            for turn in (self.turn, self.alternative)
+            if turn is not None
+            for number, move in enumerate(turn.steps, 1)
+        ]
+
+    @property
     def position(self) -> Position:
+        if step := self.step:
+            return step.move.positions[-1]
         return Position.read(format_state(self._tables, self._rows[self.at]))
 
     @property
@@ -102,13 +134,15 @@ class Review:
         played = self.turns[index].moves
         return index in self.suggestions and self.suggestions[index].moves[: len(played)] == played
 
-    def seek(self, index: int) -> None:
+    def seek(self, index: int, steps: int = 0) -> None:
+        """Show a turn after some of its steps. The model's steps follow the played ones."""
         self.at = max(0, min(index, len(self.turns)))
+        self._steps_taken = max(0, min(steps, len(self._list_steps())))
         self._has_moved = True
         self._reveal_paths()
 
     def _reveal_paths(self) -> None:
-        turns = (self.suggestions.get(self.at), self.turn)
+        turns = (self.step.move,) if self.step else (self.alternative, self.turn)
         self._viewport.reveal([cell for turn in turns if turn for cell in turn.path])
 
     def handle_key(self, name: str) -> None:
@@ -116,6 +150,8 @@ class Review:
         steps = {"left": -1, "right": 1, "pgup": -10, "pgdn": 10, "home": -whole, "end": whole}
         if name in steps:
             self.seek(self.at + steps[name])
+        elif name in ("up", "down"):
+            self.seek(self.at, self._steps_taken + (1 if name == "down" else -1))
         elif name == "tab":
             self.shows_text_only = not self.shows_text_only
         elif name == " " and (mistakes := list(self.mistakes)):

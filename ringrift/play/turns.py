@@ -1,7 +1,7 @@
 """Group a game's moves into turns, each with the positions that it passed through."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from ringrift.engine.game import Game
@@ -62,6 +62,15 @@ class Turn:
             elif kind == "recovery_slide":
                 path = words[1:3]
         return path
+
+    @cached_property
+    def steps(self) -> list["Turn"]:
+        """Each placement, jump, claim and payment, as a turn of one move."""
+        return [
+            replace(self, moves=(move,), rows=self.rows[at : at + 2], first=self.first + at)
+            for at, move in enumerate(self.moves)
+            if not move.startswith(("no_", "skip_"))
+        ]
 
 
 def iterate_turns_backward(session: Session) -> Iterator[Turn]:

@@ -6,6 +6,7 @@ from ringrift.play.controller import Controller
 from ringrift.play.session import Session
 from tests.support.play import (
     ScriptedAdvisor,
+    advance_to_human,
     arrange,
     click,
     finish_jobs,
@@ -73,3 +74,28 @@ def test_game_that_no_model_can_analyze_can_still_be_stepped_through():
     view = open_review(play_turns(arrange("square8_2p", "movement", "00:1"), 1))
     press(view, "left")
     assert "NO ANALYSIS" in read_screen(view) and "Moves A8" in read_screen(view)
+
+
+@pytest.mark.parametrize(("config", "arrow"), [("square8_2p", "↓"), ("hex8_2p", "↘")])
+def test_chain_is_stepped_through_with_its_directions(config, arrow):
+    session = arrange(config, "movement", "00:1 10:2 21:2")
+    for _ in range(2):
+        session.run_command(next(move for move in session.legal if "capture" in move))
+    advance_to_human(session)
+    view = open_review(session)
+    press(view, "home", "down")
+    assert "step 1 of 2" in read_screen(view) and "┊ ●→┊" in read_screen(view)
+    assert sorted(view.review.position.stacks.values()) == ["2", "21"]
+    click(view, "key", "down")
+    assert f"┊ ●{arrow}┊" in read_screen(view) and "●→" not in read_screen(view)
+    press(view, "up", "up", "up")
+    assert "before turn 1" in read_screen(view)
+
+
+def test_models_steps_follow_the_played_ones():
+    view = open_review(play_turns(new_session("square8_2p", "human", "random")))
+    press(view, "home")
+    finish_jobs(view)
+    press(view, "down", "down", "down")
+    assert "model plays: step 1 of 2" in read_screen(view)
+    assert view.review.position.stacks == {"7,7": "111"}

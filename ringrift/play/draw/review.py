@@ -2,11 +2,14 @@
 
 from bisect import bisect_left
 from dataclasses import replace
+from itertools import pairwise
 
 from ringrift.play.draw.board import SUGGESTED, add_marks
 from ringrift.play.draw.controls import draw_key, draw_seat, with_link
 from ringrift.play.narration import describe_turn
+from ringrift.play.position import Position
 from ringrift.play.review import Review
+from ringrift.play.turns import Turn
 from ringrift.tui.board import ORIGIN, TARGET, Mark, render_mark_sample
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import AXIS_WIDTH, draw_bar
@@ -32,25 +35,55 @@ from ringrift.wire.text import printable
 MAX_CHART_HEIGHT = 17
 _SUGGESTED_END = replace(SUGGESTED, symbol="*")
 _MISTAKE_WIDTH = 17
+_ARROWS = ("↖↑↗", "← →", "↙↓↘")
 
 
 def mark_review(review: Review) -> dict[str, Mark]:
-    """Mark the path that was played, and the model's path."""
+    """Mark the step that is shown, or else the played path and the model's path."""
     marks: dict[str, Mark] = {}
-    if review.turn is not None:
-        add_marks(marks, review.turn.path, ORIGIN)
-        add_marks(marks, review.turn.path[-1:], TARGET)
-    if review.at in review.suggestions and not review.agrees(review.at):
-        path = review.suggestions[review.at].path
-        add_marks(marks, path, SUGGESTED)
-        add_marks(marks, path[-1:], _SUGGESTED_END)
+    played = review.turn
+    suggested = review.alternative
+    if step := review.step:
+        played, suggested = (None, step.move) if step.is_suggested else (step.move, None)
+        if not step.move.path:
+            add_marks(marks, step.move.changed_cells, SUGGESTED if step.is_suggested else ORIGIN)
+    for turn, start, end in ((played, ORIGIN, TARGET), (suggested, SUGGESTED, _SUGGESTED_END)):
+        if turn is not None:
+            _mark_path(marks, turn, start)
+            add_marks(marks, turn.path[-1:], end)
     return marks
+
+
+def _mark_path(marks: dict[str, Mark], turn: Turn, mark: Mark) -> None:
+    """Draw arrows from the start of each jump to its landing."""
+    position = turn.positions[0]
+    for origin, target in pairwise(turn.path):
+        arrow = _find_arrow(position, origin, target)
+        for cell in position.list_cells_between(origin, target) or ():
+            marks.setdefault(
+                cell, replace(mark, walls="", background=theme.BACKGROUND, symbol=arrow)
+            )
+        add_marks(marks, [origin], replace(mark, symbol=arrow))
+
+
+def _find_arrow(position: Position, origin: str, target: str) -> str:
+    x, y = position.coordinates[origin]
+    target_x, target_y = position.coordinates[target]
+    down = target_y - y
+    # Each hexagonal row is shifted by half a cell.
+    across = 2 * (target_x - x) + (down if position.board.is_hex else 0)
+    return _ARROWS[(down >= 0) + (down > 0)][(across >= 0) + (across > 0)]
 
 
 def draw_review_prompt(review: Review) -> Line:
     turn = review.turn
     if turn is None:
         return join(strong("Last position"))
+    if step := review.step:
+        source = "model plays" if step.is_suggested else "played"
+        title = f"turn {turn.number}, {source}: step {step.number} of {step.count}"
+        style = theme.CHAMPION if step.is_suggested else theme.STRONG
+        return join(draw_seat(turn.seat, f"Seat {turn.seat} "), Span(title, style))
     line = join(draw_seat(turn.seat, f"Seat {turn.seat} "), strong(f"before turn {turn.number}"))
     if chances := review.get_chances(review.at):
         change = f"win chance {chances[0]:.0%} → {chances[1]:.0%}"

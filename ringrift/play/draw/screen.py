@@ -12,6 +12,7 @@ from ringrift.play.draw.game import (
     mark_game,
 )
 from ringrift.play.draw.review import draw_review_panel, draw_review_prompt, mark_review
+from ringrift.play.narration import describe_turn
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     COLUMN_GAP,
@@ -101,6 +102,8 @@ def _draw_message(controller: Controller, width: int) -> list[Line]:
     if message := controller.message or controller.input_notice:
         return wrap(printable(message), width, theme.WARN, " ")[:_MAX_MESSAGE_LINES]
     description = describe_pointed(controller) if controller.shows_game else ""
+    if controller.review is not None and (step := controller.review.step):
+        description = describe_turn(step.move)
     return [join(" ", Span(description, theme.MUTED))]
 
 
@@ -131,9 +134,9 @@ def _list_keys(controller: Controller) -> list[Line]:
         return [join(dim("arrows choose")), draw_key("enter", "start"), draw_key("esc", "cancel")]
     if controller.review is not None:
         return [
-            draw_key("←", "back", "left"),
-            draw_key("→", "forward", "right"),
-            draw_key("c", "continue from here"),
+            join(draw_key("←", "", "left"), draw_key("→", "turn", "right")),
+            join(draw_key("↑", "", "up"), draw_key("↓", "step", "down")),
+            draw_key("c", "replay this turn" if controller.review.step else "continue from here"),
             draw_key("space", "next costly turn", " "),
             draw_key("esc", "close"),
         ]
