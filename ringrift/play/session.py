@@ -119,6 +119,7 @@ class Session:
         self._saved_key = self._record_key()
         self.own_files: set[Path] = set()
         self.current_file: Path | None = None  # the file that was last saved or resumed
+        self._saved_moves = moves
 
     @property
     def legal(self) -> list[str]:
@@ -421,8 +422,9 @@ class Session:
         return [reply]
 
     def suggest_file(self) -> str:
-        """Return the game's file, or else an unused name in the working directory."""
-        if self.current_file is not None:
+        """Return the game's file if saving would keep all its moves, or else an unused name."""
+        keeps_moves = self.moves[: len(self._saved_moves)] == self._saved_moves
+        if self.current_file is not None and keeps_moves:
             return str(self.current_file)
         names = (f"game-{self.seed}{f'-{n}' if n > 1 else ''}.jsonl" for n in count(1))
         return next(name for name in names if not os.path.lexists(name))
@@ -447,6 +449,7 @@ class Session:
             return f"Cannot save: {getattr(error, 'strerror', None) or error}"
         self.own_files.add(path.resolve())
         self.current_file = path
+        self._saved_moves = self.moves
         self._saved_key = self._record_key()
         return f"Saved to {path}"
 

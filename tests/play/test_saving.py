@@ -73,3 +73,8 @@ def test_computers_opening_needs_no_prompt():
     advance_to_human(session)
     press(Controller(session), "q")
     assert session.left
+
+
+def test_suggested_file_never_loses_saved_moves(view):
+    press(view, "u", "enter", "s", "enter", "u", "q", "enter")
+    assert [len(load(Path(name)).moves) for name in list_files()] == [1, 2]
