@@ -31,7 +31,7 @@ OPEN_STACK = Mark("()", OPEN.background, OPEN.style)
 PICKED = Mark("{}", "#25665c")
 CURSOR = Mark("[]", theme.TAB_BACKGROUND)
 SUGGESTED = Mark("‹›", "#54471c", theme.CHAMPION)
-_MARKER_TINTS = ("#143160", "#452b08", "#3c2260", "#0e3a20")
+_MARKER_TINTS = ("#142e66", "#452b08", "#3c2260", "#0e3a20")
 """Dark enough to differ from territory in shades of gray."""
 _MARKERS = tuple(
     Mark("", tint, f"bold {color}", symbol=f" {symbol} ")
