@@ -68,6 +68,9 @@ Preset = Literal[
 SearchRule = Literal["halving", "best-first"]
 """How search allocates its simulations. See `train.search`."""
 
+LookaheadVersion = Literal[1, 2]
+"""A definition of the lookahead features. See `train.network.features`."""
+
 Teacher = Literal["heuristic-2", "heuristic-3"]
 """A baseline that can play warm-start games."""
 
@@ -157,6 +160,8 @@ class TrainingJob(_Job, frozen=True, tag="training"):
         checkpoint: This job's checkpoint from another node, used if there is no local one.
         fine_tune: Normalize with the parent's batch norm statistics, and leave them unchanged.
         max_seconds: Publish the model after training for this long, even if samples remain.
+        lookahead_version: Raise the version of the model's lookahead features to this, if it has
+            any. The parent's weights and optimizer state carry over.
     """
 
     out_dir: Path
@@ -181,6 +186,7 @@ class TrainingJob(_Job, frozen=True, tag="training"):
     lookahead: bool = False
     fine_tune: bool = False
     max_seconds: Annotated[float, msgspec.Meta(gt=0)] | None = None
+    lookahead_version: LookaheadVersion = 1
 
 
 class TransferJob(_Job, frozen=True, tag="transfer"):

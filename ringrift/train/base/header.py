@@ -84,6 +84,7 @@ class _TrunkSpec(msgspec.Struct, frozen=True):
     attention: int = 0
     scalars: int = 0
     outlook: bool = False
+    lookahead_version: int = 1
 
 
 def read_architecture(path: Path) -> str | None:
@@ -103,8 +104,13 @@ def read_architecture(path: Path) -> str | None:
 
 def has_lookahead(path: Path) -> bool:
     """Return whether the model at `path` uses lookahead features."""
+    return read_lookahead_version(path) is not None
+
+
+def read_lookahead_version(path: Path) -> int | None:
+    """Return the version of a model's lookahead features, or None if it has none."""
     trunk = _read_trunk_spec(path)
-    return trunk is not None and trunk.outlook
+    return trunk.lookahead_version if trunk is not None and trunk.outlook else None
 
 
 def benefits_from_gpu(path: Path) -> bool:

@@ -102,21 +102,21 @@ _TENSOR_FIELDS = ("planes", "wins", "ranks", "owner", "eliminations")
 class _Scratch(threading.local):
     """Each thread's scratch arrays for one game configuration."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, lookahead_version: int = 1) -> None:
         self.engine = new_scratch(tables_for(config))
         self.augmentation = new_augmentation_scratch(tables_for(config))
-        self.lookahead = new_lookahead_scratch(config)
+        self.lookahead = new_lookahead_scratch(config, version=lookahead_version)
 
 
 _get_scratch = cache(_Scratch)
 
 
-def prepare_for_gpu(config: Config, lookahead: bool, batch: Batch) -> Batch:
+def prepare_for_gpu(config: Config, lookahead: bool, batch: Batch, version: int = 1) -> Batch:
     """Move a batch's inputs to pinned memory, packed with their features if `lookahead`."""
     if not lookahead:
         return replace(batch, planes=batch.planes.pin_memory())
     packed = torch.empty(batch.rows, packed_size(tables_for(config)), pin_memory=True)
-    pack_inputs(_get_scratch(config).lookahead, batch.planes.numpy(), packed.numpy())
+    pack_inputs(_get_scratch(config, version).lookahead, batch.planes.numpy(), packed.numpy())
     return replace(batch, planes=packed)
 
 

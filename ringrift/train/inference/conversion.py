@@ -1,4 +1,4 @@
-"""Convert a trained model to another board size, board shape or player count.
+"""Convert a trained model to another board size, board shape, player count or feature version.
 
 A `scout` network has no weight that depends on the board size: its filters are local, its value
 head pools over the cells, and its policy head scores origins and destinations. Conversion therefore
@@ -11,13 +11,15 @@ The rating anchors are converted here whenever they play, so existing results mu
 from collections.abc import Sequence
 
 import torch
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 from torch import Tensor
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import PLACE_PLANES, SEAT_PLANES, Tables, tables_for
 from ringrift.train.network import Architecture, Network, architecture_for, build_board
 from ringrift.train.network.lookahead import lookahead_size
+from ringrift.train.network.network import create_blank_network
+from ringrift.wire.job import LookaheadVersion
 
 _SPATIAL_SEAT_PLANES = 7
 """A seat's first planes show its pieces. The others are counters that cover the whole board."""
@@ -55,6 +57,16 @@ def transfer_network(network: Network, source: Config, target: Config) -> Networ
     converted = Network(architecture_for(target, "scout", **options), build_board(new))
     converted.load_state_dict(weights)
     return converted
+
+
+def upgrade_lookahead(network: Network, version: LookaheadVersion) -> Network:
+    """Return a network with the same weights whose lookahead features have at least `version`."""
+    if network.outlook is None or network.architecture.lookahead_version >= version:
+        return network
+    architecture = replace(network.architecture, lookahead_version=version)
+    upgraded = create_blank_network(network.outlook.config, architecture)
+    upgraded.load_state_dict(network.state_dict())
+    return upgraded
 
 
 def _check_transferable(architecture: Architecture) -> None:

@@ -303,8 +303,7 @@ class _TorchBackend:
     ) -> None:
         self.dtype = dtype
         self.device = device
-        outlook = network.outlook
-        self._lookahead_config = None if outlook is None else outlook.config
+        self._lookahead = network.outlook
         # A bound method would form a reference cycle that keeps an evicted model on the GPU.
         forward = partial(_compute_outputs, network.to(device))
         self._forward = GraphedForward(forward) if graphs and device.type == "cuda" else forward
@@ -327,9 +326,9 @@ class _TorchBackend:
 
     def _add_features(self, planes: Tensor) -> Tensor:
         """Pack planes with their lookahead features, if the model needs them."""
-        if self._lookahead_config is None or planes.dim() == 2:
+        if self._lookahead is None or planes.dim() == 2:
             return planes
-        scratch = new_lookahead_scratch(self._lookahead_config)
+        scratch = self._lookahead.new_scratch()
         return torch.as_tensor(pack_inputs(scratch, planes.numpy()))
 
 

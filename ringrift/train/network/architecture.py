@@ -13,6 +13,7 @@ from msgspec import Meta
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
 from ringrift.wire.decoding import convert
+from ringrift.wire.job import LookaheadVersion
 
 Preset = Mapping[str, int | float]
 
@@ -93,6 +94,7 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         owner: Add an auxiliary head that predicts final cell ownership.
         eliminations: Add an auxiliary head that predicts final elimination counts.
         outlook: Add lookahead features to the input.
+        lookahead_version: The definition of those features: 1, or 2, which finds more wins.
     """
 
     blocks: Count
@@ -114,6 +116,7 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     owner: bool = False
     eliminations: bool = False
     outlook: bool = False
+    lookahead_version: LookaheadVersion = 1
 
     def __post_init__(self) -> None:
         if self.stem % 2 == 0:
@@ -122,6 +125,11 @@ class Architecture(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise ArchitectureError(
                 f"Invalid height {self.height}: lookahead features (outlook) need the planes of "
                 f"one of these boards: {', '.join(BOARDS)}."
+            )
+        if self.lookahead_version > 1 and not self.outlook:
+            raise ArchitectureError(
+                f"Invalid lookahead_version {self.lookahead_version}: it needs lookahead features "
+                "(outlook)."
             )
         if self.squeeze > self.channels:
             raise ArchitectureError(

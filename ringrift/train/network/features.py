@@ -18,7 +18,10 @@ The others are global:
 - for each seat: stack count, has no stack, has one stack, marker count, rings on the board and has
   an empty hand.
 
-Trained models depend on these definitions. To change one, add a field to `Architecture`.
+Version 2 finds more wins: through several claims, longer capture chains, forced eliminations and
+new stacks of up to three rings. The features mean the same, so older weights can continue with it.
+
+Trained models depend on these definitions. To change one, add an `Architecture.lookahead_version`.
 """
 
 import math
@@ -31,8 +34,10 @@ from ringrift.engine.jit import int64, kernel
 from ringrift.engine.state import (
     CAPTURE,
     CHAIN_CAPTURE,
+    FORCED_ELIMINATION,
     MOVEMENT,
     PHASE_PLANES,
+    PLACE_PLANES,
     RING_PLACEMENT,
     SEAT_PLANES,
     Tables,
@@ -61,6 +66,7 @@ _FIRST_SEAT, _FEATURES_PER_SEAT = DECLINED + GAINS, 6
 # Offsets within the seat planes and the turn planes of `engine.kernels.encoding`.
 _CONTROLS, _HEIGHT, _CAP, _BURIED, _NEXT_OWNER, _MARKER, _WALL, _HAND, _ELIMINATED = range(9)
 _MUST, _OWES_RING, _OWES_CAP = 1, 2, 3
+_MAX_SMALL_BOARD_CELLS = 64
 
 
 def lookahead_size(players: int) -> int:
@@ -76,14 +82,24 @@ class LookaheadScratch(NamedTuple):
     gains: Integers  # [KINDS, squares, GAINS], all 0 between positions
     best: Integers  # [GAINS]
     declined: Integers  # [GAINS]
+    trial: Integers  # [GAINS] of a placement that counts only if it wins
 
 
-def new_lookahead_scratch(config: Config, rules: Tables | None = None) -> LookaheadScratch:
+def new_lookahead_scratch(
+    config: Config, rules: Tables | None = None, version: int = 1
+) -> LookaheadScratch:
     """Allocate lookahead buffers. `rules` replaces the configuration's standard tables."""
     tables = rules or tables_for(config)
-    turn = turns.new_turn(config, tables)
+    turn = turns.new_turn(config, tables, version)
     gains = np.zeros((KINDS, len(turn.piles), GAINS), np.int64)
-    return LookaheadScratch(tables, turn, gains, *np.zeros((2, GAINS), np.int64))
+    best, declined, trial = np.zeros((3, GAINS), np.int64)
+    return LookaheadScratch(tables, turn, gains, best, declined, trial)
+
+
+def new_unpruned_scratch(config: Config, rules: Tables) -> LookaheadScratch:
+    """Allocate buffers for a search that finds the most wins, but is too slow for a network."""
+    look = new_lookahead_scratch(config, rules, version=2)
+    return look._replace(turn=look.turn._replace(pruning=turns.NO_PRUNING))
 
 
 def compute_features(look: LookaheadScratch, planes: Floats) -> tuple[Floats, Floats]:
@@ -108,7 +124,7 @@ def compute_features(look: LookaheadScratch, planes: Floats) -> tuple[Floats, Fl
     flat = np.ascontiguousarray(planes, np.float32).reshape(batch, t.planes, t.height * t.width)
     by_cell = np.zeros((batch, t.cells, CELL_FEATURES), np.float32)
     overall = np.empty((batch, lookahead_size(t.players) - CELL_FEATURES), np.float32)
-    _write_features(look, flat, by_cell, overall)
+    write_features(look, flat, by_cell, overall)
     return by_cell, overall
 
 
@@ -123,9 +139,10 @@ def write_lookahead_features(look: LookaheadScratch, rows: Floats) -> None:
 
 
 @kernel
-def _write_features(
+def write_features(
     look: LookaheadScratch, planes: Floats, by_cell: Floats, overall: Floats
 ) -> None:
+    """Implement `compute_features` for flattened planes. `by_cell` must be zeroed."""
     t, turn = look.tables, look.turn
     for position in range(len(planes)):
         _decode_board(t, turn, planes[position])
@@ -236,10 +253,18 @@ def _decode_stack(turn: Turn, planes: Floats, cell: int, holder: int) -> None:
     for seat in range(players):
         if planes[SEAT_PLANES * seat + _NEXT_OWNER] > 0:
             next_owner = seat
-    for i in range(players):
-        seat = (next_owner + i) % players
-        buried = _denormalize(planes[SEAT_PLANES * seat + _BURIED], int64(5))
-        _add_rings_below(turn, cell, seat, buried - (cap - 1 if seat == holder else 0))
+    # Version 1 groups the other rings by seat. Version 2 alternates the seats, as captures tend to:
+    # a cap that is too high would block the chains that capture from one stack repeatedly.
+    run = turns.MAX_RINGS if turn.version == 1 else 1
+    for added in range(0, turns.MAX_RINGS, run):
+        height = turn.heights[cell]
+        for i in range(players):
+            seat = (next_owner + i) % players
+            buried = _denormalize(planes[SEAT_PLANES * seat + _BURIED], int64(5))
+            left = buried - added - (cap - 1 if seat == holder else 0)
+            _add_rings_below(turn, cell, seat, min(run, left))
+        if turn.heights[cell] == height:
+            break
 
 
 @kernel
@@ -260,11 +285,14 @@ def _explore_choices(look: LookaheadScratch, planes: Floats) -> None:
     can_place = phases[RING_PLACEMENT] > 0
     can_move = can_place or phases[MOVEMENT] > 0
     held = turn.boards[START, HELD]
+    if turn.version > 1 and phases[FORCED_ELIMINATION] > 0:
+        _explore_forced_eliminations(turn, gains)
     if not (can_move or phases[CHAIN_CAPTURE] > 0):
         if phases[PHASE_PLANES + _OWES_RING] > 0:
             start[turns.ELIMINATED] = 1
         if phases[PHASE_PLANES + _OWES_CAP] > 0:
             start[turns.ELIMINATED] = turns.largest_cap(turn, START, held)
+        start[turns.OWED] = start[turns.ELIMINATED]
         turn.claims.fill(0)
         turns.score_turn_end(turn, START)
         merge_max(turn.end, look.declined)
@@ -282,16 +310,31 @@ def _explore_choices(look: LookaheadScratch, planes: Floats) -> None:
         if can_place:
             merge_max(gains[LEAVE, cell], look.declined)
     if can_place:
-        _explore_placements(turn, _denormalize(planes[_HAND, t.grid[0]], t.rings), gains)
+        hand = _denormalize(planes[_HAND, t.grid[0]], t.rings)
+        if turn.version > 1 and hand == 0 and not look.declined[turns.POSSIBLE]:
+            _explore_forced_eliminations(turn, gains)
+        searched = _explore_placements(turn, hand, gains)
+        if turn.version > 1 and not turn.pruning.shares_captures:
+            _find_winning_placements(look, searched, hand)
 
 
 @kernel
-def _explore_placements(turn: Turn, hand: int, gains: Integers) -> None:
+def _explore_forced_eliminations(turn: Turn, gains: Integers) -> None:
+    """Compute the gains of eliminating each of the mover's caps."""
+    stacks = turn.boards[START, HELD]
+    while stacks:
+        cell, stacks = lowest_square(stacks), remove_lowest(stacks)
+        cap = turns.largest_cap(turn, START, single_like(stacks, cell))
+        turns.record_elimination(turn, gains[LEAVE, cell], cap)
+
+
+@kernel
+def _explore_placements(turn: Turn, hand: int, gains: Integers) -> int:
     """Compute the gains of placing on each existing stack and of creating promising new stacks.
 
     New stacks account for nearly all ways to finish a turn. A large claim needs an area where some
     seat has no stack, so new stacks are searched in depth only if the mover has no stack or an
-    opponent has at most one.
+    opponent has at most one. Return the height up to which they were.
     """
     start = turn.boards[START]
     tactical = not start[HELD]
@@ -313,3 +356,41 @@ def _explore_placements(turn: Turn, hand: int, gains: Integers) -> None:
                 turns.explore_stack(
                     turn, cell, placed, turns.YES, deep, gains[kind, cell], gains[LAND]
                 )
+    return 2 if tactical else 0
+
+
+@kernel
+def _may_need_three_rings(turn: Turn) -> bool:
+    """Return whether a third ring could add a capture, or complete a win by elimination."""
+    rings = 0
+    for cell in turn.squares:
+        rings += turn.heights[cell]
+        for depth in range(turn.heights[cell] - 2):
+            three = turn.piles[cell] >> 2 * depth & 0b111111
+            if three == (three & 3) * 0b010101:
+                return True
+    return rings + PLACE_PLANES >= turn.lacking[turns.RINGS]
+
+
+@kernel
+def _find_winning_placements(look: LookaheadScratch, searched: int, hand: int) -> None:
+    """Search the new stacks of more than `searched` rings in depth, and keep those that win.
+
+    Three rings have no features of their own, and share those of two.
+    """
+    turn = look.turn
+    start = turn.boards[START]
+    taken = start[turns.WALLS] | start[turns.OWN_MARKERS] | start[turns.OTHER_MARKERS]
+    # The large boards get here only without pruning, where a win matters more than the time.
+    is_large = len(turn.squares) > _MAX_SMALL_BOARD_CELLS
+    highest = PLACE_PLANES if is_large or _may_need_three_rings(turn) else 2
+    for placed in range(searched + 1, min(hand, highest) + 1):
+        for cell in turn.squares:
+            if turn.heights[cell] > 0 or contains(taken, cell):
+                continue
+            turns.clear_gains(look.trial)
+            turns.explore_stack(
+                turn, cell, placed, turns.YES, turns.YES, look.trial, look.gains[LAND]
+            )
+            if look.trial[turns.WINS]:
+                merge_max(look.trial, look.gains[min(placed - 1, PLACE_TWO), cell])

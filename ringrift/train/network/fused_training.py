@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from ringrift.engine.by_address import pin
-from ringrift.train.network.features import compute_features, new_lookahead_scratch
+from ringrift.train.network.features import compute_features
 from ringrift.train.network.flat_state import FlatState
 from ringrift.train.network.fused import can_fuse, is_small
 from ringrift.train.network.loss_kernels import LOSSES, Targets, compute_losses
@@ -137,7 +137,7 @@ class _SparseStem:
     def __init__(self, network: Network, padded: PaddedNetwork) -> None:
         assert network.outlook is not None
         self._padded = padded
-        self._look = pin(new_lookahead_scratch(network.outlook.config))
+        self._look = pin(network.outlook.new_scratch())
         weight = padded.weights.stem.mirrored[0]
         stem = build_sparse_stem(self._look.tables, weight, aligned_zeros(padded.width))
         self._stem = pin(stem._replace(weight=weight))

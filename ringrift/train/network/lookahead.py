@@ -46,6 +46,7 @@ class Lookahead(nn.Module):
     output from each of those cells.
 
     Attributes:
+        version: The version of the features.
         rules: The tables that the features are computed with, or None for the standard rules.
         outputs: Policy outputs per cell: origin, destination, then the non-movement policy planes.
         terms: int64[2, actions] indices of both summands in the flattened [cells + 1, outputs]
@@ -54,10 +55,11 @@ class Lookahead(nn.Module):
 
     terms: Tensor
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, version: int = 1) -> None:
         super().__init__()
         t = tables_for(config)
         self.config = config
+        self.version = version
         self.rules: Tables | None = None
         grid, moves = t.height * t.width, t.directions * t.distances
         others = np.r_[:PLACE_PLANES, PLACE_PLANES + moves : t.actions // grid]
@@ -75,7 +77,7 @@ class Lookahead(nn.Module):
 
     def new_scratch(self) -> LookaheadScratch:
         """Allocate the buffers for computing this module's features."""
-        return new_lookahead_scratch(self.config, self.rules)
+        return new_lookahead_scratch(self.config, self.rules, self.version)
 
     def forward(self, planes: Tensor) -> Tensor:
         """Extend `[B, cells, P]` to `[B, cells, P + features]`. This always runs on the CPU."""

@@ -78,7 +78,9 @@ class Network(nn.Module):
         self.register_buffer("places", places, persistent=False)
         self.trunk = Trunk(a, board)
         self.outlook = (
-            Lookahead(Config(LOOKAHEAD_BOARD_BY_SIDE[a.height], a.players)) if a.outlook else None
+            Lookahead(Config(LOOKAHEAD_BOARD_BY_SIDE[a.height], a.players), a.lookahead_version)
+            if a.outlook
+            else None
         )
         derives_scalars = a.scalars and not needs_external_scalars(a)
         self.derived_scalars = DerivedScalars(a) if derives_scalars else None

@@ -2,8 +2,8 @@
 
 The full engine takes milliseconds to enumerate a position's turns. This module uses bitboards and
 scores each end-of-turn position in tens of nanoseconds. The results are network features and must
-never decide a game: they ignore recoveries, second lines and claims, the effect of a line's cost on
-the paying stack, and steps beyond `MAX_STEPS`.
+never decide a game: they ignore recoveries, second lines and steps beyond a limit. Version 1 also
+ignores second claims, and the effect of a cost on the paying stack.
 
 New stacks account for nearly all of the work, so the large boards prune their search (`Pruning`).
 
@@ -56,6 +56,7 @@ from ringrift.train.network.vectors import Integers
 MAX_CELLS = 512
 MAX_STEPS = 96
 """Maximum moves and captures explored per cell. A position can have millions of capture chains."""
+STEPS_BY_VERSION = {1: MAX_STEPS, 2: 256}
 MAX_RINGS = 29
 """Height limit of a *pile*: a stack packed at two bits per ring, top ring in the low bits."""
 
@@ -71,12 +72,14 @@ LEAD_OFFSET = MAX_CELLS
 # `PATH` is 0 if all cells that the step passes or lands on are quiet, except `TARGET`.
 # `DISTANCE` is set only for wide bitboards.
 # `MAY_CLAIM` is 0 only if no color has more than one area.
+# `OWED` is the part of `ELIMINATED` that a stack has yet to pay. It is set only at `START`.
 PARENT, DIRECTION, DISTANCE, CELL, TARGET, PATH = range(6)
-PILE, HEIGHT, ELIMINATED, FIRST_LANDING, MAY_CLAIM = range(6, 11)
-_STEP_SIZE = 11
+PILE, HEIGHT, ELIMINATED, FIRST_LANDING, MAY_CLAIM, OWED = range(6, 12)
+_STEP_SIZE = 12
 OWN_MARKERS, OTHER_MARKERS, WALLS, LINES, HELD = range(5)
 _SEATS = 4  # loops of a known length are unrolled
-_MAX_PLACED = 2
+_MAX_PLACED = 3
+_MAX_AREAS = 4
 _LOW_BITS = (1 << 62) // 3  # of each ring in a pile
 
 # An area is bordered by walls and by the markers of at most one seat. Its *color* is 1 + seat.
@@ -105,7 +108,8 @@ class Pruning(NamedTuple):
     shares_captures: int
 
 
-NO_PRUNING = Pruning(MAX_CELLS, MAX_CELLS, MAX_STEPS, shares_captures=0)
+_UNLIMITED_STEPS = 1 << 30
+NO_PRUNING = Pruning(MAX_CELLS, MAX_CELLS, _UNLIMITED_STEPS, shares_captures=0)
 LARGE_BOARD_PRUNING = Pruning(first_landings=2, later_landings=1, later_steps=8, shares_captures=1)
 
 
@@ -116,6 +120,7 @@ class Turn(NamedTuple):
     areas: Areas
     rays: Rays
     pruning: Pruning
+    version: int  # of the features
     line: int  # markers needed for a line
     spreads: int  # whether a claim's border extends through connected markers
     ring: int  # the bits of a window that are neighbors of its center
@@ -138,15 +143,17 @@ class Turn(NamedTuple):
     is_whole: NDArray[np.bool_]  # [colors] whether those cells form a single area
     quiet: Bitboards  # [1] see `_find_quiet_cells`
     # Search buffers.
-    steps: Integers  # [MAX_STEPS, _STEP_SIZE]
-    boards: Bitboards  # [MAX_STEPS, HELD + _SEATS]
+    steps: Integers  # [step limit, _STEP_SIZE]
+    boards: Bitboards  # [step limit, HELD + _SEATS]
     held: Bitboards  # [_SEATS] stacks in the end-of-turn position being scored
     end: Integers  # [GAINS] gains of that position
     claims: Integers  # [squares, GAINS] gains of claims at `START`, by the area's lowest square
     onward: Integers  # [squares, GAINS] gains of creating a stack that captures immediately
+    claimable: Bitboards  # [_MAX_AREAS] the legal claims in the end-of-turn position being scored
+    remaining: Bitboards  # [_SEATS] the stacks of `held` during a sequence of claims
 
 
-def new_turn(config: Config, rules: Tables | None = None) -> Turn:
+def new_turn(config: Config, rules: Tables | None = None, version: int = 1) -> Turn:
     """Allocate an empty `Turn`. `rules` replaces the configuration's standard tables."""
     t = rules or tables_for(config)
     squares = bitboards.list_squares(t)
@@ -163,6 +170,7 @@ def new_turn(config: Config, rules: Tables | None = None) -> Turn:
         areas=new_areas(t),
         rays=build_rays(t),
         pruning=LARGE_BOARD_PRUNING if bitboards.is_wide(t) else NO_PRUNING,
+        version=version,
         line=t.line,
         spreads=t.spreads,
         ring=0b011_101_110 if t.is_hex else 0b111_101_111,
@@ -182,12 +190,14 @@ def new_turn(config: Config, rules: Tables | None = None) -> Turn:
         insides=bitboards.new_bitboards(t, 1 + t.players),
         is_whole=np.zeros(1 + t.players, np.bool_),
         quiet=bitboards.new_bitboards(t, 1),
-        steps=zeros(MAX_STEPS, _STEP_SIZE),
-        boards=bitboards.new_bitboards(t, MAX_STEPS, HELD + _SEATS),
+        steps=zeros(STEPS_BY_VERSION[version], _STEP_SIZE),
+        boards=bitboards.new_bitboards(t, STEPS_BY_VERSION[version], HELD + _SEATS),
         held=bitboards.new_bitboards(t, _SEATS),
         end=zeros(GAINS),
         claims=zeros(size, GAINS),
         onward=zeros(size, GAINS),
+        claimable=bitboards.new_bitboards(t, _MAX_AREAS),
+        remaining=bitboards.new_bitboards(t, _SEATS),
     )
 
 
@@ -275,6 +285,9 @@ def _find_quiet_cells(turn: Turn, walls: Bitboard, own_markers: Bitboard) -> Bit
     for seat in range(len(turn.markers)):
         quiet &= ~turn.markers[seat] & ~turn.boards[START, HELD + seat]
         quiet &= ~find_enclosed_cells(turn, walls | turn.markers[seat])
+    if turn.version > 1 and turn.boards[START, HELD]:
+        # A first claim can turn markers of any seat into the walls of a second.
+        quiet &= ~find_enclosed_cells(turn, walls | own_markers | turn.boards[START, OTHER_MARKERS])
     return quiet
 
 
@@ -315,25 +328,136 @@ def _record_gains(turn: Turn, gains: Integers, rings: int, walls: Bitboard) -> N
 
 
 @kernel
-def _try_claim(turn: Turn, step: int, area: Bitboard, rings: int, walls: Bitboard) -> None:
-    """Record the gains of claiming `area` if the claim is legal."""
-    payers, within = turn.held[0] & ~area, turn.held[0] & area
-    misses = not within
+def record_elimination(turn: Turn, gains: Integers, rings: int) -> None:
+    """Merge into `gains` a turn that only eliminates rings, if that wins."""
+    if rings >= turn.lacking[RINGS]:
+        for seat in range(_SEATS):
+            turn.held[seat] = turn.boards[START, HELD + seat]
+        _record_gains(turn, gains, rings, turn.boards[START, WALLS])
+
+
+@kernel
+def _can_claim(turn: Turn, held: Bitboards, area: Bitboard) -> bool:
+    """Return whether an active seat has no stack in `area`, and a stack outside it can pay."""
+    misses = not held[0] & area
     for seat in range(1, _SEATS):
-        within |= turn.held[seat] & area
-        misses |= turn.rings[seat] > 0 and not turn.held[seat] & area
-    if not payers or not misses:
-        return
-    rings += largest_cap(turn, step, payers)
-    while within:
-        rings += _get_stack(turn, step, lowest_square(within))[1]
-        within = remove_lowest(within)
+        misses |= turn.rings[seat] > 0 and not held[seat] & area
+    return misses and bool(held[0] & ~area)
+
+
+@kernel
+def _count_rings(turn: Turn, step: int, area: Bitboard) -> int:
+    """Return the number of rings in `area` before any cost is paid."""
+    stacks = (turn.held[0] | turn.held[1] | turn.held[2] | turn.held[3]) & area
+    rings = 0
+    while stacks:
+        rings += _get_stack(turn, step, lowest_square(stacks))[1]
+        stacks = remove_lowest(stacks)
+    return rings
+
+
+@kernel
+def _collapse_area(turn: Turn, step: int, area: Bitboard, walls: Bitboard) -> Bitboard:
+    """Return the walls after claiming `area` together with its border."""
     markers = (turn.boards[step, OWN_MARKERS] | turn.boards[step, OTHER_MARKERS]) & ~walls & ~area
     border = dilate(area, turn.areas.touched[SIDES]) & markers
-    walls |= area | (flood_fill(turn.areas, CORNERS, border, markers) if turn.spreads else border)
+    if turn.spreads:
+        border = flood_fill(turn.areas, CORNERS, border, markers)
+    return walls | area | border
+
+
+@kernel
+def _record_claim(turn: Turn, step: int, area: Bitboard, rings: int, walls: Bitboard) -> None:
+    """Record the gains of a legal claim."""
+    rings += largest_cap(turn, step, turn.held[0] & ~area) + _count_rings(turn, step, area)
+    walls = _collapse_area(turn, step, area, walls)
     _record_gains(turn, turn.end, rings, walls)
     if step == START:
         _record_gains(turn, turn.claims[lowest_square(area)], rings, walls)
+
+
+@kernel
+def _pay_cap(turn: Turn, step: int, payers: Bitboard) -> int:
+    """Remove the largest cap of `payers` from `turn.remaining`, and return its height."""
+    cap = largest_cap(turn, step, payers)
+    while payers:
+        cell = lowest_square(payers)
+        payers = remove_lowest(payers)
+        pile, height = _get_stack(turn, step, cell)
+        if _cap_height(pile, height) == cap:
+            turn.remaining[0] &= ~single_like(payers, cell)
+            if height > cap:
+                turn.remaining[pile >> 2 * cap & 3] |= single_like(payers, cell)
+            break
+    return cap
+
+
+@kernel
+def _count_sequence_rings(
+    turn: Turn, step: int, claimed: Bitboard, claims: int, last: Bitboard, owed: int
+) -> int:
+    """Return the rings gained by `claims` claims that cover `claimed` and then by `last`, or -1.
+
+    Costs are paid from inside `last` if possible, because the mover can claim an area once it has
+    no stack there. `owed` is an earlier cost, which the caller has already counted as a gain.
+    """
+    held = turn.remaining
+    for seat in range(_SEATS):
+        held[seat] = turn.held[seat] & ~claimed
+    rings = _count_rings(turn, step, claimed | last)
+    if 0 < largest_cap(turn, step, held[0] & last) <= owed:
+        _pay_cap(turn, step, held[0] & last)
+        rings -= owed
+    for _ in range(claims):
+        if held[0] & last:
+            _pay_cap(turn, step, held[0] & last)
+        else:
+            rings += _pay_cap(turn, step, held[0])
+    if not _can_claim(turn, held, last):
+        return -1
+    return rings + largest_cap(turn, step, held[0] & ~last)
+
+
+@kernel
+def _try_last_claims(
+    turn: Turn, step: int, claimed: Bitboard, claims: int, walls: Bitboard, rings: int, owed: int
+) -> None:
+    """Record the claims that win after earlier claims, whose `walls` can enclose new areas."""
+    for color in range(len(turn.insides)):
+        rest = _find_inside(turn, step, color) & ~walls
+        while rest:
+            last = find_first_area(turn.areas, rest)
+            rest &= ~last
+            if not turn.held[0] & ~last & ~claimed:
+                continue
+            gained = _count_sequence_rings(turn, step, claimed, claims, last, owed)
+            if gained < 0:
+                continue
+            after = _collapse_area(turn, step, last, walls)
+            territory = popcount(after & ~turn.boards[START, WALLS])
+            if rings + gained >= turn.lacking[RINGS] or territory >= turn.lacking[TERRITORY]:
+                _record_gains(turn, turn.end, rings + gained, after)
+                choice = claimed if claims else turn.held[0] & ~turn.remaining[0]
+                if step == START and choice:
+                    _record_gains(turn, turn.claims[lowest_square(choice)], rings + gained, after)
+
+
+@kernel
+def _try_sequences(turn: Turn, step: int, count: int, rings: int, walls: Bitboard) -> None:
+    """Record the wins that start with a payment or with some of the `count` claimable areas."""
+    owed = max(turn.steps[step, OWED], int64(bool(turn.boards[step, LINES])))
+    if owed:
+        _try_last_claims(turn, step, empty_like(walls), int64(0), walls, rings, owed)
+    for first in range(count):
+        claimed, claims, after = empty_like(walls), int64(0), walls
+        for index in range(first, count):
+            area = turn.claimable[index] & ~after
+            # Each claim uses up one of the mover's stacks.
+            if area and popcount(turn.held[0] & ~claimed & ~area) >= claims + 2:
+                claimed |= area
+                claims += 1
+                after = _collapse_area(turn, step, area, after)
+                _try_last_claims(turn, step, claimed, claims, after, rings, owed)
 
 
 @kernel
@@ -387,6 +511,7 @@ def score_turn_end(turn: Turn, step: int) -> None:
     others_unchanged = not (
         walls ^ (start[WALLS] | start[LINES]) | boards[OTHER_MARKERS] ^ start[OTHER_MARKERS]
     )
+    count = int64(0)
     for color in range(len(turn.insides)):
         if turn.is_whole[color] and others_unchanged and color != _OWN_COLOR:
             continue
@@ -401,10 +526,16 @@ def score_turn_end(turn: Turn, step: int) -> None:
         while rest:
             area = find_first_area(turn.areas, rest)
             rest &= ~area
-            if area & inside != inside:
-                _try_claim(turn, step, area & inside, rings, walls)
-            else:
+            area &= inside
+            if area == inside:
                 turn.areas.whole[slot] = inside
+            elif _can_claim(turn, turn.held, area):
+                _record_claim(turn, step, area, rings, walls)
+                if count < _MAX_AREAS and (count == 0 or turn.claimable[count - 1] != area):
+                    turn.claimable[count] = area
+                    count += 1
+    if turn.version > 1 and not turn.end[WINS] and popcount(turn.held[0]) > 1:
+        _try_sequences(turn, step, count, rings, walls)
 
 
 @kernel
@@ -504,7 +635,7 @@ def _mask_steps(
         while landings:
             cell = find_nearest(landings, rises)
             landings ^= 1 << cell
-            if steps < MAX_STEPS:
+            if steps < len(turn.steps):
                 child = turn.steps[steps]
                 child[PARENT], child[DIRECTION], child[CELL] = step, direction, cell
                 child[TARGET] = target if contains(behind, cell) else -1
@@ -552,7 +683,7 @@ def _walk_steps(
                     omitted += deep
                     continue
                 has_quiet = True
-            if steps < MAX_STEPS:
+            if steps < len(turn.steps):
                 child = turn.steps[steps]
                 child[PARENT], child[DIRECTION], child[DISTANCE] = step, direction, distance
                 child[CELL], child[TARGET], child[PATH] = cell, target, path
@@ -563,7 +694,7 @@ def _walk_steps(
 _list_steps = select_by_width(_mask_steps, _walk_steps)
 """Append the captures from `step`, plus plain moves if enabled, in order of direction and distance.
 
-Unless `deep`, only one quiet move is kept. Steps beyond `MAX_STEPS` are counted but not stored.
+Unless `deep`, only one quiet move is kept. Steps beyond the limit are counted but not stored.
 The result is the new step count, and the number of a new stack's quiet moves that were omitted
 because no capture can follow. Those still count towards the step limit.
 """
@@ -615,14 +746,14 @@ def explore_stack(
     start[HEIGHT] = turn.heights[cell] + placed
     cap, pruning = _cap_height(start[PILE], start[HEIGHT]), turn.pruning
     quiet, exact_distance = _assess_departure(turn, cell)
-    first_reach, reach, later_steps = int64(MAX_CELLS), int64(MAX_CELLS), int64(MAX_STEPS)
+    first_reach, reach, later_steps = int64(MAX_CELLS), int64(MAX_CELLS), len(turn.steps)
     if turn.heights[cell] == 0:
         first_reach, reach = pruning.first_landings, pruning.later_landings
         later_steps = pruning.later_steps
     if turn.heights[cell] > 0 or not pruning.shares_captures:
         exact_distance = MAX_CELLS
     steps, omitted = _list_steps(turn, START, int64(1), moves, deep, quiet, first_reach)
-    limit = min(steps + later_steps, MAX_STEPS - omitted)
+    limit = min(steps + later_steps, len(turn.steps) - omitted)
     step, has_quiet = START, False
     while step + 1 < min(steps, limit):
         step += 1

@@ -86,6 +86,8 @@ def save_weights(directory: Path, network: Network, info: WeightsInfo) -> Artifa
     facts = msgspec.to_builtins(info)
     if not info.architecture.outlook:
         del facts["architecture"]["outlook"]  # older nodes reject unknown fields
+    if info.architecture.lookahead_version == 1:
+        del facts["architecture"]["lookahead_version"]
     metadata = {_METADATA_KEY: msgspec.json.encode(facts, order="sorted").decode()}
     return write_artifact(directory, "safetensors", lambda out: out.write(save(tensors, metadata)))
 

@@ -30,6 +30,7 @@ from ringrift.train.data.exports import export_missing
 from ringrift.train.data.loader import BatchLoader, BatchPlan
 from ringrift.train.data.sample_cache import SampleKind, prune_exports
 from ringrift.train.data.window import MappedWindow, open_window
+from ringrift.train.inference.conversion import upgrade_lookahead
 from ringrift.train.inference.evaluator import has_native_bfloat16, is_out_of_memory
 from ringrift.train.network import Network, initial_network
 from ringrift.train.network.fused import is_small
@@ -208,7 +209,10 @@ class _TrainingLoop:
         self.steps = self._plan.steps
         learner.average_half_life = choose_average_half_life(budget, job.batch_size)
         if group.device.type == "cuda":
-            prepare = partial(prepare_for_gpu, window.config, learner.network.architecture.outlook)
+            a = learner.network.architecture
+            prepare = partial(
+                prepare_for_gpu, window.config, a.outlook, version=a.lookahead_version
+            )
             threads = job.threads if group.folder is None else job.threads // group.size
             self.loader = BatchLoader(window, self._plan, max(1, threads - 1), prepare)
         else:  # Background threads would only compete with training for the same cores.
@@ -380,8 +384,10 @@ def _create_learner(job: TrainingJob, config: Config, group: ProcessGroup) -> Le
         # A network can derive its scalar inputs only from lookahead features.
         inputs = {"outlook": True} if job.lookahead else {"scalars": 0}
         network = initial_network(config, seed, job.preset, **inputs, **heads)
+        network = upgrade_lookahead(network, job.lookahead_version)
         return Learner(network, group, _choose_precision(job, network, group.device))
     network = load_weights(Path(job.parent.path), config, job.parent.sha256)[1]
+    network = upgrade_lookahead(network, job.lookahead_version)
     precision = _choose_precision(job, network, group.device)
     learner = Learner(network, group, precision, fine_tune=job.fine_tune)
     if job.parent_state is not None:
@@ -520,7 +526,7 @@ def _checkpoint_path(job: TrainingJob, window: MappedWindow) -> Path | None:
     inputs = (
         job.run_id, window.sha256, parents, job.new_rows, job.max_reuse, job.batch_size,
         job.learning_rate, job.threads, job.precision, job.weighting, job.preset, job.heads,
-        job.fine_tune,
+        job.fine_tune, job.lookahead_version,
     )  # fmt: skip
     digest = sha256(msgspec.json.encode(inputs)).hexdigest()
     return Path(job.checkpoint_dir) / f"{job.run_id}-{digest[:32]}.checkpoint"

@@ -18,6 +18,7 @@ from ringrift.train.check import gpu as gpu_check
 from ringrift.train.check.stages import run_stage
 from ringrift.train.data.batches import PolicyTargets
 from ringrift.train.inference import evaluator
+from ringrift.train.inference.conversion import upgrade_lookahead
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.inference.serving.batching import BatchingPolicy
 from ringrift.train.inference.serving.client import SharedEvaluator
@@ -31,6 +32,7 @@ from ringrift.train.training.distributed import local_group
 from ringrift.train.training.trainer import TrainingContext, train_model
 from ringrift.train.training.validation import sample_positions
 from ringrift.wire.job import TrainingJob, Weights
+from tests.support import tactics
 from tests.support.simulated_gpu.device import simulate_cuda
 
 CASES = [("hex8_2p", "v3", False), ("square8_3p", "v3", True), ("hex8_4p", "v5-heavy", True)]
@@ -76,8 +78,8 @@ def serve(networks, run_clients, tmp_path, *, precision="float32", refuse_pinnin
     """Serve `networks` by seed while a thread runs `run_clients(connect, device)`."""
     path, (parent, ours) = tmp_path / "socket", os.pipe()
 
-    def connect(seed, packed=True):
-        return SharedEvaluator(path, Hello("hex8_2p", 4, None, seed, packed))
+    def connect(seed, packed=True, weights=None):
+        return SharedEvaluator(path, Hello("hex8_2p", 4, weights, seed, packed))
 
     def run(device):
         try:
@@ -242,3 +244,17 @@ def test_self_test_stage_detects_its_fault(fault, stage, monkeypatch):
         assert run_stage(stage, run_job).error == ""
     with simulate_cuda([fault]):
         assert "differ from the CPU" in run_stage(stage, run_job).error
+
+
+def test_client_computes_the_models_version_of_the_features(tmp_path):
+    network, planes = upgrade_lookahead(build_network(), 2), tactics.encode(tactics.LONG_CHAIN)
+    info = WeightsInfo(config="hex8_2p", architecture=network.architecture, parent=None, run_id="")
+    file = save_weights(tmp_path, network, info)
+    expected = Evaluator(network, "float32", "cpu").evaluate(planes)[0]
+
+    def run_client(connect, _device):
+        client = connect(0, weights=Weights(file.sha256, str(file.path)))
+        np.testing.assert_allclose(client.evaluate(planes)[0], expected, atol=1e-5)
+        client.close()
+
+    serve([network], run_client, tmp_path)

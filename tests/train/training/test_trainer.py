@@ -498,3 +498,15 @@ def test_small_network_uses_the_fused_kernels_on_any_cpu(job: MakeJob, monkeypat
     monkeypatch.setattr("ringrift.train.training.trainer.has_native_bfloat16", lambda _: True)
     monkeypatch.setattr(torch, "get_num_threads", lambda: 16)
     assert run(job(precision="auto")).sha256 == expected
+
+
+@pytest.mark.extended
+def test_training_raises_the_lookahead_version_and_never_lowers_it(job: MakeJob):
+    versions, start = [], {"parent": None, "preset": "scout"}
+    for requested in (1, 2, 1):
+        done = run(job(new_rows=32, lookahead_version=requested, **start))
+        versions.append(load_weights(Path(done.path), HEX8)[0].architecture.lookahead_version)
+        start = continue_from(done)
+    assert versions == [1, 2, 2]
+    plain = run(job(new_rows=32, lookahead_version=2))
+    assert not load_weights(Path(plain.path), HEX8)[0].architecture.outlook

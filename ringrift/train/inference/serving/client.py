@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
+from ringrift.train.base.header import read_lookahead_version
 from ringrift.train.inference.serving.memory import (
     GROUPS,
     MAX_HANDSHAKE_BYTES,
@@ -54,7 +55,10 @@ class SharedEvaluator:
             self._groups = map_group_buffers(memory, tables, hello.rows, hello.packed)
         finally:
             os.close(memory)
-        self._lookahead = new_lookahead_scratch(config) if hello.packed else None
+        version = hello.weights and read_lookahead_version(Path(hello.weights.path))
+        self._lookahead = None
+        if hello.packed:
+            self._lookahead = new_lookahead_scratch(config, version=version or 1)
         planes = (hello.rows, tables.planes, tables.height, tables.width)
         self.desks = tuple(
             InputBuffer(
