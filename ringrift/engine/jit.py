@@ -2,7 +2,7 @@
 
 numba's own cache checks only the file that defines a function, so cached code silently goes stale
 when a callee in another file changes. Each cache directory is therefore named after a digest of the
-compiler and of every source file that a kernel can call: the engine and the kernel's own package.
+compiler and of every source file that a kernel can call (see `KERNEL_PACKAGES`).
 The digest excludes absolute paths and identifies the CPU only by its level (x86-64-v2 to v4), so
 checkouts and machines that share a home directory also share compiled code.
 
@@ -37,6 +37,16 @@ ENGINE_FOLDER = Path(__file__).parent
 
 COMPILED_FOLDER = ENGINE_FOLDER.parent / "compiled"
 """Precompiled kernels shipped in a wheel, laid out like the cache. Absent in a checkout."""
+
+_TRAIN_FOLDER = ENGINE_FOLDER.parent / "train"
+KERNEL_PACKAGES: dict[Path, tuple[Path, ...]] = {
+    _TRAIN_FOLDER / "search": (),
+    _TRAIN_FOLDER / "network": (),
+    _TRAIN_FOLDER / "data/kernels": (),
+    _TRAIN_FOLDER / "tactics": (),
+    _TRAIN_FOLDER / "inference/kernels": (_TRAIN_FOLDER / "search", _TRAIN_FOLDER / "network"),
+}
+"""Each package with kernels, and the packages besides the engine whose kernels it calls."""
 
 # No kernel imports these files, so editing them must not invalidate the cache.
 NOT_COMPILED = frozenset(
@@ -153,7 +163,8 @@ def sources_digest(*folders: Path) -> str:
 @cache
 def _compute_cache_key(source: Path = ENGINE_FOLDER) -> str:
     """Return the cache directory name for kernels defined in the directory `source`."""
-    extra = () if source.is_relative_to(ENGINE_FOLDER) else (source,)
+    callees = KERNEL_PACKAGES.get(source, ())
+    extra = () if source.is_relative_to(ENGINE_FOLDER) else (source, *callees)
     digest = hashlib.sha256(f"{COMPILER} {sources_digest(ENGINE_FOLDER, *extra)}".encode())
     return digest.hexdigest()
 

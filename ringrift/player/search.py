@@ -12,16 +12,17 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 
-from ringrift.engine.state import Row, Tables
+from ringrift.engine.state import TURN, Row, Tables
 from ringrift.player.options import SearchOptions
 from ringrift.player.tree_lookup import find_equivalent_row
 from ringrift.train.games.player import match_budget
+from ringrift.train.inference.kernels.simulations import SimulationLoop
 from ringrift.train.network import Network
 from ringrift.train.network.folding import fold_batch_norm
 from ringrift.train.network.fused import FusedNetwork, can_fuse
 from ringrift.train.search import kernels
 from ringrift.train.search.search import Budget, Decision, Search
-from ringrift.train.search.tree import WIN_SHARE, Forest, grow_edge_arrays
+from ringrift.train.search.tree import DONE, WIN_SHARE, Forest, grow_edge_arrays
 
 Floats = NDArray[np.float32]
 ReserveTree = Callable[[int], bool]
@@ -30,6 +31,8 @@ ReserveTree = Callable[[int], bool]
 MIN_BEST_FIRST_SIMULATIONS = 8
 """With fewer, best-first search rarely tries a second choice, and sequential halving wins."""
 MAX_RANKED_CHOICES = 16
+EVALUATIONS_PER_POLL = 8
+"""The compiled loop checks its deadline this often: every 1 to 5 ms with a `scout` model."""
 
 
 class WinEvaluator:
@@ -41,6 +44,7 @@ class WinEvaluator:
 
     Attributes:
         wins: The win probabilities [B, players] of the latest batch, starting with the mover.
+        loop: The compiled simulation loop, if it supports the network.
     """
 
     def __init__(self, network: Network, tables: Tables) -> None:
@@ -50,6 +54,8 @@ class WinEvaluator:
         self._device = network.policy.weight.device
         is_fused = self._device.type == "cpu" and can_fuse(network.architecture)
         self._fused = FusedNetwork(self._network) if is_fused else None
+        single_pass = None if self._fused is None else self._fused.create_single_pass()
+        self.loop = None if single_pass is None else SimulationLoop(*single_pass)
         players = network.architecture.players
         self._rank_values = np.linspace(1 - WIN_SHARE, 0, players, dtype=np.float32)
         self.wins = np.zeros((0, players), np.float32)
@@ -129,6 +135,7 @@ class PositionSearch(Search):
         source = _WinAppender(evaluator) if track_wins else evaluator
         super().__init__(tables, source, slots=1, simulations=capacity, track_wins=track_wins)
         self.capacity = capacity
+        self._loop = evaluator.loop
         self._reserve_tree = reserve_tree
         self.tree_bytes, self._edge_bytes = self._measure_tree()
 
@@ -142,13 +149,27 @@ class PositionSearch(Search):
     def _select_leaves(self, low: int, high: int) -> None:
         scratch = self._scratches[0]
         while edges := kernels.select_leaves(self._forest, self._tables, scratch, low, high):
-            # The edges are copied to arrays of twice the size.
-            if not self._reserve_tree(self.tree_bytes + 2 * self._edge_bytes):
-                self.cut_short(0)
-                return
-            self._forest = grow_edge_arrays(self._forest, edges)
-            self.tree_bytes, self._edge_bytes = self._measure_tree()
-            self._reserve_tree(self.tree_bytes)
+            self._grow_or_stop(edges)
+
+    def _grow_or_stop(self, edges: int) -> None:
+        # The edges are copied to arrays of twice the size.
+        if not self._reserve_tree(self.tree_bytes + 2 * self._edge_bytes):
+            self.cut_short(0)
+            return
+        self._forest = grow_edge_arrays(self._forest, edges)
+        self.tree_bytes, self._edge_bytes = self._measure_tree()
+        self._reserve_tree(self.tree_bytes)
+
+    def _advance(self) -> bool:
+        """Evaluate the root, or else some leaves. Return whether the search is finished."""
+        if self._loop is None:
+            return bool(self.step())
+        count = EVALUATIONS_PER_POLL if self._forest.visits[0, 0] else 1
+        evaluated, edges = self._loop.run(self._forest, self._symmetries, self._scratches[0], count)
+        self.evaluations += evaluated
+        if edges:
+            self._grow_or_stop(edges)
+        return bool(self._forest.status[0] == DONE)
 
     def rank(
         self, row: Row, options: SearchOptions, choices: Collection[int]
@@ -168,6 +189,29 @@ class PositionSearch(Search):
             RankedChoice(int(decision.moves[edge]), int(visits[edge]), tuple(each))
             for edge, each in zip(edges, wins, strict=True)
         ]
+
+    def list_choices(self) -> list[int]:
+        """Return the root choices of the latest search, in order of visits and then of policy."""
+        f = self._forest
+        count = f.choices[0, 0]
+        children = f.child[0, :count]
+        visits = np.where(children >= 0, f.visits[0, children], 0)
+        return f.move[0, np.lexsort((-f.logit[0, :count], -visits))].tolist()
+
+    def find_plan(self, choice: int) -> list[int]:
+        """Return the most visited choices that finish the turn after a root choice, if any."""
+        f = self._forest
+        edges = np.flatnonzero(f.move[0, : f.choices[0, 0]] == choice)
+        node = f.child[0, edges[0]] if len(edges) else -1
+        plan: list[int] = []
+        while node >= 0 and f.visits[0, node] > 1 and f.state[0, node, TURN] == f.state[0, 0, TURN]:
+            children = f.child[0, f.first[0, node] :][: f.choices[0, node]]
+            if len(children) == 0:
+                break
+            best = np.where(children >= 0, f.visits[0, children], 0).argmax()
+            plan.append(int(f.move[0, f.first[0, node] + best]))
+            node = children[best]
+        return plan
 
     def estimate(self, row: Row, options: SearchOptions) -> float:
         """Return seat 1's win probability in a two-player position with at least two choices.
@@ -191,7 +235,7 @@ class PositionSearch(Search):
             allowed=choices,
             retain=options.reuse_tree,
         )
-        while not self.step():
+        while not self._advance():
             if options.deadline.has_passed():
                 self.cut_short(0)
                 break

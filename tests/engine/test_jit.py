@@ -69,6 +69,16 @@ def test_digest_depends_on_file_names_and_contents(tmp_path: Path) -> None:
     assert len({same, digest("a.py", "x = 2"), digest("b.py", "x = 1")}) == 3
 
 
+def test_cache_key_covers_the_packages_that_a_kernel_calls(tmp_path: Path, monkeypatch) -> None:
+    keys = set()
+    for name in ("old", "edited"):
+        (callee := tmp_path / name).mkdir()
+        (callee / "a.py").write_text(name)
+        monkeypatch.setitem(jit.KERNEL_PACKAGES, tmp_path / "caller", (callee,))
+        keys.add(jit._compute_cache_key.__wrapped__(tmp_path / "caller"))
+    assert len(keys) == 2
+
+
 def test_x86_level_requires_all_features_of_lower_levels() -> None:
     second = {"cx16", "popcnt", "sahf", "sse4.2", "ssse3", "aes"}
     third = second | {"avx2", "bmi", "bmi2", "f16c", "fma", "lzcnt", "movbe"}

@@ -18,11 +18,18 @@ from torch import Tensor, nn
 from ringrift.engine.by_address import pin
 from ringrift.engine.jit import kernel
 from ringrift.train.network.architecture import Architecture
-from ringrift.train.network.features import compute_features, write_lookahead_features
+from ringrift.train.network.features import (
+    CELL_FEATURES,
+    LookaheadScratch,
+    compute_features,
+    lookahead_size,
+    write_features,
+    write_lookahead_features,
+)
 from ringrift.train.network.folding import FoldedConvolution, FoldedLinear
 from ringrift.train.network.layers import ResidualBlock
 from ringrift.train.network.network import Network, Outputs
-from ringrift.train.network.sparse_stem import apply_sparse_stem, build_sparse_stem
+from ringrift.train.network.sparse_stem import SparseStem, apply_sparse_stem, build_sparse_stem
 from ringrift.train.network.tile import (
     MAX_LANES,
     add_dot,
@@ -103,6 +110,21 @@ class _Workspace(NamedTuple):
     vectors: Floats  # [3, width] inputs and outputs of the linear layers
 
 
+class SinglePass(NamedTuple):
+    """A network with lookahead features and a 1 x 1 stem, and its buffers for one position."""
+
+    stem: SparseStem
+    layers: _Layers
+    policy: _PolicyWeights
+    workspace: _Workspace
+    by_cell: Floats
+    overall: Floats
+    features: Floats
+    logits: Floats  # [1, actions]
+    seats: Floats  # [1, outputs] the win probabilities, followed by any rank probabilities
+    utilities: Floats  # [1, players]
+
+
 def is_small(network: Network) -> bool:
     """Return whether PyTorch's overhead outweighs its threads and bfloat16 for a network."""
     return 4 * sum(tensor.numel() for tensor in network.parameters()) < LARGE_MODEL_BYTES
@@ -143,6 +165,28 @@ class FusedNetwork:
         self._workspace = pin(_allocate_workspace(layers, self._tile, patches, folded.cells))
         # A served move evaluates one position at a time, where allocation would be a visible cost.
         self._single_features = self._allocate_features(1)
+
+    def create_single_pass(self) -> tuple[SinglePass, LookaheadScratch, Tile] | None:
+        """Return what a kernel needs to run this network, or None if the architecture is unsuited.
+
+        The buffers are shared with this object, so only one thread may use the two.
+        """
+        if self._lookahead is None or self._sparse_stem is None:
+            return None
+        t = self._lookahead.tables
+        single = SinglePass(
+            stem=self._sparse_stem,
+            layers=self._layers,
+            policy=self._policy,
+            workspace=self._workspace,
+            by_cell=np.zeros((1, t.cells, CELL_FEATURES), np.float32),
+            overall=np.zeros((1, lookahead_size(t.players) - CELL_FEATURES), np.float32),
+            features=self._single_features,
+            logits=np.zeros((1, t.actions), np.float32),
+            seats=np.zeros((1, len(self._layers.seats.bias)), np.float32),
+            utilities=np.zeros((1, t.players), np.float32),
+        )
+        return pin(single), self._lookahead, self._tile
 
     def __call__(self, planes: Tensor, wanted: Integers | None = None) -> Outputs:
         """Run inference. The outputs match the PyTorch network up to rounding.
@@ -205,6 +249,24 @@ class FusedNetwork:
         if self._lookahead is not None:
             write_lookahead_features(self._lookahead, rows)
         _apply_dense_stem(self._layers, self._tile, self._workspace, rows, x)
+
+
+@kernel
+def evaluate_single(
+    p: SinglePass,
+    look: LookaheadScratch,
+    tile: Tile,
+    planes: Floats,
+    wanted: Integers,
+    win_share: float,
+) -> None:
+    """Like `FusedNetwork.evaluate_with_wins` for `planes` [1, P, grid], with the results in `p`."""
+    p.by_cell.fill(0)
+    write_features(look, planes, p.by_cell, p.overall)
+    apply_sparse_stem(p.stem, tile, planes, p.by_cell, p.overall, p.features, _RELU)
+    _forward(p.layers, tile, p.workspace, p.features, p.seats)
+    _compute_logits(p.policy, tile, p.features, wanted, p.logits)
+    _write_utilities(p.seats, win_share, p.utilities)
 
 
 @kernel

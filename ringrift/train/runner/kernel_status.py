@@ -7,6 +7,7 @@ from pathlib import Path
 from ringrift.engine.jit import (
     COMPILER,
     ENGINE_FOLDER,
+    KERNEL_PACKAGES,
     _compute_cache_key,  # pyright: ignore[reportPrivateUsage]
     cache_root,
     cache_roots,
@@ -14,11 +15,7 @@ from ringrift.engine.jit import (
 )
 from ringrift.engine.kernel_cache import is_damaged
 
-_TRAIN_FOLDER = Path(__file__).parents[1]
-_KERNEL_FOLDERS = (
-    ENGINE_FOLDER,
-    *(_TRAIN_FOLDER / name for name in ("search", "network", "data/kernels")),
-)
+_KERNEL_FOLDERS = (ENGINE_FOLDER, *KERNEL_PACKAGES)
 
 GROUPS = (
     "lists",

@@ -24,7 +24,14 @@ from numpy.typing import NDArray
 
 from ringrift.engine.baselines import BASELINES, RANDOM_NAME
 from ringrift.engine.config import Config
-from ringrift.engine.jit import COMPILER, ENGINE_FOLDER, cache_root, cache_roots, sources_digest
+from ringrift.engine.jit import (
+    COMPILER,
+    ENGINE_FOLDER,
+    KERNEL_PACKAGES,
+    cache_root,
+    cache_roots,
+    sources_digest,
+)
 from ringrift.engine.kernel_cache import warn_unwritable
 from ringrift.engine.kernels import (
     choose,
@@ -51,6 +58,7 @@ from ringrift.train.data.shards import GameRecord, ShardHeader
 from ringrift.train.games.batch import Budgets, ExplorationSettings, GameBatch
 from ringrift.train.games.match import play_match
 from ringrift.train.games.player import baseline
+from ringrift.train.inference.kernels.simulations import SimulationLoop
 from ringrift.train.network import initial_network
 from ringrift.train.network.bitboards import is_wide
 from ringrift.train.network.features import compute_features, new_lookahead_scratch
@@ -86,10 +94,7 @@ _in_memory: set[Path] = set()
 
 def marker_path(part: str = "rows") -> Path:
     """Return the file that marks a kernel group (by default the last) as compiled."""
-    train = Path(__file__).parents[1]
-    sources = sources_digest(
-        ENGINE_FOLDER, train / "search", train / "network", train / "data/kernels"
-    )
+    sources = sources_digest(ENGINE_FOLDER, *KERNEL_PACKAGES)
     digest = hashlib.sha256(f"{sources} {COMPILER}".encode()).hexdigest()
     return cache_root() / f"compiled-{digest[:16]}-{part}"
 
@@ -269,6 +274,15 @@ def _compile_large_lookahead(_small: Tables) -> None:
     compute_features(new_lookahead_scratch(_LARGE_CONFIG), planes)
 
 
+def _compile_simulation_loop(t: Tables) -> None:
+    search = _SearchArguments(t)
+    network = FusedNetwork(fold_batch_norm(initial_network(_CONFIG, 0, "scout")))
+    single_pass = network.create_single_pass()
+    assert single_pass is not None
+    loop = SimulationLoop(*single_pass)
+    loop.run(search.forest, build_leaf_symmetries(t, symmetric=False), search.work, 0)
+
+
 def _compile_gradients(t: Tables) -> None:
     first = torch.zeros(1, 1, dtype=torch.int64)
     batch = Batch(
@@ -395,10 +409,11 @@ _PARTS = {
     "baselines": _KernelGroup(_compile_baselines, ("turns",)),
     "rows": _KernelGroup(_compile_sample_encoding, ("games",)),
     "gradients": _KernelGroup(_compile_gradients, ("outlook",)),
+    "simulations": _KernelGroup(_compile_simulation_loop, ("games", "outlook")),
     "large": _KernelGroup(_compile_large_lookahead),
 }
-ON_DEMAND = ("gradients", "large")
-"""Groups for training and for the large boards. Only jobs that need them compile and load them."""
+ON_DEMAND = ("gradients", "simulations", "large")
+"""Groups for training, single games and the large boards, which load only where they are needed."""
 ALL = tuple(part for part in _PARTS if part not in ON_DEMAND)
 MATCHES = tuple(part for part in ALL if part != "rows")
 SELFPLAY = tuple(part for part in MATCHES if part not in ("baselines", "outlook"))
