@@ -5,22 +5,14 @@ from enum import IntEnum, auto
 
 from ringrift.engine import moves
 from ringrift.engine.by_address import pin
-from ringrift.engine.kernels import apply_move, new_scratch
+from ringrift.engine.kernels import new_scratch
 from ringrift.engine.moves import KIND_MASK
 from ringrift.engine.notation import format_move, parse_move
-from ringrift.engine.state import (
-    CAPTURE,
-    CHAIN_CAPTURE,
-    LINE_PROCESSING,
-    MOVEMENT,
-    PHASE,
-    SEAT,
-    STACKS,
-    Row,
-)
+from ringrift.engine.state import SEAT, STACKS
 from ringrift.serve.webgame.moves import MoveWriter
 from ringrift.serve.webgame.positions import WebPosition
 from ringrift.train.data.replay import Referee
+from ringrift.train.tactics.walk import MOVEMENT_END, Allowance, MoveLimits, TurnWalker
 
 _MOVES_BEFORE_LINES = (
     moves.PLACE,
@@ -42,7 +34,7 @@ _COUNT_SHIFT = 15  # the ring count is the last field of a placement
 _MAX_FREEZE_CHECKS = 200
 """Positions to examine per move. Chains of captures can branch without a useful bound."""
 _MAX_THOROUGH_CHECKS = 100_000
-"""Positions to examine in all if that finds no safe move. They take about a second."""
+"""Positions to examine in all if that finds no safe move."""
 
 _logger = logging.getLogger(__name__)
 
@@ -57,7 +49,11 @@ class _Risk(IntEnum):
 
 
 class WebReferee:
-    """What the caller does with each legal move of one position."""
+    """What the caller does with each legal move of one position.
+
+    Attributes:
+        limits: The moves that a plan for the rest of the turn cannot rely on.
+    """
 
     def __init__(self, position: WebPosition) -> None:
         self._position = position
@@ -65,10 +61,12 @@ class WebReferee:
         self._row = position.game.row
         self._referee = Referee(self._tables)
         self._scratch = pin(new_scratch(self._tables))
-        self._checks_left = 0
-        self._overlength_kinds = {moves.LINE_WHOLE}
-        if position.has_only_overlength_lines:
-            self._overlength_kinds.add(moves.LINE)
+        self._walker = TurnWalker(self._tables)
+        # Both callers loop forever when a computer player must choose how to collapse an overlength
+        # line.
+        fatal = (moves.LINE_WHOLE, *([moves.LINE] if position.has_only_overlength_lines else []))
+        omitted = tuple(moves.RECOVERY_KINDS) if position.is_sandbox else _UNLISTED_BY_SERVER
+        self.limits = MoveLimits(omitted, fatal)
 
     def list_accepted(self) -> list[int]:
         """Return the codes of the legal moves that the caller offers."""
@@ -130,9 +128,12 @@ class WebReferee:
                 return True
 
     def _assess(self, move: int, max_checks: int) -> _Risk:
-        self._checks_left = max_checks
-        if move & KIND_MASK in _MOVES_BEFORE_LINES and self._forces_freeze(self._row, move):
-            return _Risk.FREEZE if self._checks_left >= 0 else _Risk.POSSIBLE_FREEZE
+        if move & KIND_MASK in _MOVES_BEFORE_LINES:
+            ends = self._walker.walk(
+                self._row, [move], MOVEMENT_END, Allowance(max_checks), limits=self.limits
+            )
+            if next(ends, None) is None:
+                return _Risk.FREEZE if self._walker.is_complete else _Risk.POSSIBLE_FREEZE
         return _Risk.STALL if self._stalls(move) else _Risk.NONE
 
     def _stalls(self, move: int) -> bool:
@@ -142,25 +143,6 @@ class WebReferee:
             # server refuses some that it lists.
             return self._row[STACKS + self._row[SEAT]] == 0
         return kind in moves.RECOVERY_KINDS and self._position.is_sandbox
-
-    def _forces_freeze(self, row: Row, move: int) -> bool:
-        """Return False only if the seat can finish moving after `move` without an overlength line.
-
-        Both callers loop forever when a computer player must choose how to collapse one.
-        """
-        self._checks_left -= 1
-        if self._checks_left < 0:
-            return True
-        after = row.copy()
-        apply_move(self._tables, after, move, self._scratch)
-        if after[PHASE] not in (MOVEMENT, CAPTURE, CHAIN_CAPTURE, LINE_PROCESSING):
-            return False
-        following: list[int] = self._referee.legal_moves(after).tolist()
-        if after[PHASE] == LINE_PROCESSING:
-            return any(each & KIND_MASK in self._overlength_kinds for each in following)
-        if not self._position.is_sandbox:
-            following = [each for each in following if _is_listed_by_server(each)]
-        return bool(following) and all(self._forces_freeze(after, it) for it in reversed(following))
 
 
 def _is_listed_by_server(move: int) -> bool:

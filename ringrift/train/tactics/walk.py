@@ -1,0 +1,233 @@
+"""Enumerate the ways to finish a turn, depth first, with the engine's own moves."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringrift.engine.by_address import pin
+from ringrift.engine.jit import copy, int64, kernel
+from ringrift.engine.kernels import apply_move, legal_moves, position_hash
+from ringrift.engine.moves import CAPTURE_FIRST, CAPTURE_NEXT, move_kind
+from ringrift.engine.state import (
+    LINE_PROCESSING,
+    PHASE,
+    SEAT,
+    TURN,
+    WINNER,
+    Moves,
+    Row,
+    Scratch,
+    Tables,
+    new_scratch,
+)
+
+# The goals of a walk: the end of the turn, a win for the mover, or the end of the stack's movement.
+TURN_END, WIN, MOVEMENT_END = range(3)
+
+MAX_DEPTH = 96
+"""The most decisions in a turn that a walk follows."""
+_PENDING_MOVES = 1 << 14
+_EXPLORED_SLOTS = 1 << 14
+_POSITIONS_PER_POLL = 2048
+"""A few milliseconds of work."""
+
+# Indices into `_Stack.registers`. `_CUTS` counts the moves that a limit left unexplored.
+_DEPTH, _POSITIONS, _CUTS, _SALT, _GOAL, _MAX_CAPTURES, _OMITTED, _FATAL = range(8)
+# Columns of `_Stack.frames`. A decision's untried moves are `pending[_FIRST:_END]`.
+_FIRST, _END, _MOVE, _CAPTURES, _EARLIER_CUTS, _HASH = range(6)
+_PAUSED, _DEAD_END, _REACHED = 0, -1, -2
+
+
+@dataclass(frozen=True, slots=True)
+class MoveLimits:
+    """The legal moves that a player cannot use, as in the web game.
+
+    Attributes:
+        omitted_kinds: Kinds of moves that are not offered.
+        fatal_kinds: Kinds of moves that must never become legal.
+    """
+
+    omitted_kinds: tuple[int, ...] = ()
+    fatal_kinds: tuple[int, ...] = ()
+
+
+NO_LIMITS = MoveLimits()
+
+
+@dataclass(slots=True)
+class Allowance:
+    """The number of positions that walks may still visit, and a signal to stop sooner."""
+
+    positions: int
+    stopping: Callable[[], bool] = lambda: False
+
+    def is_spent(self) -> bool:
+        return self.positions <= 0 or self.stopping()
+
+
+class _Stack(NamedTuple):
+    registers: NDArray[np.int64]
+    frames: NDArray[np.int64]  # [MAX_DEPTH + 1, columns]
+    rows: NDArray[np.int16]  # [MAX_DEPTH + 1, state_size]
+    pending: Moves
+    preferred: Moves  # [MAX_DEPTH + 1] moves to try first, followed by -1
+    explored: NDArray[np.int64]  # salted hashes of the fully explored decisions
+    scratch: Scratch
+
+
+@kernel
+def _filter_moves(w: _Stack, moves: Moves, count: int) -> int:
+    """Keep the offered moves, with a preferred move last. Return their count, or `_DEAD_END`."""
+    kept = int64(0)
+    for i in range(count):
+        kind = move_kind(moves[i])
+        if w.registers[_FATAL] >> kind & 1:
+            return _DEAD_END
+        if not w.registers[_OMITTED] >> kind & 1:
+            moves[kept] = moves[i]
+            kept += 1
+    for preferred in w.preferred:
+        if preferred < 0:
+            break
+        for i in range(kept):
+            if moves[i] == preferred:
+                moves[i] = moves[kept - 1]
+                moves[kept - 1] = preferred
+                return kept
+    return kept
+
+
+@kernel
+def _play_to_decision(t: Tables, w: _Stack, row: Row, move: int, out: Moves) -> int:
+    """Play `move` and any forced moves. Return the next move count, `_REACHED` or `_DEAD_END`."""
+    goal = w.registers[_GOAL]
+    while True:
+        apply_move(t, row, move, w.scratch)
+        if row[WINNER] >= 0 or row[TURN] != w.rows[0, TURN]:
+            return _REACHED if goal != WIN or row[WINNER] == w.rows[0, SEAT] else _DEAD_END
+        count = _filter_moves(w, out, legal_moves(t, row, out, w.scratch))
+        if goal == MOVEMENT_END and (count == 0 or (count > 0 and row[PHASE] >= LINE_PROCESSING)):
+            return _REACHED
+        if count != 1:
+            return count if count > 1 else _DEAD_END
+        move = out[0]
+
+
+@kernel
+def _advance(t: Tables, w: _Stack, positions: int) -> int:
+    """Visit up to `positions` positions. Return the depth of the next goal, or `_PAUSED`."""
+    r = w.registers
+    r[_POSITIONS] = 0
+    while r[_DEPTH] >= 0:
+        depth = r[_DEPTH]
+        frame = w.frames[depth]
+        if frame[_END] == frame[_FIRST]:
+            if depth > 0 and frame[_EARLIER_CUTS] == r[_CUTS]:
+                w.explored[frame[_HASH] & _EXPLORED_SLOTS - 1] = frame[_HASH] ^ r[_SALT]
+            r[_DEPTH] -= 1
+            continue
+        if r[_POSITIONS] == positions:
+            break
+        frame[_END] -= 1
+        move = int64(w.pending[frame[_END]])
+        frame[_MOVE] = move
+        captures = frame[_CAPTURES] + (CAPTURE_FIRST <= move_kind(move) <= CAPTURE_NEXT)
+        is_full = depth == MAX_DEPTH or frame[_END] + t.max_moves > len(w.pending)
+        if is_full or captures > r[_MAX_CAPTURES]:
+            r[_CUTS] += 1
+            continue
+        r[_POSITIONS] += 1
+        row = w.rows[depth + 1]
+        copy(w.rows[depth], row)
+        count = _play_to_decision(t, w, row, move, w.pending[frame[_END] :])
+        if count == _REACHED:
+            return depth + 1
+        if count == _DEAD_END:
+            continue
+        key = int64(position_hash(t, row))
+        if w.explored[key & _EXPLORED_SLOTS - 1] != key ^ r[_SALT]:
+            child = w.frames[depth + 1]
+            child[_FIRST] = frame[_END]
+            child[_END] = frame[_END] + count
+            child[_CAPTURES] = captures
+            child[_EARLIER_CUTS] = r[_CUTS]
+            child[_HASH] = key
+            r[_DEPTH] += 1
+    return _PAUSED
+
+
+class TurnWalker:
+    """The buffers for one walk at a time, under one set of rules."""
+
+    def __init__(self, tables: Tables) -> None:
+        self._tables = pin(tables)
+        self._stack = pin(
+            _Stack(
+                registers=np.zeros(_FATAL + 1, np.int64),
+                frames=np.zeros((MAX_DEPTH + 1, _HASH + 1), np.int64),
+                rows=np.zeros((MAX_DEPTH + 1, tables.state_size), np.int16),
+                pending=np.zeros(tables.max_moves + _PENDING_MOVES, np.int64),
+                preferred=np.zeros(MAX_DEPTH + 1, np.int64),
+                explored=np.zeros(_EXPLORED_SLOTS, np.int64),
+                scratch=new_scratch(tables),
+            )
+        )
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the latest walk has covered every turn."""
+        registers = self._stack.registers
+        return bool(registers[_DEPTH] < 0 and registers[_CUTS] == 0)
+
+    @property
+    def line(self) -> tuple[int, ...]:
+        """The first move and the decisions that lead to the latest position of the walk."""
+        return tuple(self._stack.frames[: self._stack.registers[_DEPTH] + 1, _MOVE].tolist())
+
+    def walk(
+        self,
+        row: Row,
+        moves: Sequence[int],
+        goal: int,
+        allowance: Allowance,
+        *,
+        limits: MoveLimits = NO_LIMITS,
+        preferred: Sequence[int] = (),
+        max_captures: Iterable[int] = (MAX_DEPTH,),
+    ) -> Iterator[Row]:
+        """Yield the positions that reach `goal`. Each is valid until the next is requested.
+
+        Args:
+            row: The position, which is not modified.
+            moves: The legal moves to start with, other than a swap. The last is tried first.
+            goal: `TURN_END`, `WIN` or `MOVEMENT_END`.
+            allowance: Is charged for the positions, and ends the walk when it is spent.
+            limits: Applies to the moves after the first.
+            preferred: Later moves to try first wherever they are legal.
+            max_captures: The chosen captures per turn, for each pass of iterative deepening.
+        """
+        w, registers = self._stack, self._stack.registers
+        w.rows[0] = row
+        hints = [*preferred[:MAX_DEPTH], -1]
+        w.preferred[: len(hints)] = hints
+        registers[_SALT] += 1  # This empties `explored`.
+        registers[_GOAL] = goal
+        registers[_OMITTED] = sum(1 << kind for kind in limits.omitted_kinds)
+        registers[_FATAL] = sum(1 << kind for kind in limits.fatal_kinds)
+        for captures in max_captures:
+            w.pending[: len(moves)] = moves
+            w.frames[0, _END] = len(moves)
+            registers[_DEPTH] = registers[_CUTS] = 0
+            registers[_MAX_CAPTURES] = captures
+            while registers[_DEPTH] >= 0:
+                if allowance.is_spent():
+                    return
+                depth = _advance(self._tables, w, min(allowance.positions, _POSITIONS_PER_POLL))
+                allowance.positions -= int(registers[_POSITIONS])
+                if depth != _PAUSED:
+                    yield w.rows[depth]
+            if self.is_complete:
+                return

@@ -1,0 +1,57 @@
+"""Enumerating turns and finding wins."""
+
+import pytest
+
+from ringrift import Game
+from ringrift.engine.moves import SKIP_CAPTURE
+from ringrift.engine.notation import format_state
+from ringrift.train.data.replay import Referee
+from ringrift.train.tactics.walk import TURN_END, Allowance, MoveLimits, TurnWalker
+from ringrift.train.tactics.wins import WinFinder
+from tests.support.player import RECOVERY, play_randomly
+from tests.support.tactics import DECLINED_CAPTURE, LONG_CHAIN
+
+
+def list_ends(game, turn):
+    if game.result is not None or game.turn != turn:
+        return {game.state}
+    ends = set()
+    for move in game.legal():
+        after = game.copy()
+        after.play(move)
+        ends |= list_ends(after, turn)
+    return ends
+
+
+def walk(walker, game, allowance, **options):
+    moves = Referee(game.tables).legal_moves(game.row).tolist()
+    ends = walker.walk(game.row, moves, TURN_END, allowance, **options)
+    return {format_state(game.tables, end) for end in ends}
+
+
+def test_walk_reaches_the_same_positions_as_the_game():
+    moving = [game for game in play_randomly("hex8_3p", 1) if game.phase == "movement"]
+    for game in (*moving[10::8], Game.from_text(RECOVERY)):
+        walker = TurnWalker(game.tables)
+        expected = list_ends(game, game.turn)
+        for passes in ((99,), (0, 1, 99)):
+            assert walk(walker, game, Allowance(10**6), max_captures=passes) == expected
+            assert walker.is_complete
+
+
+@pytest.mark.parametrize(
+    ("positions", "is_stopped", "captures"), [(10, False, 99), (10**6, True, 99), (10**6, False, 0)]
+)
+def test_limited_walk_is_incomplete(positions, is_stopped, captures):
+    game = Game.from_text(LONG_CHAIN)
+    walker = TurnWalker(game.tables)
+    ends = walk(walker, game, Allowance(positions, lambda: is_stopped), max_captures=[captures])
+    assert len(ends) <= positions and not walker.is_complete
+
+
+def test_win_does_not_rely_on_an_unusable_move():
+    game = Game.from_text(DECLINED_CAPTURE)
+    finder = WinFinder(game.tables)
+    assert SKIP_CAPTURE in finder.find(game.row).line
+    assert not finder.find(game.row, limits=MoveLimits(omitted_kinds=(SKIP_CAPTURE,))).line
+    assert not finder.find(game.row, limits=MoveLimits(fatal_kinds=(SKIP_CAPTURE,))).line
