@@ -5,8 +5,7 @@
     python -m benchmarks.levels hex8_4p heuristic-2 6 --web-rules
 
 A player is a level or a baseline. The later player takes each seat in turn from balanced openings,
-and the earlier one takes the other seats. The games of a match share inference batches, but use
-the same budget and noise as `Model.best_move`.
+and the earlier one takes the other seats. A level chooses its moves as `Model.best_move` does.
 """
 
 import argparse

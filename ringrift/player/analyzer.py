@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from ringrift.engine.by_address import pin
 from ringrift.engine.kernels import choose, new_scratch, next_choice_for_move
@@ -13,6 +14,7 @@ from ringrift.player.first_turn import analyze_first_turn, is_first_turn
 from ringrift.player.options import SearchOptions
 from ringrift.player.pie_rule import add_swap
 from ringrift.player.search import PositionSearch, RankedChoice, ReserveTree, WinEvaluator
+from ringrift.player.tactics import Tactics
 from ringrift.train.data.replay import Referee
 from ringrift.train.games.openings import make_value_function
 from ringrift.train.network import Network
@@ -34,6 +36,7 @@ class Analyzer:
         self._evaluate = make_value_function(tables, self._evaluator)
         self._search = PositionSearch(tables, self._evaluator, DEFAULT_SIMULATIONS, reserve_tree)
         self._referee = Referee(tables)
+        self._tactics = Tactics(tables)
         self._scratch = pin(new_scratch(tables))
 
     def analyze(
@@ -48,7 +51,10 @@ class Analyzer:
         """
         options = replace(options, simulations=self._allocate_tree(options.simulations))
         legal: list[int] = self._referee.legal_moves(row).tolist()
-        analysis = self._analyze_moves(row, options, legal, moves or legal)
+        if not legal:
+            return Analysis((), self._read_result(row), forced=False)
+        rank = partial(self._analyze_moves, row, options, legal)
+        analysis = self._tactics.analyze(row, options, moves or legal, rank, self._search)
         return replace(analysis, forced=len(legal) == 1, timed_out=options.deadline.was_reached)
 
     def _allocate_tree(self, simulations: int) -> int:
@@ -66,8 +72,6 @@ class Analyzer:
     def _analyze_moves(
         self, row: Row, options: SearchOptions, legal: Sequence[int], moves: Sequence[int]
     ) -> Analysis:
-        if not legal:
-            return Analysis((), self._read_result(row), forced=False)
         precedes_swap = row[SWAP] and row[SEAT] == 0
         if precedes_swap or (options.simulations > 1 and is_first_turn(self._tables, row)):
             return analyze_first_turn(
@@ -123,9 +127,9 @@ class Analyzer:
         return searched
 
     def _apply_part(self, row: Row, choice: int) -> Row:
-        partial = row.copy()
-        choose(self._tables, partial, choice, self._scratch)
-        return partial
+        after = row.copy()
+        choose(self._tables, after, choice, self._scratch)
+        return after
 
     def _evaluate_move(self, row: Row, options: SearchOptions, move: int) -> RankedChoice:
         """Evaluate the only move by searching the decision that follows it."""

@@ -19,6 +19,7 @@ from ringrift.player.options import Deadline, SearchOptions
 from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.network import Network
 from ringrift.train.network.fused import can_fuse
+from ringrift.train.tactics.walk import NO_LIMITS, MoveLimits
 
 MAX_RULE_SETS = 4
 """The search trees that a model keeps: for the standard rules, and the web game's two callers."""
@@ -70,6 +71,7 @@ class AnalyzerCache:
         codes: Sequence[int] | None = None,
         *,
         reuse_tree: bool = False,
+        limits: MoveLimits = NO_LIMITS,
     ) -> Analysis:
         """Like `Model.analyze`, but with move codes, and without checking the position or rules.
 
@@ -80,12 +82,21 @@ class AnalyzerCache:
             deadline: Ends the search early.
             codes: The engine's codes of the legal moves to choose from. The default is all.
             reuse_tree: Add to the visits of the previous search, if it reached the position.
+            limits: The moves that the player cannot use later in this turn.
         """
         t = game.tables
         row = game.row
         rng = None if seed is None else seed_rng(seed ^ int(position_hash(t, row)))
         simulations = strength.get_simulations(game.config)
-        options = SearchOptions(simulations, rng, strength.temperature, deadline, reuse_tree)
+        options = SearchOptions(
+            simulations,
+            rng,
+            strength.temperature,
+            deadline,
+            reuse_tree,
+            limits,
+            strength.avoids_early_wins,
+        )
         with self._lock:
             return self._get_analyzer(t).analyze(row, options, codes)
 

@@ -21,11 +21,14 @@ class Level:
             the model considers second best, and rarely moves that it rules out.
         large_board_simulations: The budget on the large boards, if it is lower. A simulation takes
             about five times as long there.
+        avoids_early_wins: Whether to pass over a win in the first turns, so that a beginner gets a
+            game.
     """
 
     simulations: int
     temperature: float
     large_board_simulations: int | None = None
+    avoids_early_wins: bool = False
 
     def get_simulations(self, config: str) -> int:
         """Return the search budget for a game configuration."""
@@ -36,10 +39,10 @@ class Level:
 
 # Level 10 takes up to about a second on one core.
 LEVELS: Final = {
-    1: Level(1, 5.0),
-    2: Level(1, 2.7),
-    3: Level(1, 1.8),
-    4: Level(1, 1.15),
+    1: Level(1, 5.0, avoids_early_wins=True),
+    2: Level(1, 2.7, avoids_early_wins=True),
+    3: Level(1, 1.8, avoids_early_wins=True),
+    4: Level(1, 1.15, avoids_early_wins=True),
     5: Level(1, 0.25),
     6: Level(4, 0.5),
     7: Level(28, 0.5),
@@ -49,6 +52,8 @@ LEVELS: Final = {
 }
 MIN_LEVEL: Final = min(LEVELS)
 MAX_LEVEL: Final = max(LEVELS)
+MIN_TACTICAL_SIMULATIONS: Final = LEVELS[7].simulations
+"""From this budget, the engine checks each move for one-turn wins and losses."""
 
 
 def get_level(number: int) -> Level:

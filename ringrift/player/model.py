@@ -12,7 +12,7 @@ from ringrift.engine.kernels import new_scratch
 from ringrift.engine.notation import format_legal_moves, illegal_move_error
 from ringrift.player.analysis import DEFAULT_SIMULATIONS, MAX_SIMULATIONS, Analysis
 from ringrift.player.analyzer_cache import AnalyzerCache
-from ringrift.player.levels import Level, get_level
+from ringrift.player.levels import MIN_LEVEL, Level, get_level
 from ringrift.player.options import Deadline
 from ringrift.player.positions import check_position
 from ringrift.registry import ModelReferenceError, ModelRegistry, ResolvedModel
@@ -118,6 +118,10 @@ class Model:
 
         A forced move is evaluated at the next decision. Recovery slides are searched in parts,
         which can take several times the budget; each slide is listed with its best options.
+
+        From 28 simulations or level 7, the engine checks the choice. If the seat can win in this
+        turn, only a winning move is listed. Otherwise the best move denies the next player such a
+        win, if any move does.
 
         For the first turn of a two-player game, it evaluates up to 16 whole turns per simulation
         (1,024 at most) and searches the best four with the whole budget each, up to 512. Under the
@@ -239,4 +243,5 @@ def load_resolved(resolved: ResolvedModel, device: Device = "cpu") -> Model:
     network = move_to_device(network, device)
     model = Model(network, resolved.config, resolved.sha256, resolved.generation)
     model.analyze(model.new_game(), simulations=2, seed=0)  # Otherwise the first move is slow.
+    model.analyze(model.new_game(), level=MIN_LEVEL, seed=0)  # This loads the kernel for tactics.
     return model

@@ -2,10 +2,12 @@
 
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from ringrift.engine.rng import Rng
+from ringrift.train.tactics.walk import NO_LIMITS, MoveLimits
 
 
 class Deadline:
@@ -20,6 +22,8 @@ class Deadline:
     ) -> None:
         self._clock = clock
         self._ends_at = math.inf if limit_s is None else clock() + limit_s
+        self._limit_s = limit_s or 0.0
+        self._reserved_s = 0.0
         self.was_reached = False
 
     def expire(self) -> None:
@@ -27,8 +31,18 @@ class Deadline:
         self._ends_at = -math.inf
 
     def has_passed(self) -> bool:
-        self.was_reached = self.was_reached or self._clock() >= self._ends_at
-        return self.was_reached
+        has_passed = self._clock() >= self._ends_at - self._reserved_s
+        self.was_reached |= has_passed
+        return has_passed
+
+    @contextmanager
+    def reserve(self, share: float) -> Generator[None]:
+        """Keep a share of the time limit for the work that follows this block."""
+        self._reserved_s = share * self._limit_s
+        try:
+            yield
+        finally:
+            self._reserved_s = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +55,8 @@ class SearchOptions:
         temperature: The scale of that noise.
         deadline: Ends the search early. The position itself is always evaluated.
         reuse_tree: Add to the visits of the previous search, if it reached the position.
+        limits: The moves that the player cannot use later in this turn.
+        avoids_early_wins: Prefer moves that do not win, while the game is in its first turns.
     """
 
     simulations: int
@@ -48,3 +64,5 @@ class SearchOptions:
     temperature: float = 1.0
     deadline: Deadline = field(default_factory=Deadline)
     reuse_tree: bool = False
+    limits: MoveLimits = NO_LIMITS
+    avoids_early_wins: bool = False

@@ -13,7 +13,7 @@ from ringrift.engine.game import Game
 from ringrift.engine.kernels import fill_region, new_scratch, next_choice_for_move
 from ringrift.engine.kernels.movement import has_move_or_capture
 from ringrift.engine.moves import KIND_MASK
-from ringrift.player.levels import Level, get_level
+from ringrift.player.levels import MIN_TACTICAL_SIMULATIONS, Level, get_level
 from ringrift.player.options import Deadline
 from ringrift.serve.webgame.messages import (
     EvaluationRequest,
@@ -31,7 +31,9 @@ from ringrift.serve.webgame.referee import WebReferee
 if TYPE_CHECKING:
     from ringrift.player.model import Model
 
-EVALUATION_STRENGTH = Level(simulations=64, temperature=1.0, large_board_simulations=16)
+EVALUATION_STRENGTH = Level(
+    simulations=64, temperature=1.0, large_board_simulations=MIN_TACTICAL_SIMULATIONS
+)
 _FORCED_STRENGTH = Level(simulations=1, temperature=1.0)
 _LINE_KINDS = (
     moves.LINE,
@@ -76,7 +78,15 @@ def choose_move(
         )
     strength = get_level(request.difficulty) if len(playable) > 1 else _FORCED_STRENGTH
     seed = secrets.randbits(63) if request.seed is None else request.seed
-    analyze = partial(model.analyzers.analyze, game, strength, seed, deadline, reuse_tree=True)
+    analyze = partial(
+        model.analyzers.analyze,
+        game,
+        strength,
+        seed,
+        deadline,
+        reuse_tree=True,
+        limits=referee.limits,
+    )
     analysis = analyze(playable or None)
     if playable and game.phase == "ring_placement" and not referee.is_safe(analysis.moves[0].move):
         analysis = analyze(referee.list_playable())

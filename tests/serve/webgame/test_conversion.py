@@ -18,6 +18,7 @@ from ringrift.serve.webgame.player import UnplayableError, choose_move
 from ringrift.serve.webgame.positions import read_position
 from ringrift.serve.webgame.referee import WebReferee
 from tests.support.player import RECOVERY, get_model
+from tests.support.tactics import DECLINED_CAPTURE
 from tests.support.webgame import WebGame, new_game, play_randomly, read_fields, to_notation
 from tests.support.webgame_freeze import is_fatal, list_offered
 
@@ -259,3 +260,11 @@ def test_lines_and_regions_are_written_in_the_sandboxs_order():
     (region,) = write(game, "choose_territory_option 0,0;0,1;1,0;1,1").disconnected_regions
     assert [(cell.x, cell.y) for cell in region.spaces] == [(0, 0), (0, 1), (1, 0), (1, 1)]
     assert region.controlling_player == 2
+
+
+@pytest.mark.parametrize("is_sandbox", [True, False])
+def test_win_counts_only_if_the_caller_offers_its_moves(is_sandbox):
+    web = WebGame(Game.from_text(DECLINED_CAPTURE), is_sandbox=is_sandbox)
+    models = {web.game.config: get_model(web.game.config)}
+    reply = choose_move(decode(web, difficulty=7), models, Deadline())
+    assert (reply.evaluation == 1) == is_sandbox
