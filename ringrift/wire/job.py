@@ -104,6 +104,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
         greedy: After the sampled turns, play the best searched choice regardless of root noise.
         reloadable: Report `ModelLoaded`, and switch to each `Weights` that arrives on stdin.
         recent_games_dir: Where to save a sample of finished games for display. Jobs can share it.
+        rule: How the searches allocate their simulations.
     """
 
     games: Positive
@@ -134,6 +135,7 @@ class SelfplayJob(_Job, frozen=True, tag="selfplay"):
     shorten_decided: bool = False
     reloadable: bool = False
     greedy: bool = False
+    rule: SearchRule = "halving"
 
 
 class TrainingJob(_Job, frozen=True, tag="training"):

@@ -124,8 +124,8 @@ def run_selfplay(
         tables,
         evaluator,
         Budgets(
-            full=Budget(job.full_simulations, job.full_considered),
-            cheap=Budget(job.cheap_simulations, job.cheap_considered),
+            full=Budget(job.full_simulations, job.full_considered, job.rule),
+            cheap=Budget(job.cheap_simulations, job.cheap_considered, job.rule),
             full_fraction=job.full_fraction,
         ),
         _exploration_settings(job),

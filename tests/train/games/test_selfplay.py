@@ -66,6 +66,14 @@ def test_shards_hold_all_games_in_order(tmp_path: Path):
     )
 
 
+def test_job_selects_the_search_rule(tmp_path: Path):
+    halving, best_first = (
+        [game.moves for game in read_games(run_selfplay_job(make_job(tmp_path, rule=rule))[1])]
+        for rule in ("halving", "best-first")
+    )
+    assert len(halving) == len(best_first) and halving != best_first
+
+
 def test_progress_reports_games_and_rates(tmp_path: Path):
     _, lines = run_selfplay_job(make_job(tmp_path, games=1))
     progress = [line for line in lines if isinstance(line, Progress)]
