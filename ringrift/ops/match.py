@@ -16,7 +16,12 @@ from ringrift.node.runtime.clock import AwakeClock, EventLoopClock
 from ringrift.node.runtime.limits import detect_usable_cores
 from ringrift.ops import Reporter
 from ringrift.ops.match_runner import MatchError, MatchPlan, MatchRunner, merge_results
-from ringrift.ops.match_store import load_parts, require_writable, save_result
+from ringrift.ops.match_store import (
+    load_parts,
+    require_writable,
+    save_result,
+    uses_undecided_openings,
+)
 from ringrift.ops.models import load_model
 from ringrift.registry import ModelRegistry, is_model_reference
 from ringrift.train.games.player import check_baseline
@@ -110,6 +115,12 @@ class _Match:
         if self._out is not None:
             with as_user_error(ResultsError, option="--out"):
                 self._parts = load_parts(self._out, self.plan)
+                if not uses_undecided_openings(self._out, self.plan):
+                    self.plan = replace(self.plan, undecided_openings=False)
+                    self._reporter.note(
+                        f"{self._name}: an earlier release began this match, so it includes "
+                        "openings that can be won in one turn. Another --seed skips them."
+                    )
         if self._parts:
             self._resumed_games = self.compute_score().games
             self._reporter.note(f"{self._name}: found {plural(self._resumed_games, 'saved game')}.")

@@ -52,6 +52,7 @@ class MatchPlan:
     seed: str
     judge: Weights | None = None
     reverse: bool = False
+    undecided_openings: bool = True
 
     @property
     def opponent_name(self) -> str:
@@ -84,6 +85,7 @@ class MatchPlan:
                 seed=self.seed,
                 judge=self.judge,
                 reverse=self.reverse,
+                undecided_openings=self.undecided_openings,
             )
             for low, high in itertools.pairwise(edges)
         ]

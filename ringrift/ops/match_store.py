@@ -43,22 +43,31 @@ def require_writable(out: Path) -> None:
         raise UserError(f"--out: cannot write to {out} ({error.strerror}).") from error
 
 
+def uses_undecided_openings(out: Path, plan: MatchPlan) -> bool:
+    """Return False if a match began without that filter, and so must continue without it."""
+    return all(match.has_undecided_openings for match in _read_saved(out, plan))
+
+
+def _read_saved(out: Path, plan: MatchPlan) -> list[RawMatch]:
+    lone, others = (player.text for player in _identify_players(plan))
+    games = identify_games(lone, others, plan.seed)
+    return [
+        match
+        for match in read_raw(out / FILE_NAME)
+        if identify_games(match.lone, match.others, match.seed) == games
+    ]
+
+
 def load_parts(out: Path, plan: MatchPlan) -> list[EvaluationDone]:
     """Return the saved results of the plan's openings, in order and without overlaps.
 
     Raises:
         ResultsError: The file is invalid, or another kind of match in it has the same games.
     """
-    lone, others = (player.text for player in _identify_players(plan))
-    games = identify_games(lone, others, plan.seed)
-    saved = [
-        match
-        for match in read_raw(out / FILE_NAME)
-        if identify_games(match.lone, match.others, match.seed) == games
-    ]
+    lone = _identify_players(plan)[0].text
     parts: list[EvaluationDone] = []
     covered = 0
-    for match in sorted(saved, key=lambda match: match.first_opening):
+    for match in sorted(_read_saved(out, plan), key=lambda match: match.first_opening):
         if (match.lone, match.judge, match.early) != (lone, _get_judge(plan), False):
             raise ResultsError(
                 f"{out / FILE_NAME} has a match of these players and this seed with another judge "
@@ -82,6 +91,7 @@ def save_result(out: Path, plan: MatchPlan, result: EvaluationDone) -> None:
         seed=plan.seed,
         judge=_get_judge(plan),
         commit=source_commit(PACKAGE) or "unknown",
+        undecided_openings=plan.undecided_openings,
     )
     with _lock_directory(out):
         matches = _insert_part(read_raw(path) if path.exists() else [], part)
@@ -96,10 +106,9 @@ def _insert_part(matches: list[RawMatch], part: RawMatch) -> list[RawMatch]:
     """Merge a part with the lines that adjoin it, in the place of the first, or else append it."""
     kept: list[RawMatch] = []
     place = len(matches)
-    new_openings = set(part.openings)
     for match in matches:
         is_same = (match.lone, match.others, match.seed) == (part.lone, part.others, part.seed)
-        if is_same and not new_openings.isdisjoint(match.openings):
+        if is_same and match.repeats(part):
             raise ResultsError("another process is playing the same match")
         first, second = sorted((match, part), key=lambda each: each.first_opening)
         if is_same and match.commit == part.commit and _get_end(first) == second.first_opening:

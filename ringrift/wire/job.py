@@ -206,6 +206,8 @@ INDEXED_SEED_PREFIX = "00000002"
 Other seeds keep the openings of release 0.3.0, so that all members of a panel play the same games
 during an upgrade, and a certificate's seed identifies its games.
 """
+UNDECIDED_SEED_PREFIX = "00000003"
+"""Like `INDEXED_SEED_PREFIX`, without the openings that the first player can win in one turn."""
 
 
 class EvaluationJob(_Job, frozen=True, tag="evaluation"):
@@ -225,6 +227,8 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
         error: The error rate of the sequential promotion test, which may end the match early.
         games: If given, play only these games, where game `opening * seats + seat` has the
             candidate in that seat. The result is then `GamesDone`.
+        undecided_openings: Skip the openings that the first player can win in one turn. For
+            `games`, the seed's prefix determines this instead.
     """
 
     candidate: Weights
@@ -238,6 +242,7 @@ class EvaluationJob(_Job, frozen=True, tag="evaluation"):
     judge: Weights | None = None
     error: Annotated[float, msgspec.Meta(gt=0, lt=0.5)] | None = None
     games: tuple[Annotated[int, msgspec.Meta(ge=0, le=1_000_000)], ...] = ()
+    undecided_openings: bool = True
 
 
 JobSpec = SelfplayJob | TrainingJob | TransferJob | EvaluationJob

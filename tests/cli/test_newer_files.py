@@ -71,7 +71,7 @@ def test_saved_game(tmp_path):
 
 @pytest.mark.parametrize(
     ("read", "content"),
-    [(read_raw, {"version": 2}), (read_raw, {"later": 1}), (read_summary, {"later": 1})],
+    [(read_raw, {"version": 3}), (read_raw, {"later": 1}), (read_summary, {"later": 1})],
 )
 def test_results(read, content, tmp_path):
     (tmp_path / "results").write_text(json.dumps(content))

@@ -7,15 +7,16 @@ from itertools import permutations
 from pathlib import Path
 from unittest.mock import Mock
 
+import msgspec
 import pytest
 
 from ringrift.base.errors import UserError
 from ringrift.builtin import get_model_path
-from ringrift.ops.match import MatchRequest, expand_seatings, play_matches
+from ringrift.ops.match import MatchRequest, _Match, expand_seatings, play_matches
 from ringrift.ops.match_runner import MatchPlan
 from ringrift.ops.match_store import load_parts, save_result
 from ringrift.registry import ModelRegistry
-from ringrift.train.stats.results import ResultsError, append_raw, read_raw
+from ringrift.train.stats.results import ResultsError, append_raw, read_raw, summarise
 from ringrift.wire.job import EvaluationDone, Weights
 
 ONE, OTHER = Weights("1" * 64, "one"), Weights("2" * 64, "other")
@@ -140,3 +141,22 @@ def test_terminated_match_resumes_although_its_model_file_is_replaced(tmp_path, 
     assert 0 < len(saved.finals) < 60
     assert saved.finals == finished.finals[: len(saved.finals)]
     assert (score.games, score.distinct_openings) == (120, 60)
+
+
+def test_position_that_occurs_in_two_parts_is_saved_and_summarized(tmp_path):
+    first = make_result(LONG, 2)
+    last = make_result(LONG, 2, 40)
+    repeating = msgspec.structs.replace(last, openings=(first.openings[0], *last.openings[1:]))
+    for part in (first, repeating):
+        save_result(tmp_path, LONG, part)
+    summary = summarise({"file": read_raw(tmp_path / "matches.jsonl")}, "random-1")
+    assert [match.games for match in summary.matches] == [40, 40]
+
+
+@pytest.mark.parametrize("undecided", [False, True])
+def test_saved_match_continues_with_its_kind_of_openings(tmp_path, undecided):
+    save_result(tmp_path, replace(LONG, undecided_openings=undecided), make_result(LONG, 2))
+    match = _Match(LONG, "name", tmp_path, Mock())
+    assert {job.undecided_openings for job in match.resume(1)} == {undecided}
+    match.add_part(make_result(LONG, 2, 40))
+    assert {saved.version for saved in read_raw(tmp_path / "matches.jsonl")} == {1 + undecided}

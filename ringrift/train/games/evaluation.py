@@ -24,6 +24,7 @@ from ringrift.train.stats.promotion import SequentialTest, find_stopping_point
 from ringrift.wire.job import (
     GAMES_UNIT,
     INDEXED_SEED_PREFIX,
+    UNDECIDED_SEED_PREFIX,
     EvaluationDone,
     EvaluationJob,
     Finished,
@@ -133,6 +134,7 @@ class _Arena:
             on_result=self._count_result,
             concurrent_games=self._concurrent_games,
             keep_partial=self._job.error is None,
+            undecided=self._job.undecided_openings,
         )
 
     def play_listed_games(self) -> GamesDone | None:
@@ -162,8 +164,11 @@ class _Arena:
 
     def _generate_openings(self, indices: list[int]) -> dict[int, Opening]:
         judge = self._value_function
-        if self._job.seed.startswith(INDEXED_SEED_PREFIX):
-            return derive_openings(self.tables, self._seed, indices, judge=judge)
+        undecided = self._job.seed.startswith(UNDECIDED_SEED_PREFIX)
+        if undecided or self._job.seed.startswith(INDEXED_SEED_PREFIX):
+            return derive_openings(
+                self.tables, self._seed, indices, judge=judge, undecided=undecided
+            )
         starts = random_openings(self.tables, self._seed, max(indices) + 1, judge=judge)
         return dict(enumerate(starts))
 

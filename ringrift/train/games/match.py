@@ -118,6 +118,7 @@ def play_match(
     on_result: Callable[[bool], None] = lambda won: None,
     concurrent_games: int | None = None,
     keep_partial: bool = False,
+    undecided: bool = True,
 ) -> Match | None:
     """Play each opening with `lone` in every seat. Games start in the order of their openings.
 
@@ -138,6 +139,7 @@ def play_match(
         concurrent_games: Maximum number of games in progress. By default, all games start together.
         keep_partial: If stopped, return the blocks before the first unfinished game. Later blocks
             are discarded even if they are complete, because they favor short games.
+        undecided: Skip the openings that the first player can win in one turn.
 
     Returns:
         The results, or None if `stopping` returned True and no block was kept.
@@ -146,7 +148,7 @@ def play_match(
         ValueError: Too few suitable openings were found.
     """
     indices = range(first_opening, first_opening + openings)
-    starts = derive_openings(tables, seed, indices, judge=judge)
+    starts = derive_openings(tables, seed, indices, judge=judge, undecided=undecided)
     games = list(product(indices, range(tables.players)))
     results = play_games(
         tables,

@@ -22,8 +22,9 @@ from ringrift.engine.rng import randbelow, seed_rng
 from ringrift.engine.state import Row, Tables, new_state
 from ringrift.train.base.context import derive_seed
 from ringrift.train.data.replay import Referee, play_random_turns
-from ringrift.train.search.search import SearchEvaluator
+from ringrift.train.search.search import SearchEvaluator, SparseEvaluator
 from ringrift.train.search.tree import WIN_SHARE
+from ringrift.train.tactics.wins import WinFinder
 
 ValueFunction = Callable[[Sequence[Row]], NDArray[np.float32]]
 """Function from B states to utilities [B, players], relative to the player to move."""
@@ -51,11 +52,14 @@ def make_value_function(tables: Tables, evaluator: SearchEvaluator) -> ValueFunc
     """Return a function that evaluates positions with a model, without search."""
 
     scratch = new_scratch(tables)
+    sparse = evaluator if isinstance(evaluator, SparseEvaluator) else None
 
     def evaluate(states: Sequence[Row]) -> NDArray[np.float32]:
         shape = (len(states), tables.planes, tables.height, tables.width)
         planes = np.zeros(shape, dtype=np.float32)
         write_batch(tables, np.stack(states), planes, scratch)
+        if sparse is not None:  # The logits would take longer than the rest of the network.
+            return sparse.evaluate_wanted(planes, np.zeros(0, np.int64))[1]
         return evaluator.evaluate(planes)[1]
 
     return evaluate
@@ -67,17 +71,24 @@ def even_utility(players: int) -> float:
 
 
 def derive_openings(
-    tables: Tables, seed: int, indices: Iterable[int], *, judge: ValueFunction | None = None
+    tables: Tables,
+    seed: int,
+    indices: Iterable[int],
+    *,
+    judge: ValueFunction | None = None,
+    undecided: bool = True,
 ) -> dict[int, Opening]:
     """Generate the openings with these indices, at a cost that is the same for every index.
 
     Each has 1 to 3 random turns per seat. They are drawn independently, so a long match repeats
-    about one opening in a thousand. If `judge` is given, unbalanced openings are drawn again.
+    about one opening in a thousand. If `judge` is given, unbalanced openings are drawn again. If
+    `undecided`, so are those that the first player can win in one turn.
 
     Raises:
         ValueError: No suitable opening was found for an index.
     """
     sampler = _OpeningSampler(tables)
+    finder = WinFinder(tables) if undecided else None
 
     def derive(index: int) -> Opening:
         for attempt in range(_MAX_ATTEMPTS_PER_INDEX):
@@ -85,7 +96,9 @@ def derive_openings(
             if opening is None:
                 continue
             # A batch of one, because a model's outputs vary slightly with the batch size.
-            if judge is None or _filter_balanced([opening], judge, tables.players):
+            if judge is not None and not _filter_balanced([opening], judge, tables.players):
+                continue
+            if finder is None or not finder.find(opening.start).line:
                 return opening
         raise ValueError(f"Found no balanced opening in {_MAX_ATTEMPTS_PER_INDEX} attempts.")
 

@@ -106,6 +106,7 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         seed: Random seed of the match.
         judge: SHA-256 of the model that filtered the openings, if any.
         commit: The ringrift commit that played the match.
+        version: 2 if the openings that the first player can win in one turn were skipped.
     """
 
     lone: str
@@ -120,7 +121,7 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     early: bool
     commit: str
     seconds: float
-    version: Literal[1] = 1
+    version: Literal[1, 2] = 1
 
     def __post_init__(self) -> None:
         lone, others = RatedPlayer.parse(self.lone), RatedPlayer.parse(self.others)
@@ -144,6 +145,21 @@ class RawMatch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def config(self) -> str:
         return self.lone.partition("/")[0]
+
+    @property
+    def has_undecided_openings(self) -> bool:
+        return self.version > 1
+
+    def repeats(self, other: "RawMatch") -> bool:
+        """Return whether two matches of the same players and seed have played the same opening.
+
+        Openings with different indices are independent, even if they are the same position. Only a
+        different judge can move an opening to another index, in results from release 0.3.0.
+        """
+        first, second = sorted((self, other), key=lambda match: match.first_opening)
+        shares_index = second.first_opening < first.first_opening + len(first.blocks)
+        shares_position = not set(self.openings).isdisjoint(other.openings)
+        return shares_position and (shares_index or self.judge != other.judge)
 
     @property
     def score(self) -> Score:
@@ -222,6 +238,7 @@ def build_raw_match(
     seed: str,
     judge: str | None,
     commit: str,
+    undecided_openings: bool = True,
 ) -> RawMatch:
     """Build a match record from a job result. If `done.reverse`, pass the opponent as `lone`."""
     return RawMatch(
@@ -237,6 +254,7 @@ def build_raw_match(
         early=done.early,
         commit=commit,
         seconds=done.seconds,
+        version=2 if undecided_openings else 1,
     )
 
 
@@ -398,16 +416,15 @@ def identify_games(lone: str, others: str, seed: str) -> tuple[str, str, str]:
 
 
 def _reject_duplicate_games(raw: Sequence[tuple[str, int, RawMatch]]) -> None:
-    met: dict[tuple[str, str, str], list[tuple[frozenset[str], str]]] = {}
+    met: dict[tuple[str, str, str], list[tuple[RawMatch, str]]] = {}
     for name, line, match in raw:
-        openings = frozenset(match.openings)
         seen = met.setdefault(identify_games(match.lone, match.others, match.seed), [])
-        for others, where in seen:
-            if openings & others:
+        for other, where in seen:
+            if match.repeats(other):
                 raise ResultsError(
                     f"{name}, line {line}, repeats games from {where}. Remove one of the two lines."
                 )
-        seen.append((openings, f"{name}, line {line}"))
+        seen.append((match, f"{name}, line {line}"))
 
 
 def compare(stated: Summary, computed: Summary) -> list[MetricComparison]:

@@ -14,7 +14,16 @@ from ringrift.train.games.match import play_match
 from ringrift.train.games.openings import even_utility
 from ringrift.train.games.player import BaselinePlayer, SearchPlayer
 from ringrift.train.inference.evaluator import load_evaluator
-from ringrift.wire.job import EvaluationDone, EvaluationJob, Finished, Progress, Weights
+from ringrift.train.tactics.wins import WinFinder, WinSearch
+from ringrift.wire.job import (
+    INDEXED_SEED_PREFIX,
+    UNDECIDED_SEED_PREFIX,
+    EvaluationDone,
+    EvaluationJob,
+    Finished,
+    Progress,
+    Weights,
+)
 from tests.support.replacing import ObjectPatcher
 from tests.support.train.search import ConstantEvaluator
 
@@ -174,3 +183,19 @@ def test_progress_reports_the_candidates_share_of_wins(reverse: bool):
     lone_share = sum(finished.result.blocks) / 60
     assert "score" not in lines[0].figures
     assert lines[-1].figures["score"] == pytest.approx(1 - lone_share if reverse else lone_share)
+
+
+@pytest.mark.parametrize(
+    ("job", "is_filtered"),
+    [
+        ({}, True),
+        ({"undecided_openings": False}, False),
+        ({"games": (0,), "seed": UNDECIDED_SEED_PREFIX}, True),
+        ({"games": (0,), "seed": INDEXED_SEED_PREFIX}, False),
+    ],
+)
+def test_job_or_panel_seed_selects_undecided_openings(monkeypatch, job, is_filtered):
+    checked = []
+    monkeypatch.setattr(WinFinder, "find", lambda _, row: checked.append(row) or WinSearch((), 0))
+    run(openings=1, **job)
+    assert bool(checked) == is_filtered

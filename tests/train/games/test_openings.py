@@ -15,6 +15,7 @@ from ringrift.train.games.openings import (
     make_value_function,
     random_openings,
 )
+from ringrift.train.tactics.wins import WinFinder
 from tests.support.train.search import ConstantEvaluator, HashEvaluator
 
 
@@ -121,3 +122,12 @@ def test_derived_opening_fails_if_none_is_balanced():
 
     with pytest.raises(ValueError, match="balanced"):
         derive_openings(tables("hex8_2p"), 3, [0], judge=judge)
+
+
+def test_openings_with_an_immediate_win_are_drawn_again():
+    t = tables("square8_3p")
+    unfiltered = derive_openings(t, 7, range(12), undecided=False)
+    filtered = derive_openings(t, 7, range(12))
+    assert not any(WinFinder(t).find(opening.start).line for opening in filtered.values())
+    # Every node of a panel must keep the same openings.
+    assert [index for index in range(12) if filtered[index].key == unfiltered[index].key] == [7, 8]

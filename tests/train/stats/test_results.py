@@ -128,7 +128,7 @@ def test_compare_identifies_wrong_values(tmp_path: Path):
         ({"finals": (*MATCHES[0].finals[:7], ("0" * 16,))}, "finals must have 2 games"),
         ({"blocks": (3, *MATCHES[0].blocks[1:])}, "got 3"),
         ({"openings": ("zz",) * 8}, r"\$.openings"),
-        ({"version": 2}, r"\$.version"),
+        ({"version": 3}, r"\$.version"),
     ],
 )
 def test_invalid_record_error_gives_line_number(
