@@ -339,6 +339,7 @@ class ImportNetwork(_Action, frozen=True, tag="import_network"):
         parent: The hash of the model that it was trained from.
         state: The hash of its optimizer state file.
         outlook: Set if the model uses lookahead features, which older nodes cannot load.
+        lookahead_version: The version of those features, unless that is 1.
     """
 
     config: ConfigName
@@ -347,6 +348,7 @@ class ImportNetwork(_Action, frozen=True, tag="import_network"):
     parent: Sha256 | None = None
     state: Sha256 | None = None
     outlook: bool | msgspec.UnsetType = msgspec.UNSET
+    lookahead_version: Literal[2] | msgspec.UnsetType = msgspec.UNSET
 
 
 class DropGames(_Action, frozen=True, tag="drop_games"):

@@ -38,6 +38,7 @@ from tests.support.released.scenarios import (
     dropped_games,
     endorsements_and_evidence_files,
     known_answer_checks,
+    lookahead_versions,
     panels_and_quarantine,
     refills_fallback_and_frozen_matches,
     reusable_tokens_and_departures,
@@ -285,6 +286,14 @@ def build_format_16() -> list[Entry]:
     return log.entries
 
 
+def build_format_17() -> list[Entry]:
+    """Format 17: an imported model with version 2 of the lookahead features."""
+    log = Transcript(17)
+    log.set_voters("n")
+    lookahead_versions(log)
+    return log.entries
+
+
 def write_entries(directory: Path, entries: list[Entry]) -> None:
     disk = RealDisk(directory)
     bootstrap_empty_storage(disk, CLUSTER_ID, "n")
@@ -342,5 +351,6 @@ if __name__ == "__main__":
         "format-15-evidence": build_format_15_evidence,
         "format-16": build_format_16,
         "format-16-cpu": build_format_16_cpu,
+        "format-17": build_format_17,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

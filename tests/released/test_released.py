@@ -305,6 +305,16 @@ def test_format_16_log_keeps_checks_and_withdrawn_results(tmp_path: Path) -> Non
     assert state.digest() == "bac70d0ba8270357733b59abedfb5c03479a89e6130e58f894eb92c547dac15d"
 
 
+def test_format_17_log_keeps_a_model_with_newer_lookahead_features(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-17", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    assert list(state.models.rows) == ["a" * 64]
+    assert state.digest() == "b234670e043a47cca280a3e2847806675e87ba1940f92b9090d51916a43aa0cb"
+
+
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
     recovered = recover_fixture("log", tmp_path)
     assert recovered.hard_state == HardState(2, "n") and recovered.origin == SnapshotMetadata(

@@ -292,6 +292,7 @@ class ImportNetwork(Operation, frozen=True, tag="import_network"):
         state: Hash of its optimizer state.
         outlook: Whether it uses lookahead features (format 9).
         architecture: The description produced by `train.base.header`, if known (format 15).
+        lookahead_version: The version of its lookahead features, unless that is 1 (format 17).
     """
 
     config: ConfigName
@@ -302,6 +303,7 @@ class ImportNetwork(Operation, frozen=True, tag="import_network"):
     source: Source
     outlook: bool | UnsetType = UNSET
     architecture: ArchitectureName | UnsetType = UNSET
+    lookahead_version: Literal[2] | UnsetType = UNSET
 
 
 class NoOp(CommandBase, frozen=True, tag="blank"):

@@ -75,13 +75,17 @@ class Features:
     rating_anchors = Feature(f.RATING_ANCHORS)
     recorded_actions = Feature(f.RECORDED_ACTIONS)
 
-    # Format 16, not released yet.
+    # Format 16, released in 0.4.0.
     known_answers = Feature(f.KNOWN_ANSWERS)
     excused_absences = Feature(f.EXCUSED_ABSENCES)
     cpu_champions = Feature(f.CPU_CHAMPIONS)
     shard_costs = Feature(f.SHARD_COSTS)
     concurrent_tracks = Feature(f.CONCURRENT_TRACKS)
     indexed_openings = Feature(f.INDEXED_OPENINGS)
+
+    # Format 17, not released yet.
+    undecided_openings = Feature(f.UNDECIDED_OPENINGS)
+    lookahead_version_2 = Feature(f.LOOKAHEAD_VERSION_2)
 
     is_newest = Feature(f.NEWEST)
 

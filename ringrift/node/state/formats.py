@@ -159,7 +159,13 @@ CONCURRENT_TRACKS = 16
 INDEXED_OPENINGS = 16
 """Every node can derive a panel's openings from their indices."""
 
-NEWEST = 16
+UNDECIDED_OPENINGS = 17
+"""Matches skip the openings that the first player can win in one turn."""
+
+LOOKAHEAD_VERSION_2 = 17
+"""All nodes can load models with version 2 of the lookahead features."""
+
+NEWEST = 17
 """The newest format that this version supports."""
 
 RELEASED = (1, 9, 14, 15, 16)
@@ -261,6 +267,7 @@ SINCE: dict[str, int] = {
     "ReleaseWork.excused": EXCUSED_ABSENCES,
     "SetCpuChampion": CPU_CHAMPIONS,
     "ShardFacts.cost_ms": SHARD_COSTS,
+    "ImportNetwork.lookahead_version": LOOKAHEAD_VERSION_2,
 }
 """The format that introduced each "Command", "Struct.field" or "table" added after format 1."""
 

@@ -1,13 +1,18 @@
 """Workers in older state formats."""
 
 from pathlib import Path
+from unittest.mock import MagicMock
 
+import pytest
 from msgspec import UNSET
 
 from ringrift.node.state.commands import (
     RaiseFormat,
 )
+from ringrift.node.state.features import Features
 from ringrift.node.state.formats import NEWEST
+from ringrift.node.worker.kinds.evaluation import EvaluationHandler
+from ringrift.node.worker.kinds.training import TrainingHandler
 from tests.support.node.worker.harness import open_node
 from tests.support.waiting import sleep_until
 
@@ -26,3 +31,12 @@ async def test_shard_quality_is_recorded_only_after_format_upgrade(
             row.item: row.facts.quality is not UNSET for row in node.state.shards.rows.values()
         }
         assert [*has_quality.values()] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("state_format", "undecided", "version"), [(16, False, 1), (NEWEST, True, 2)]
+)
+def test_openings_and_lookahead_change_only_after_format_upgrade(state_format, undecided, version):
+    context = MagicMock(features=Features(state_format))
+    assert EvaluationHandler().build_job(MagicMock(), context).undecided_openings == undecided
+    assert TrainingHandler().build_job(MagicMock(), context).lookahead_version == version

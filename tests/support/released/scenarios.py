@@ -762,6 +762,14 @@ def recorded_actions(log: Transcript) -> None:
     log.do(c.RecordAction(text="fleet watch: gpu-1: restarted", by="n"))
 
 
+@since(17)
+def lookahead_versions(log: Transcript) -> None:
+    model = c.ImportNetwork(
+        config=CONFIG, model=A, bytes=9, parent=None, state=None, source="S", by="n"
+    )
+    log.do(replace(model, outlook=True, architecture="2 × 32, outlook", lookahead_version=2))
+
+
 @since(16)
 def cpu_champions(log: Transcript) -> None:
     def change(model: str | None, previous: str | None, config: str = CONFIG) -> None:

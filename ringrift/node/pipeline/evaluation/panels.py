@@ -36,7 +36,7 @@ from ringrift.train.stats.panel.verdict import (
     find_next_opponent,
 )
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.wire.job import INDEXED_SEED_PREFIX
+from ringrift.wire.job import INDEXED_SEED_PREFIX, UNDECIDED_SEED_PREFIX
 from ringrift.wire.panels import (
     MAX_STAGES,
     MIN_PANEL_SIZE,
@@ -162,7 +162,9 @@ class PanelSource:
         if not may_start_match(state, model, pipeline):
             return []
         seed = f"{self._rng.getrandbits(128):032x}"
-        if state.features.indexed_openings:
+        if state.features.undecided_openings:
+            seed = UNDECIDED_SEED_PREFIX + seed[len(UNDECIDED_SEED_PREFIX) :]
+        elif state.features.indexed_openings:
             seed = INDEXED_SEED_PREFIX + seed[len(INDEXED_SEED_PREFIX) :]
         nodes = self._evaluators.list_seatable(model, seed)
         # Slow and then failing nodes rank last, and are seated only to reach the minimum size.

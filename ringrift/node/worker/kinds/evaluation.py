@@ -39,6 +39,7 @@ class EvaluationHandler(WorkHandler[EvaluationWork, EvaluationJob, EvaluationDon
             error=work.error,
             seed=_get_opening_seed(work),
             first_opening=0 if work.first_opening is UNSET else work.first_opening,
+            undecided_openings=context.features.undecided_openings,
         )
 
     def count_useful_gpus(self, job: EvaluationJob) -> int:

@@ -91,6 +91,7 @@ class TrainingHandler(WorkHandler[TrainingWork, TrainingJob, TrainingDone]):
             checkpoint=checkpoint,
             fine_tune=work.fine_tune is True,
             max_seconds=MAX_TRAINING_S,
+            lookahead_version=2 if context.features.lookahead_version_2 else 1,
         )
 
     def build_outcome(
