@@ -14,6 +14,7 @@ from ringrift.deploy.agent import checks, erase, processes, releases, server, sw
 from ringrift.deploy.agent.layout import Layout
 from ringrift.deploy.agent.service import Service
 from ringrift.deploy.agent.system import AgentError
+from tests.support.deploy.full_disk import refuse_new_files
 from tests.support.waiting import wait_until
 
 pytestmark = [
@@ -182,3 +183,13 @@ def test_home_directory_is_never_erased(layout: Layout, monkeypatch: pytest.Monk
     with pytest.raises(AgentError, match="home directory"):
         erase.erase(layout, keep_data=False)
     assert Service(layout).state == "running"
+
+
+def test_node_is_stopped_and_erased_without_a_free_inode(layout: Layout, monkeypatch) -> None:
+    refuse_new_files(monkeypatch)
+    for _ in range(2):
+        Service(layout).stop()
+        assert Service(layout).state == "stopped"
+        Service(layout).restart()
+        assert not Service(layout).is_stale
+    assert erase.erase(layout, keep_data=False) == []

@@ -13,7 +13,7 @@ from typing import Any
 
 from ringrift.deploy.agent import processes
 from ringrift.deploy.agent.layout import Layout
-from ringrift.deploy.agent.system import AgentError, read_text, write_file
+from ringrift.deploy.agent.system import AgentError, read_text, write_file, write_if_space
 
 START_TIMEOUT_S = 300
 MAX_LOG_BYTES = 1 << 16
@@ -65,6 +65,8 @@ class DetachedSentinel:
     def restart(self) -> None:
         """Start or restart the sentinel, and wait until it runs."""
         self._stop_processes()
+        if self._layout.stopped.exists():  # Keep its inode for the next `stop`.
+            self._layout.stopped.replace(self._layout.stale)
         process = subprocess.Popen(
             ["/bin/sh", self._layout.start_script],
             cwd="/",
@@ -84,13 +86,24 @@ class DetachedSentinel:
             time.sleep(processes.POLL_INTERVAL_S)
 
     def stop(self) -> None:
-        write_file(self._layout.stopped, "")
+        layout = self._layout
+        is_marked = layout.stopped.exists() or write_if_space(layout.stopped, "")
         self._stop_processes()
+        if is_marked:
+            return
+        # A rename needs no inode, and a stopped node has no outdated settings to record.
+        if layout.stale.exists():
+            layout.stale.replace(layout.stopped)
+        elif not write_if_space(layout.stopped, ""):
+            raise AgentError(
+                "the node has stopped, but counts as failed because the disk is full; delete any "
+                "file on it, and stop the node again"
+            )
 
     def uninstall(self) -> None:
-        self.stop()
+        self._stop_processes()
         self._layout.start_script.unlink()
-        self._layout.stopped.unlink()
+        self._layout.stopped.unlink(missing_ok=True)
 
     def read_log(self, lines: int) -> str:
         try:

@@ -13,13 +13,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from ringrift.deploy.agent.layout import Layout
-from ringrift.deploy.agent.system import AgentError, read_json, write_file
+from ringrift.deploy.agent.system import AgentError, is_disk_full, read_json, write_if_space
 
 LEASE_S = 60.0
 """The silence after which an agent exits, and thereby releases its lock."""
 HEARTBEAT_INTERVAL_S = 10.0
 UNKNOWN_HOLDER = "an unnamed `ringrift fleet` command"
-"""Version 0.3.0 does not record its name."""
+"""Version 0.3.0 does not record its name, and no version can on a full disk."""
 _POLL_INTERVAL_S = 0.5
 
 
@@ -44,18 +44,17 @@ class Lease:
         """
         if self._descriptor is not None:
             return None
-        layout.releases.mkdir(parents=True, exist_ok=True)
         deadline = time.monotonic() + 2 * LEASE_S
         while True:
             record = read_json(layout.lock_holder)
             is_own = record.get("id") == self._holder["id"]
             if self._was_held and record and not is_own:
                 raise AgentError(f"this command lost its lock to {record['name']}; run it again")
-            if self._try_flock(layout.lock):
-                write_file(layout.lock_holder, json.dumps({**self._holder, "pid": os.getpid()}))
+            if self._try_flock(layout):
+                self._record_holder(layout)
                 return None
             # After a reconnection, the command's previous agent has the lock until its lease ends.
-            if not (is_own and self._was_held) or time.monotonic() >= deadline:
+            if not self._was_held or time.monotonic() >= deadline:
                 return find_holder(layout) or UNKNOWN_HOLDER
             time.sleep(_POLL_INTERVAL_S)
 
@@ -66,8 +65,14 @@ class Lease:
             os.close(self._descriptor)
             self._descriptor = None
 
-    def _try_flock(self, path: Path) -> bool:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    def _record_holder(self, layout: Layout) -> None:
+        record = json.dumps({**self._holder, "pid": os.getpid()})
+        if layout.lock.exists() and not write_if_space(layout.lock_holder, record):
+            # After a reconnection, the previous holder's record would look like a takeover.
+            layout.lock_holder.unlink(missing_ok=True)
+
+    def _try_flock(self, layout: Layout) -> bool:
+        descriptor = _open_lock(layout)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -75,6 +80,17 @@ class Lease:
             return False
         self._descriptor = descriptor
         return True
+
+
+def _open_lock(layout: Layout) -> int:
+    """Open the lock file or, if a full disk cannot hold one, its nearest existing directory."""
+    try:
+        layout.releases.mkdir(parents=True, exist_ok=True)
+        return os.open(layout.lock, os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError as error:
+        if not is_disk_full(error):
+            raise
+    return os.open(next(filter(Path.exists, (layout.lock, *layout.lock.parents))), os.O_RDONLY)
 
 
 def find_holder(layout: Layout) -> str | None:

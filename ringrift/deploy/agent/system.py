@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import subprocess
@@ -82,11 +83,30 @@ def kill_commands() -> None:
 def write_file(path: Path, content: str | bytes, mode: int = 0o600) -> None:
     """Atomically and durably replace a file that only this user can read."""
     partial = path.with_name(f"{path.name}.partial")
-    with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as file:
-        file.write(content.encode() if isinstance(content, str) else content)
-        file.flush()
-        os.fsync(file.fileno())
-    _rename_durably(partial, path)
+    try:
+        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as file:
+            file.write(content.encode() if isinstance(content, str) else content)
+            file.flush()
+            os.fsync(file.fileno())
+        _rename_durably(partial, path)
+    finally:
+        partial.unlink(missing_ok=True)
+
+
+def write_if_space(path: Path, content: str) -> bool:
+    """Call `write_file`, and return False if the disk is full."""
+    try:
+        write_file(path, content)
+    except OSError as error:
+        if not is_disk_full(error):
+            raise
+        return False
+    return True
+
+
+def is_disk_full(error: OSError) -> bool:
+    """Return whether an operation failed for lack of bytes, inodes or quota."""
+    return error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
 def write_link(path: Path, target: Path) -> None:
