@@ -1,5 +1,6 @@
 """Backups to S3, against moto on loopback with injected faults."""
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 from threading import Thread, Timer
@@ -27,12 +28,18 @@ class FaultyS3:
         self.refused: dict[str, str] = {}
         self.cut_after: int | None = None
         self.proxied = False
+        self.has_object_lock = False
         self.url = ""
 
     def __call__(self, request, respond) -> Iterator[bytes]:
         self.proxied = request["RAW_URI"].startswith("http://")
         if status := self.refused.get(request["REQUEST_METHOD"]):
             respond(status, [("Content-Length", "0")])
+            return
+        lacks_checksum = "HTTP_X_AMZ_CHECKSUM_SHA256" not in request
+        if self.has_object_lock and request["REQUEST_METHOD"] == "PUT" and lacks_checksum:
+            respond("400 Bad Request", [])
+            yield b"<Code>InvalidRequest</Code><Message>Content-MD5 is required</Message>"
             return
         body = b"".join(self.app(request, respond))
         yield body[: self.cut_after]
@@ -157,3 +164,18 @@ def test_download_outlasts_a_brief_outage(site: Site, bucket: FaultyS3, monkeypa
     bucket.refused = {"GET": "503 Slow Down"}
     Timer(2, bucket.refused.clear).start()
     site.open().verify_file(sha256)
+
+
+def test_object_lock_error_names_a_fix_that_works(
+    site: Site, bucket: FaultyS3, monkeypatch
+) -> None:
+    def write(size: int) -> None:
+        store = s3.BucketStore(site.settings.to, os.environ, None, machine_role=False)
+        store.write("object", [bytes(size)], size)
+
+    bucket.has_object_lock = True
+    with pytest.raises(BackupError, match="AWS_CHECKSUM_ALGORITHM=sha256"):
+        write(1)
+    monkeypatch.setenv("AWS_CHECKSUM_ALGORITHM", "sha256")
+    write(1)
+    write(s3.PART_BYTES + 1)

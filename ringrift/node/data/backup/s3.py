@@ -35,6 +35,8 @@ _VARIABLES = {
     "AWS_SESSION_TOKEN": "session_token",
     "AWS_REGION": "region",
     "AWS_ENDPOINT_URL": "endpoint",
+    # Object Lock requires it. It is not the default, because some stores reject the header.
+    "AWS_CHECKSUM_ALGORITHM": "checksum_algorithm",
 }
 _FIXES = {
     "AuthorizationHeaderMalformed": "Check AWS_REGION",
@@ -178,6 +180,9 @@ def _describe_error(text: str) -> str:
     if not (code := _find_element(text, "Code")):
         return printable(text.partition("\n")[0])[:400]
     reason = ": ".join(filter(None, [code, _find_element(text, "Message").rstrip(".")]))
+    # S3 reports a missing checksum with the generic code InvalidRequest.
+    if "content-md5" in reason.lower():
+        return f"{reason}. Set AWS_CHECKSUM_ALGORITHM=sha256 in the environment"
     return f"{reason}. {_FIXES[code]}" if code in _FIXES else reason
 
 
