@@ -143,6 +143,11 @@ def remove_abandoned(directory: Path) -> None:
                 path.unlink()
 
 
+def is_disk_full(error: OSError) -> bool:
+    """Return whether an operation failed for lack of bytes, inodes or quota."""
+    return error.errno in (errno.ENOSPC, errno.EDQUOT)
+
+
 def create_directory(directory: Path, mode: int = 0o777) -> None:
     """Durably create a directory and its parents, unless they exist."""
     if not directory.is_dir():

@@ -5,14 +5,13 @@ or removing a file needs `fsync_dir`. The simulator's `MemoryDisk` injects these
 block, so drivers make them one at a time in a worker thread.
 """
 
-import errno
 import os
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Protocol
 
-from ringrift.base.writing import create_directory, fsync_descriptor, fsync_path
+from ringrift.base.writing import create_directory, fsync_descriptor, fsync_path, is_disk_full
 
 TEMP_SUFFIX = ".tmp"
 """The suffix of a file that is being written. At startup, such files are left over from a crash."""
@@ -151,6 +150,6 @@ def _translate_disk_full() -> Generator[None]:
     try:
         yield
     except OSError as error:
-        if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        if is_disk_full(error):
             raise DiskFullError(error.errno, error.strerror) from error
         raise

@@ -1,5 +1,6 @@
 """A backup's growing archive: the cost of a run, pruning, and restoring from it."""
 
+import errno
 import json
 import os
 import shutil
@@ -9,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ringrift.node.data.backup import catalog, inventory, prune
+from ringrift.node.data.backup import catalog, folder, inventory, prune
 from ringrift.node.data.backup.folder import FolderStore
 from ringrift.node.data.backup.prune import prune_files
 from ringrift.node.data.backup.repository import Repository
@@ -113,6 +114,42 @@ def test_prune_works_on_a_nearly_full_disk(site: Site, monkeypatch) -> None:
     site.archive(1)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1_000))
     assert prune_files(site.open(), dry_run=False).files == 1
+
+
+@pytest.mark.parametrize("stays_full", [False, True])
+def test_prune_needs_no_free_space(site: Site, monkeypatch, stays_full: bool) -> None:
+    site.back_up()
+    unneeded = site.archive(3)
+    write = folder.atomic_write
+
+    def write_if_space(path: Path):
+        if stays_full or any(map(Path.exists, unneeded)):
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return write(path)
+
+    monkeypatch.setattr(prune, "BATCH_FILES", 1)
+    monkeypatch.setattr(folder, "atomic_write", write_if_space)
+    code, output = cli("backup", "prune", site.nas)
+    assert not any(map(Path.exists, unneeded))
+    assert code == stays_full == ("still full" in output)
+    assert stays_full or site.open().read_prune_marker()
+
+
+def test_prune_reports_a_backup_that_it_left_incomplete(site: Site) -> None:
+    site.back_up()
+    store_long_ago(site, site.play())
+    repository = site.open()
+    delete = repository.store.delete
+
+    def back_up_and_delete(name: str) -> None:
+        site.back_up()
+        delete(name)
+
+    repository.store.delete = back_up_and_delete
+    with pytest.raises(BackupError, match=r"needs 1 file .* `ringrift backup now`"):
+        prune_files(repository, dry_run=False)
+    site.back_up()
+    assert cli("backup", "verify", site.nas)[0] == 0
 
 
 def test_prune_just_before_the_snapshot_leaves_it_complete(site: Site, monkeypatch) -> None:

@@ -9,10 +9,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ringrift.base.format import format_size
-from ringrift.base.writing import atomic_write, fsync_directory
+from ringrift.base.writing import atomic_write, fsync_directory, is_disk_full
 from ringrift.node.data.backup.store import (
     BackupError,
     BackupUsageError,
+    DestinationFullError,
     ObjectCorruptError,
     ObjectInfo,
     ObjectMissingError,
@@ -111,7 +112,8 @@ class FolderStore:
             yield
         except OSError as error:
             path = error.filename or self._root
-            raise BackupError(f"Cannot access {path}: {error.strerror or error}") from error
+            kind = DestinationFullError if is_disk_full(error) else BackupError
+            raise kind(f"Cannot access {path}: {error.strerror or error}") from error
 
 
 def is_abandoned_upload(name: str, age_s: float) -> bool:

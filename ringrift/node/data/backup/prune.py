@@ -3,7 +3,8 @@
 Three rules make this safe beside running backups, without a lock that could suspend them:
 
 - Recent files are kept, because a run uploads its files before it writes its snapshot.
-- New snapshots are read before each batch of deletions.
+- New snapshots are read before each batch of deletions. They are read again afterwards, to report
+  a backup that began and ended during the batch.
 - Each batch changes a marker. A writer that sees the change looks up its files again, and uploads
   any that it has just begun to need again, as after a rollback.
 """
@@ -13,12 +14,14 @@ from itertools import islice
 
 import msgspec
 
+from ringrift.base.format import plural
 from ringrift.base.threads import run_for_each
 from ringrift.node.data.backup.folder import is_abandoned_upload
 from ringrift.node.data.backup.repository import Repository, parse_file_name
 from ringrift.node.data.backup.store import (
     MAX_CONCURRENT_REQUESTS,
     BackupError,
+    DestinationFullError,
     ObjectCorruptError,
     ObjectInfo,
     ObjectMissingError,
@@ -69,6 +72,16 @@ class _NeededFiles:
             self.snapshots.add(info)
         return None
 
+    def require_stored(self, deleted: list[str]) -> None:
+        """Raise `BackupError` if a new snapshot needs a deleted object that is still missing."""
+        self.update()
+        hashes = self.hashes.intersection(map(parse_file_name, deleted))
+        if lost := hashes - self._repository.find_files(hashes).keys():
+            raise BackupError(
+                f"A concurrent backup needs {plural(len(lost), 'file')} that this prune deleted. "
+                "Run `ringrift backup now` to complete its snapshot, then prune again"
+            )
+
 
 def prune_files(
     repository: Repository,
@@ -82,6 +95,7 @@ def prune_files(
     needed.update()
     latest = max(info.modified for info in needed.snapshots)
     listing = repository.store.list("files")
+    is_announced = True
     while batch := list(islice(listing, BATCH_FILES)):
         needed.update()
         unneeded: list[str] = []
@@ -99,8 +113,23 @@ def prune_files(
                 result.files += 1
                 result.bytes += info.size
         if unneeded and not dry_run:
-            repository.change_prune_marker()  # Also beforehand, in case this process is killed.
+            _try_change_marker(repository)  # Also beforehand, in case this process is killed.
             run_for_each(repository.store.delete, unneeded, MAX_CONCURRENT_REQUESTS)
-            repository.change_prune_marker()
+            is_announced = _try_change_marker(repository)
+            needed.require_stored(unneeded)
         on_progress(result)
+    if not is_announced:
+        raise BackupError(
+            f"Deleted {plural(result.files, 'file')}, but {repository.location} is still full. "
+            "Free more space, then run `ringrift backup now --verify`"
+        )
     return result
+
+
+def _try_change_marker(repository: Repository) -> bool:
+    """Return False if the disk is full, which must not prevent the deletions that fix it."""
+    try:
+        repository.change_prune_marker()
+    except DestinationFullError:
+        return False
+    return True

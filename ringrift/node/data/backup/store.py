@@ -21,6 +21,10 @@ class BackupUsageError(BackupError):
     exit_code = 2
 
 
+class DestinationFullError(BackupError):
+    """The destination has no room for another object."""
+
+
 class ObjectLostError(BackupError):
     """The destination is reachable but has no intact copy of an object."""
 
