@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from ringrift.deploy import host_rollout
 from ringrift.deploy.agent.checks import SIMULATED_SEEDS
 from ringrift.deploy.api_probe import ProbeReport, find_regression
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
@@ -207,3 +208,18 @@ def test_route_must_keep_its_facts(after: ProbeReport, regression: str | None) -
 @pytest.mark.parametrize("seed", SIMULATED_SEEDS)
 def test_this_release_passes_the_simulations_of_an_upgrade(seed: int) -> None:
     assert ringrift("sim", "--tier=pipeline", f"--replay={seed}").returncode == 0
+
+
+@pytest.mark.parametrize(("crashed", "is_rejected"), [("b", True), ("x", False), ("xy", True)])
+def test_final_check_excuses_only_a_minority_of_workers(crashed, is_rejected, monkeypatch) -> None:
+    world = World.deployed(workers="wxyz")
+    verify = host_rollout.verify_cluster
+
+    def crash_and_verify(*arguments) -> None:
+        for name in crashed:
+            world[name].pid += 1
+        verify(*arguments)
+
+    monkeypatch.setattr(host_rollout, "verify_cluster", crash_and_verify)
+    upgrade(world, raises=BadChangeError if is_rejected else None)
+    assert list_running(world) == {OLD.name if is_rejected else NEW.name}

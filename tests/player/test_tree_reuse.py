@@ -42,3 +42,12 @@ def test_position_of_the_web_game_is_found_without_its_round_tracker():
     rows = np.stack([other_mover, game.row])
     assert np.array_equal(find_equivalent_row(game.tables, rows, rebuilt), game.row)
     assert find_equivalent_row(game.tables, rows[:1], rebuilt) is rebuilt
+
+
+def test_tree_does_not_override_a_known_round_tracker():
+    game = play_turns(load_model("builtin"), 7)
+    known = game.row
+    known[LPS_FIRST] = 0
+    searched = known.copy()
+    searched[LPS_FIRST] = 1
+    assert find_equivalent_row(game.tables, searched[None], known) is known

@@ -5,6 +5,7 @@ import hashlib
 import json
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import httpx
 import pytest
@@ -14,6 +15,7 @@ from ringrift.client import AsyncClient, Remote
 from ringrift.node.health.quorum import diagnose_consensus
 from ringrift.node.net import credentials as own
 from ringrift.node.net.access import RequestError
+from ringrift.node.net.reissue import ReissueHandler
 from ringrift.node.runtime.clock import SystemClock
 from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
 from ringrift.node.state import commands as c
@@ -150,6 +152,22 @@ async def test_voter_needs_only_its_key_even_without_a_quorum(tmp_path: Path, ha
             assert await reissue(server, replace(voter, key=foreign.key, chain=chain)) == 400
         if has_state:
             assert await reissue(server, server.issue_identity("v", LONG_AGO)) == 403
+
+
+@pytest.mark.parametrize(("expired_days", "status"), [(-1, 200), (1, 503)])
+async def test_expired_signer_cannot_vouch_for_an_unknown_voter(
+    expired_days: int, status: int
+) -> None:
+    root = certificates.create_root(LONG_AGO)
+    signed_at = NOW - dt.timedelta(days=certificates.INTERMEDIATE_DAYS + expired_days)
+    signer = certificates.create_signer(root, "old-signer", signed_at)
+    key = certificates.generate_key()
+    certificate = certificates.issue_certificate(signer, "v", key.public_key(), signed_at)
+    chain = certificates.encode_certificates(certificate, signer.certificate)
+    issuer = Mock(now=lambda: NOW, credentials=lambda: Mock(root=root.certificate))
+    handler = ReissueHandler(Mock(issuer=issuer, state=ClusterState), lambda: ("v",), Mock())
+    assert await reissue(Mock(reissue=handler), ClientIdentity("v", key, chain, b"")) == status
+    assert issuer.issue_chain.called == (status == 200)
 
 
 def test_expired_voters_are_not_a_reason_to_recover() -> None:
