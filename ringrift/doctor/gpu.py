@@ -9,6 +9,7 @@ from ringrift.base.format import format_size, plural
 from ringrift.doctor.check import Finding, failed, not_applicable, ok, warning
 from ringrift.doctor.context import Context
 from ringrift.node.runtime import hardware
+from ringrift.node.runtime.disk_space import get_free_disk_bytes
 from ringrift.node.runtime.gpu_features import FALLBACKS, GpuCheckReport, list_disabled_features
 from ringrift.node.runtime.settings import SettingsError
 from ringrift.wire.check import Stage
@@ -97,7 +98,7 @@ def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:
 
 def check_shared_memory(
     list_gpus: Callable[[], Sequence[str]] = list_visible_gpus,
-    measure: Callable[[Path], int] = hardware.get_free_disk_bytes,
+    measure: Callable[[Path], int] = get_free_disk_bytes,
 ) -> Finding:
     """Check that NCCL can use /dev/shm, as it does between GPUs without peer-to-peer access."""
     if len(list_gpus()) < 2:

@@ -22,6 +22,7 @@ from ringrift.engine.caches import (
 )
 from ringrift.node.runtime import hardware
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.disk_space import DiskSpace, find_fullest_disk
 from ringrift.node.runtime.limits import detect_usable_cores, detect_usable_memory
 
 GB = 1_000_000_000
@@ -52,11 +53,16 @@ def check_memory(available: Callable[[], int | None] = _measure_free_memory) -> 
 
 
 def check_disk(
-    data: Path, floor_bytes: int, measure: Callable[[Path], int] = hardware.get_free_disk_bytes
+    data: Path, floor_bytes: int, measure: Callable[[Path], DiskSpace] = find_fullest_disk
 ) -> Finding:
-    """Check the free disk space for the data directory, which need not exist yet."""
-    free = measure(data)
-    value = f"{format_size(free, precise=True)} at {data}"
+    """Check the fullest file system of the data directory, which need not exist yet."""
+    disk = measure(data)
+    if disk.lacks_inodes:
+        cause = "a node claims no work while it cannot create files"
+        fix = "delete unneeded files; see `df -i`"
+        return failed(f"out of inodes at {disk.path}", cause=cause, fix=fix)
+    free = disk.free_bytes
+    value = f"{format_size(free, precise=True)} at {disk.path}"
     fix = "free some disk space, or choose another disk with --data"
     if free < floor_bytes:
         floor = format_size(floor_bytes)

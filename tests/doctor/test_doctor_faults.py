@@ -146,7 +146,9 @@ def memory_is_low(site: Site) -> None:
 
 @fault("disk", "failed", "claims no work")
 def disk_is_full(site: Site) -> None:
-    site.patch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=machine.GB))
+    site.patch.setattr(
+        "shutil.disk_usage", lambda _: SimpleNamespace(free=machine.GB, total=10**12)
+    )
 
 
 @fault("cache-directory", "warning", "XDG_CACHE_HOME")

@@ -28,6 +28,7 @@ from ringrift.doctor.node import check_directory
 from ringrift.doctor.report import format_report
 from ringrift.doctor.runner import all_passed, run_and_repair, run_checks
 from ringrift.engine.caches import CacheError
+from ringrift.node.runtime.disk_space import DiskSpace
 from ringrift.train.runner import kernel_status, precompile
 from tests.support.doctor_site import ENGINE_REPORT, TORCH_RESULT
 
@@ -62,9 +63,21 @@ CASES: list[tuple[Callable[[], Finding], str, str]] = [
     ),
     (partial(check_cpu, stub((40.0, 64, 2))), "ok", "2 of 64 cores"),
     (partial(check_memory, stub(3 * GB)), "warning", "RINGRIFT_WORKER_SLOTS=1"),
-    (partial(check_disk, DATA, GB // 2, stub(GB)), "warning", "within days"),
-    (partial(check_disk, DATA, 10 * GB, stub(5 * GB)), "failed", "less than 10 GB"),
-    (partial(check_disk, DATA, 2 * GB, stub(10 * GB)), "ok", "10.0 GB"),
+    (
+        partial(check_disk, DATA, GB // 2, stub(DiskSpace(DATA, 0, GB, 99 * GB))),
+        "warning",
+        "within days",
+    ),
+    (
+        partial(check_disk, DATA, 10 * GB, stub(DiskSpace(DATA, 0, 5 * GB, 99 * GB))),
+        "failed",
+        "less than 10 GB",
+    ),
+    (
+        partial(check_disk, DATA, 2 * GB, stub(DiskSpace(DATA, 0, 10 * GB, 99 * GB))),
+        "ok",
+        "10.0 GB",
+    ),
     (partial(check_cache, DATA, stub(DATA / "cache")), "ok", "home directory is not writable"),
     (partial(check_cache, DATA, stub(CacheError("no place"))), "failed", "no place"),
     (

@@ -235,7 +235,9 @@ class Site:
             patch.delenv(name)
         patch.setattr(tailscale, "TAILSCALE_PROGRAMS", (str(self.directory / "tailscale"),))
         patch.setattr(os, "getloadavg", lambda: (0.1, 0.1, 0.1))
-        patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=50 * machine.GB))
+        patch.setattr(
+            shutil, "disk_usage", lambda _: SimpleNamespace(free=50 * machine.GB, total=10**12)
+        )
         patch.setattr(metadata, "requires", lambda _: ["msgspec"])
         patch.setenv("CUDA_VISIBLE_DEVICES", "")
         self.set_free_memory(8)

@@ -7,7 +7,6 @@ ends if the client disconnects or stalls.
 space down to the configured minimum, but cannot modify stored files.
 """
 
-import shutil
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass, field
@@ -33,6 +32,7 @@ from ringrift.node.net.access import (
     parse_unsigned,
 )
 from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.disk_space import get_free_disk_bytes
 
 MAX_DOWNLOADS = 8
 """The limit on concurrent downloads. Further requests receive 503 with `Retry-After`."""
@@ -212,7 +212,7 @@ class UploadHandler:
         return sha256, size
 
     async def _check_free_space(self, size: int) -> None:
-        free = (await self.blocking(partial(shutil.disk_usage, self.store.directory))).free
+        free = await self.blocking(partial(get_free_disk_bytes, self.store.directory))
         if free - size < self.floor_bytes:
             raise RequestError(507, f"not enough disk space for {size} bytes")
 

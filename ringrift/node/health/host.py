@@ -1,7 +1,6 @@
 """Monitor the host's CPU, memory, disk and GPUs without blocking the event loop."""
 
 import os
-import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -18,6 +17,7 @@ from ringrift.base.subprocesses import RunError, run_command
 from ringrift.node.health.macos import detect_max_memory_tier, read_kernel_tier
 from ringrift.node.health.resilience import MemoryEmergency, MemoryPressure, Tier
 from ringrift.node.runtime.clock import BlockingRunner, Clock
+from ringrift.node.runtime.disk_space import DiskSpace, find_fullest_disk
 from ringrift.node.runtime.limits import PSUTIL_ERRORS, detect_usable_memory, get_open_file_limit
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.runtime.settings import NodeSettings
@@ -301,9 +301,24 @@ class HostMonitor:
         self._cpu_times: Mapping[str, float] | None = None
         self._max_tier: Tier = "EMERGENCY"
         self.host = SoftState()
-        self.disk_bytes: int | None = None
-        self.disk_use = ""  # What takes the most space. The retention loop measures it.
+        self._disk: DiskSpace | None = None
+        # What takes the most space on each device. The retention loop measures it.
+        self.use_by_device: Mapping[int, str] = {}
         self.memory_emergency: MemoryEmergency | None = None
+
+    @property
+    def disk_bytes(self) -> int | None:
+        """The size of the fullest file system."""
+        return None if self._disk is None else self._disk.total_bytes
+
+    @property
+    def disk_use(self) -> str:
+        """Which file system is the fullest and what fills it, as far as that is known."""
+        if (disk := self._disk) is None:
+            return ""
+        place = "" if disk.path == self._data else f"on the disk of {disk.path.name}/"
+        use = "out of inodes" if disk.lacks_inodes else self.use_by_device.get(disk.device)
+        return ", ".join(filter(None, (place, use)))
 
     @property
     def tier(self) -> Tier | None:
@@ -358,8 +373,7 @@ class HostMonitor:
             cpu = None if before is None else cpu_percent(before, self._cpu_times)
         memory = detect_usable_memory().used_percent
         self._max_tier = detect_max_memory_tier()
-        disk = shutil.disk_usage(self._data)
-        self.disk_bytes = disk.total
+        disk = self._disk = find_fullest_disk(self._data)
         readings = query_gpus()
         visible = os.environ.get(VISIBLE_DEVICES_VARIABLE)
         used = [device for device in readings if visible is None or device.is_selected_by(visible)]
@@ -369,4 +383,4 @@ class HostMonitor:
         problem = diagnose_host(
             used, open_files, get_open_file_limit(), gpu=self._gpu and not readings
         )
-        return cpu, memory, disk.free, readings, problem
+        return cpu, memory, disk.free_bytes, readings, problem

@@ -11,6 +11,7 @@ import psutil
 
 from ringrift.base.subprocesses import RunError, run_command
 from ringrift.node.runtime.directory import NodePaths, read_profile_name
+from ringrift.node.runtime.disk_space import get_free_disk_bytes
 from ringrift.node.runtime.limits import PSUTIL_ERRORS, detect_usable_cores, detect_usable_memory
 from ringrift.node.runtime.profile_selection import GpuInfo, Machine, ProfileChoice, select_profile
 
@@ -34,13 +35,6 @@ def _detect_machine(data: Path) -> Machine:
         battery=_has_battery(),
         mac=sys.platform == "darwin",
     )
-
-
-def get_free_disk_bytes(path: Path) -> int:
-    """Return the free space on the file system that contains `path`, which need not exist."""
-    while not os.access(path, os.F_OK):  # also skips paths that this user cannot access
-        path = path.parent
-    return shutil.disk_usage(path).free
 
 
 def detect_gpus() -> tuple[GpuInfo, ...]:

@@ -2,7 +2,9 @@
 
 import dataclasses
 import sys
+from collections.abc import Mapping
 from functools import partial
+from pathlib import Path
 
 from ringrift.node.context import NodeContext
 from ringrift.node.data.blobs import BlobError
@@ -10,7 +12,7 @@ from ringrift.node.data.disk_budget import DiskBudget, describe_disk_use
 from ringrift.node.data.placement import RetentionPolicy
 from ringrift.node.data.replication import MAX_SCAN_INTERVAL_S, Replication, Retention
 from ringrift.node.health.observed import Observation
-from ringrift.node.runtime.hardware import get_free_disk_bytes
+from ringrift.node.runtime.disk_space import measure_disk
 from ringrift.node.runtime.loops import Loop
 from ringrift.node.service import Service
 from ringrift.node.services.backups import Backups
@@ -47,7 +49,7 @@ class ReplicationService(Service):
             statuses=lambda: node.gossip.member_statuses(),
         )
         interval_s = node.settings.node.eviction_interval_s
-        self._budget: DiskBudget | None = None
+        self._download_budget: DiskBudget | None = None
         self._retention = Retention(
             store=node.blobs,
             policy=self._select_retained_files,
@@ -86,30 +88,38 @@ class ReplicationService(Service):
         training = list_training_configs(node.state(), node.me)
         root = node.paths.work / CACHE_DIRECTORY
 
-        def measure() -> tuple[SampleCaches, DiskBudget]:
+        def scan() -> SampleCaches:
             now_s = node.clock.wall_ms() / 1000
-            caches = SampleCaches(list(scan_sample_caches(root)), training, now_s)
-            floor_bytes = node.settings.node.disk_floor_bytes
-            downloads = self._retention.unneeded_bytes
-            return caches, DiskBudget(
-                get_free_disk_bytes(root), floor_bytes, caches.sizes, downloads
-            )
+            return SampleCaches(list(scan_sample_caches(root)), training, now_s)
 
         def evict() -> int:
-            caches, self._budget = measure()
-            if evicted := caches.select_evictions(self._budget):
+            caches = scan()
+            if evicted := caches.select_evictions(self._update_budgets(root, caches)):
                 delete_samples(root, evicted)
-                _, self._budget = measure()
+                self._update_budgets(root, scan())
             return len(evicted)
 
-        evicted = await node.bulk(evict)
-        size, stored_bytes = node.host.disk_bytes, self._retention.stored_bytes
-        if self._budget is not None and size is not None and stored_bytes is not None:
-            samples = sum(self._budget.sample_bytes.values())
-            node.host.disk_use = describe_disk_use(
-                size - self._budget.free_bytes, stored_bytes, samples
-            )
-        return evicted
+        return await node.bulk(evict)
+
+    def _update_budgets(self, root: Path, caches: SampleCaches) -> DiskBudget:
+        """Budget each file system for the data on it, and return the samples' budget. Blocks."""
+        node = self._node
+        samples = measure_disk(root)
+        blobs = measure_disk(node.paths.blobs)
+        budgets: dict[int, DiskBudget] = {}
+        uses: dict[int, str] = {}
+        for disk in (samples, blobs):
+            has_blobs = disk.device == blobs.device
+            sizes: Mapping[str, int] = caches.sizes if disk.device == samples.device else {}
+            downloads = self._retention.unneeded_bytes if has_blobs else 0
+            floor_bytes = node.settings.node.disk_floor_bytes
+            budgets[disk.device] = DiskBudget(disk.free_bytes, floor_bytes, sizes, downloads)
+            if (stored_bytes := self._retention.stored_bytes if has_blobs else 0) is not None:
+                used_bytes = disk.total_bytes - disk.free_bytes
+                uses[disk.device] = describe_disk_use(used_bytes, stored_bytes, sum(sizes.values()))
+        node.host.use_by_device = uses
+        self._download_budget = budgets[blobs.device]
+        return budgets[samples.device]
 
     def _select_retained_files(self) -> RetentionPolicy | None:
         """Return the files to keep, or None while the state is incomplete or has diverged."""
@@ -123,5 +133,5 @@ class ReplicationService(Service):
         if not state.features.replica_tracking:  # In these formats any model can be selected again.
             return self.scanner.retention_policy(in_use, sys.maxsize)
         return self.scanner.retention_policy(
-            in_use, node.settings.node.spare_file_bytes, self._budget
+            in_use, node.settings.node.spare_file_bytes, self._download_budget
         )

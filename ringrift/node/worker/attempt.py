@@ -22,7 +22,7 @@ from ringrift.node.health.stages import FETCH_UNIT
 from ringrift.node.pipeline.cluster.expiry import EVICTION_BATCH_SIZE
 from ringrift.node.raft.replica import CommitResult, Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
-from ringrift.node.runtime.hardware import get_free_disk_bytes
+from ringrift.node.runtime.disk_space import get_free_disk_bytes
 from ringrift.node.runtime.limits import detect_usable_memory
 from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.node.state.commands import (
