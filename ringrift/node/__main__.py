@@ -1,6 +1,5 @@
 """Run a node without a sentinel to restart it: ``python -m ringrift.node``."""
 
-import errno
 import gc
 import os
 import signal
@@ -13,6 +12,7 @@ from functools import partial
 import structlog
 import trio
 
+from ringrift.base.writing import is_disk_full
 from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap
 from ringrift.node.lifecycle.environment.rescue import rescue_state
 from ringrift.node.lifecycle.exit_request import ExitRequest
@@ -28,6 +28,7 @@ from ringrift.node.runtime.allocator import release_free_memory_periodically, us
 from ringrift.node.runtime.clock import EventLoopClock, MonotonicClock, SystemClock
 from ringrift.node.runtime.disk import DiskFullError
 from ringrift.node.runtime.garbage_collection import SurvivorFreezer
+from ringrift.node.runtime.log_reserve import LogReserve
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
 from ringrift.node.runtime.reporting import print_error, print_warning
 from ringrift.node.runtime.startup_errors import is_temporary
@@ -61,13 +62,14 @@ def main(arguments: Sequence[str]) -> int:
             for warning in list_variable_warnings(os.environ):
                 print_warning(warning)
         require_usable(options.paths)
+        LogReserve(options.paths.reserve).release_for_startup()
         return trio.run(run, options, clock=EventLoopClock())
     except STARTUP_ERRORS as error:
         return _report(EXIT_UNAVAILABLE if is_temporary(error) else EXIT_REFUSED, str(error))
     except CommandError as error:
         return _report(EXIT_REFUSED, _describe_unreadable_log(error))
     except OSError as error:
-        if isinstance(error, DiskFullError) or error.errno in (errno.ENOSPC, errno.EDQUOT):
+        if isinstance(error, DiskFullError) or is_disk_full(error):
             return _report(EXIT_FAILED, "the disk is full; free up space for the data directory")
         code = EXIT_FAILED if is_temporary(error) else EXIT_REFUSED
         return _report(code, describe_os_error(error))

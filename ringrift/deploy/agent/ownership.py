@@ -59,6 +59,7 @@ _NODE_FILES: Rules = {
         "kept": {r"[a-z0-9]+_[234]p|recent-games": Owned.TREE},
         r"(template|gpu-[0-9a-f]{8})\.sock": Owned.FILE,
     },
+    "reserve": {**_TEMPORARY, r"\d+\.reserve": Owned.FILE},
     "job-logs": {r"\d+\.(jsonl(\.1)?|failed)": Owned.FILE},
     "cache": {"ringrift": Owned.TREE},
 }

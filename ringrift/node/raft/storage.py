@@ -17,6 +17,7 @@ last index and is created atomically.
 
 import zlib
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import msgspec
@@ -274,9 +275,11 @@ class Storage:
     def seal(self) -> None:
         """Record the durable index at clean shutdown.
 
-        Recovery then treats a damaged final record as corruption rather than a torn write.
+        Recovery then treats a damaged final record as corruption rather than a torn write. On a
+        full disk the previous record stays, as it would after a crash.
         """
-        self._save_vote(replace(self._vote, sealed=self._log.synced_index))
+        with suppress(DiskFullError):
+            self._save_vote(replace(self._vote, sealed=self._log.synced_index))
 
     def store_chunk(
         self, index: int, number: int, chunk: bytes, *, final: bool, read_back: bool = False

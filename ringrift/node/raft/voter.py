@@ -176,6 +176,8 @@ class Voter(Replica):
         self.disk_is_full = False
         self.on_leader_change: Callable[[], object] = lambda: None
         self.is_idle: Callable[[], bool] = lambda: False
+        # Frees some disk space in the I/O thread, and returns whether there was any to free.
+        self.release_space: Callable[[], bool] = lambda: False
         self._core, self._storage = core, storage
         self._clock, self._io, self._transport = clock, io, transport
         self._timing, self._limits, self._warn = timing, limits, warn
@@ -470,6 +472,8 @@ class Voter(Replica):
             self._disk_wakeup = trio.Event()
             tasks, self._disk_tasks = self._disk_tasks, []
             results = await self._io(partial(_write_and_sync, writer, tasks))
+            while results is None and await self._io(self.release_space):
+                results = await self._io(partial(_write_and_sync, writer, []))
             while results is None:
                 if not self.disk_is_full:
                     self._warn(

@@ -50,6 +50,7 @@ class NodePaths:
         self.intent = data / "intent"  # names a join or restore that has not finished
         self.origin = data / "origin"  # the same marker, after the operation succeeded
         self.log = data / "log"  # the Raft log and snapshots
+        self.reserve = data / "reserve"  # space for the Raft log on a full disk
         self.tls = data / "tls"  # key and certificates; absent on a standalone node
         self.pending_tls = data / "tls.pending"  # credentials of a node that `init` is converting
         self.token_hash = data / "token.sha256"  # identifies the token that this member joined with

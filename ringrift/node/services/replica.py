@@ -12,6 +12,7 @@ from ringrift.node.lifecycle.restarts import EXIT_REFUSED
 from ringrift.node.raft.autopilot import find_surplus_session
 from ringrift.node.raft.replica import FeedBehindError, ReplicaError
 from ringrift.node.raft.voter import Voter
+from ringrift.node.runtime.log_reserve import LogReserve
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
 from ringrift.node.state.commands import ExpireSession
@@ -21,6 +22,7 @@ from ringrift.wire.problems import kinds
 from ringrift.wire.views import MetricValue
 
 REPORT_INTERVAL_S = 1.0
+REFILL_INTERVAL_S = 60.0
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("replica")
 
@@ -51,6 +53,10 @@ class ReplicaRunner(Service):
     async def _run_replica(self, reporter: LoopReporter) -> None:
         try:
             async with trio.open_nursery() as nursery:
+                if isinstance(self._replica, Voter):
+                    reserve = LogReserve(self._node.paths.reserve)
+                    self._replica.release_space = reserve.release
+                    nursery.start_soon(self._refill, reserve)
                 await nursery.start(self._replica.run)
                 if isinstance(self._replica, Voter):
                     self._replica.on_leader_change = self._check_leader
@@ -62,6 +68,14 @@ class ReplicaRunner(Service):
                     await self._clock.sleep(REPORT_INTERVAL_S)
         except* FormatError as errors:
             self._node.exit.request(EXIT_REFUSED, str(errors.exceptions[0]))
+
+    async def _refill(self, reserve: LogReserve) -> None:
+        while True:
+            try:
+                await self._node.blocking(reserve.refill)
+            except OSError as error:
+                log.warning("cannot reserve disk space for the Raft log", reason=str(error))
+            await self._clock.sleep(REFILL_INTERVAL_S)
 
     def _check_leader(self) -> None:
         if self._replica.leader_id != self._leader_id:

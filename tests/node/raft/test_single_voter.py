@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Callable
+from pathlib import Path
 from typing import TypeVar
 from unittest.mock import Mock
 
@@ -17,6 +18,7 @@ from ringrift.node.raft.proposer import Proposer, SessionLostError
 from ringrift.node.raft.replica import CommitResult, FeedBehindError, ReplicaStoppedError
 from ringrift.node.raft.voter import Limits, Voter
 from ringrift.node.raft.voter_core import SnapshotPolicy
+from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.disk import Disk
 from ringrift.node.runtime.loops import LoopReporter
 from ringrift.node.services.replica import ReplicaRunner
@@ -419,11 +421,11 @@ class SnapshotCorruptingDisk(CountingDisk):
 
 @pytest.mark.parametrize("fault", ["disk", "row"])
 async def test_unreadable_snapshot_keeps_the_log_and_is_reported(
-    autojump_clock: MockClock, fault: str
+    autojump_clock: MockClock, fault: str, tmp_path: Path
 ) -> None:
     disk = SnapshotCorruptingDisk()
     replica = await open_voter(disk, snapshot_every=20, kept=5, segment_bytes=1_500)
-    runner = ReplicaRunner(fake_context(replica=replica))
+    runner = ReplicaRunner(fake_context(replica=replica, paths=NodePaths(tmp_path)))
     reporter = Mock(LoopReporter)
 
     def list_files(suffix: str) -> list[str]:
