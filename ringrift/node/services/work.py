@@ -96,6 +96,7 @@ class WorkService(Service):
             node.propose,
             settings,
             self.worker.slots,
+            self.worker.recovery,
             node.clock,
             node.blocking,
             node.activity.create_timer(),

@@ -226,6 +226,8 @@ class Attempt:
                 command = self._build_failure(
                     f"job timed out with no result to save; its limit is {item.timeout_s} s"
                 )
+            if self._workspace.is_suspect:
+                command = self._build_release("the node failed the known-answer check")
             self._log_result(command)
         await self._blocking(self._workspace.prune_job_logs)
         return command
@@ -418,7 +420,7 @@ class Attempt:
                 workspace.on_job_line(self.item, line)
                 if isinstance(line, Progress):
                     self._record_progress(line)
-                elif isinstance(line, ShardWritten):
+                elif isinstance(line, ShardWritten) and not workspace.is_suspect:
                     await self._register_shard(job, line)
                 elif isinstance(line, ModelLoaded) and self._models is not None:
                     job = self._models.confirm(job, line.sha256)

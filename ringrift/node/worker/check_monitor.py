@@ -12,7 +12,7 @@ from ringrift.node.state.results import Refused
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.answer_check import DIRECTORY, CheckFailure, check_answers, list_stages
 from ringrift.node.worker.attempt import Propose
-from ringrift.node.worker.workspace import Workspace
+from ringrift.node.worker.workspace import JobRecovery, Workspace
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import MetricValue
 
@@ -33,11 +33,8 @@ class CheckMonitor:
 
     Args:
         slots: Shows whether jobs are running.
+        recovery: Discards the files that jobs wrote before a wrong answer.
         timer: Paces the loop.
-
-    Attributes:
-        wrong_answer: The error that stops this node from working, until it restarts or an operator
-            releases it.
     """
 
     def __init__(
@@ -47,6 +44,7 @@ class CheckMonitor:
         propose: Propose,
         settings: WorkerSettings,
         slots: Slots,
+        recovery: JobRecovery,
         clock: Clock,
         blocking: BlockingRunner,
         timer: Wakeup,
@@ -56,6 +54,7 @@ class CheckMonitor:
         self._propose = propose
         self._stages = list_stages(settings.kinds)
         self._slots = slots
+        self._recovery = recovery
         self._clock = clock
         self._blocking = blocking
         self._timer = timer
@@ -65,7 +64,11 @@ class CheckMonitor:
         self._incomplete: list[CheckFailure] = []
         self._passes = 0
         self._has_checked = False
-        self.wrong_answer: str | None = None
+
+    @property
+    def wrong_answer(self) -> str | None:
+        """The error that stops the node from working, until it restarts or is released."""
+        return self._workspace.suspicion.error
 
     def record_work(self) -> None:
         """Schedule a check, because the node has results that no pass vouches for."""
@@ -80,6 +83,9 @@ class CheckMonitor:
         while True:
             if self.wrong_answer is not None:
                 await self._record_failure(self.wrong_answer)
+                if not self._slots.busy:  # Jobs save their unfinished work when they stop.
+                    await self._recovery.discard_suspect_files()
+                    self._resume_if_released()
             elif self._is_due():
                 reporter.report(self._collect_metrics(), "running the known-answer check")
                 await self._check()
@@ -107,6 +113,9 @@ class CheckMonitor:
         failure = None
         if await workspace.check_environment() is None:
             await self._blocking(self._prepare_directory)
+            if self._is_quarantined():  # An earlier release, or a full disk, left no marker.
+                await self._recovery.mark_files_suspect()
+                await self._recovery.discard_suspect_files()
             failure = await check_answers(
                 workspace.command, self._stages, workspace.directory, workspace.devices.available
             )
@@ -118,7 +127,8 @@ class CheckMonitor:
             self._incomplete.clear()
             await self._submit(PassCheck(node=workspace.node_id, boot=workspace.boot))
         elif failure.cause == "wrong_answer":
-            self.wrong_answer = failure.error
+            workspace.suspicion.error = failure.error
+            await self._recovery.mark_files_suspect()
             await self._record_failure(failure.error)
         else:
             self._incomplete = [*self._incomplete, failure][-MIN_REPORTED_INCOMPLETE:]
@@ -134,7 +144,7 @@ class CheckMonitor:
             shutil.rmtree(leftover, ignore_errors=True)
 
     async def _record_failure(self, error: str) -> None:
-        """Record the failure in the cluster state, and notice when an operator clears it."""
+        """Record the failure in the cluster state, unless that has been done."""
         if not self._is_recorded:
             command = FailCheck(
                 node=self._workspace.node_id,
@@ -143,10 +153,11 @@ class CheckMonitor:
                 error=error,
             )
             self._is_recorded = await self._submit(command)
-            return
+
+    def _resume_if_released(self) -> None:
         row = self._replica.state.members.rows.get(self._workspace.node_id)
-        if row is not None and not row.is_quarantined:
-            self.wrong_answer = None
+        if self._is_recorded and row is not None and not row.is_quarantined:
+            self._workspace.suspicion.error = None
             self._is_recorded = False
             self._due_at = self._clock.now()
 

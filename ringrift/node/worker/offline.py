@@ -135,6 +135,7 @@ class OfflineSelfplay:
         for claim_dir in await self._blocking(self._list_directories):
             self._started = max(self._started, claim_dir.claim)
             await self._recovery.stop_orphan(claim_dir)
+        await self._recovery.discard_suspect_files()
         async with trio.open_nursery() as nursery:
             while True:
                 now = awake.now()

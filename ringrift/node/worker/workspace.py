@@ -3,6 +3,7 @@
     work/<item>-<claim>/child.json       the job's PID and start time
     work/<item>-<claim>/out/*.shard      finished shards that may not be registered yet
     work/kept/<config>/                  unfinished games and the sample cache
+    work/suspect                         the files above date from a failed known-answer check
 
 When a node dies, its jobs save their results and exit. The next boot stops any that remain, and
 registers their finished shards even if the claim has ended.
@@ -24,7 +25,7 @@ import psutil
 import structlog
 import trio
 
-from ringrift.base.writing import create_directory
+from ringrift.base.writing import create_directory, write_private_file
 from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.raft.replica import CommitResult
 from ringrift.node.runtime.clock import BlockingRunner, Clock
@@ -42,6 +43,7 @@ from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.job_log import JobLog
 from ringrift.node.worker.kinds import HANDLERS
 from ringrift.train.data.shards import RecordError, read_metrics, read_shard
+from ringrift.wire import game_files
 from ringrift.wire.decoding import json_decoder, msgpack_decoder
 from ringrift.wire.job import JobLine
 
@@ -122,6 +124,7 @@ class InputDownload:
 _CLAIM_NAME = re.compile(r"(0|[1-9][0-9]*)-(0|[1-9][0-9]*)")
 PROCESS_FILE = "child.json"
 OUTPUT_DIRECTORY, CACHE_DIRECTORY = "out", "kept"
+SUSPECT_FILE = "suspect"
 START_TIME_TOLERANCE_S = 1.5
 """Tolerance for process start times. Linux rounds the boot time up or down to a second."""
 OFFLINE_ITEM = 0
@@ -167,6 +170,13 @@ def make_run_id_factory(
     return run_id
 
 
+@dataclass(slots=True)
+class Suspicion:
+    """The wrong answer, if any, for which this node must not submit what it computes."""
+
+    error: str | None = None
+
+
 @dataclass(frozen=True, slots=True)
 class Workspace:
     """The identity, storage and hooks that a node's jobs run with.
@@ -194,6 +204,12 @@ class Workspace:
     devices: GpuAllocator = field(default_factory=lambda: GpuAllocator(()))
     check_environment: Callable[[], Awaitable[str | None]] = _assume_healthy
     disk_floor_bytes: int = 0
+    suspicion: Suspicion = field(default_factory=Suspicion)
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether results must be discarded. The cluster refuses them only once it knows why."""
+        return self.suspicion.error is not None
 
     @property
     def cache_directory(self) -> Path:
@@ -204,6 +220,12 @@ class Workspace:
     def job_logs(self) -> JobLogFiles:
         """The job logs, which are stored next to the work directory."""
         return JobLogFiles(NodePaths(self.directory.parent).job_logs)
+
+    def clear_cache(self) -> None:
+        """Delete the unfinished and recent games, checkpoints and samples (blocking I/O)."""
+        for pattern in ("*_[234]p", game_files.DIRECTORY):
+            for directory in filter(Path.is_dir, self.cache_directory.glob(pattern)):
+                shutil.rmtree(directory)
 
     def prune_job_logs(self) -> None:
         """Delete old job logs (blocking I/O). A failure is retried after the next job."""
@@ -259,6 +281,12 @@ class ClaimDirectory:
         except PermissionError:
             return False  # macOS raises this for a zombie process.
         return True
+
+    def discard_shards(self) -> None:
+        """Delete the finished shards, even while the whole directory is being removed."""
+        with suppress(FileNotFoundError):
+            for path in self.out.glob("*.shard"):
+                path.unlink(missing_ok=True)
 
     def shards(self) -> list[Path]:
         """Return the finished shards in the output directory, oldest first."""
@@ -352,6 +380,31 @@ class JobRecovery:
         self._workspace, self._settings, self._propose = workspace, settings, propose
         self._clock, self._blocking = clock, blocking
         self._dedup_horizon_ms, self._features = dedup_horizon_ms, features
+        self._marker = workspace.directory / SUSPECT_FILE
+        self._is_marked = False
+        self._discarding = trio.Lock()
+
+    async def mark_files_suspect(self) -> None:
+        """Make the next `discard_suspect_files` take effect, also after a restart."""
+        self._is_marked = True
+        try:
+            await self._blocking(partial(write_private_file, self._marker, b""))
+        except OSError as error:
+            log.warning("cannot mark the work directory as suspect", reason=str(error))
+
+    async def discard_suspect_files(self) -> None:
+        """If the files are marked, delete all that a later job could submit or reuse."""
+        async with self._discarding:
+            if not (self._is_marked or await self._blocking(self._marker.exists)):
+                return
+            work = self._workspace.directory
+            for claim_dir in await self._blocking(lambda: list(list_claim_directories(work))):
+                await self.stop_orphan(claim_dir)  # It saves more files when it stops.
+                await self._blocking(claim_dir.discard_shards)
+            await self._blocking(self._workspace.clear_cache)
+            await self._blocking(partial(self._marker.unlink, missing_ok=True))
+            self._is_marked = False
+            log.warning("deleted the unsubmitted games, checkpoints and cached samples")
 
     async def recover_all(self) -> int:
         """Stop orphaned jobs, register their shards and delete their directories.
@@ -361,6 +414,7 @@ class JobRecovery:
         Returns:
             The number of games recovered.
         """
+        await self.discard_suspect_files()
         games = 0
         for claim_dir in await self._blocking(self._list_directories):
             job_log = JobLog(self._workspace.job_logs, claim_dir.item, self._clock, self._blocking)
@@ -375,6 +429,8 @@ class JobRecovery:
         """Register the shards left in a claim directory and return the number of games."""
         games = 0
         for path in await self._blocking(claim_dir.shards):
+            if self._workspace.is_suspect:
+                break
             games += await self._register_shard(claim_dir, path)
         return games
 
@@ -416,10 +472,13 @@ class JobRecovery:
             log.warning("ignoring the invalid metrics of a recovered shard", reason=str(violation))
         await self._blocking(lambda: self._workspace.blobs.add(path, facts.sha256, facts.bytes))
         await self._workspace.publish(facts.sha256)
+        # Publishing can wait for longer than a quarantine lasts.
+        if self._workspace.is_suspect or not await self._blocking(path.exists):
+            return 0
         command = RegisterShard(item=claim_dir.item, claim=claim_dir.claim, shard=facts)
         result = (await self._propose(command)).result
         # A rejection is final, so the shard is never submitted again.
-        await self._blocking(path.unlink)
+        await self._blocking(partial(path.unlink, missing_ok=True))
         if isinstance(result, Refused):
             log.warning("recovered shard was rejected", reason=result.reason)
             return 0

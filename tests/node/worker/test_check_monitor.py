@@ -15,7 +15,7 @@ from ringrift.node.worker import answer_check, check_monitor
 from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.answer_check import CheckFailure, check_answers
 from ringrift.node.worker.check_monitor import CHECK_INTERVAL_S, FIRST_CHECK_S, CheckMonitor
-from ringrift.node.worker.workspace import Workspace
+from ringrift.node.worker.workspace import JobRecovery, Workspace
 from ringrift.wire.check import StageResult
 from tests.support.blocking import run_inline
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command
@@ -34,6 +34,7 @@ class Node:
         self.slots = Slots(1, 1, busy=1)
         self.failure: CheckFailure | None = None
         self.checks = 0
+        self.settings = WorkerSettings()
         self.record = LoopRecord()
 
     async def check(self, *_: object) -> CheckFailure | None:
@@ -54,13 +55,31 @@ class Node:
             node_id="n", boot=boot, directory=self.directory, command=(), blobs=None, run_id=None
         )
         replica = SimpleNamespace(state=self.ledger.state)
+        recovery = JobRecovery(workspace, self.settings, clock, run_inline, propose)
         monitor = CheckMonitor(
-            workspace, replica, propose, WorkerSettings(), self.slots, clock, run_inline, Wakeup()
+            workspace,
+            replica,
+            propose,
+            self.settings,
+            self.slots,
+            recovery,
+            clock,
+            run_inline,
+            Wakeup(),
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(monitor.run, LoopReporter(self.record, clock, lambda: None))
             yield monitor
             nursery.cancel_scope.cancel()
+
+
+def save_work(work: Path) -> list[Path]:
+    names = ("hex8_2p/a.carry", "hex8_2p/a.samples", "hex8_3p/fit/a.checkpoint", "recent-games/a")
+    files = [work / "0-1/out/a.shard", *(work / "kept" / name for name in names)]
+    for path in files:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+    return files
 
 
 @pytest.fixture
@@ -91,6 +110,7 @@ async def test_wrong_answer_stops_the_node_until_it_is_released(node: Node, auto
         node.failure = None
         await trio.sleep(CHECK_INTERVAL_S)
         assert node.checks == 2
+        node.slots.busy = 0
         node.ledger.do(c.ReleaseNode(node="n", by="n"))
         await trio.sleep(10)
         assert monitor.wrong_answer is None and node.checks == 3
@@ -100,9 +120,10 @@ async def test_restarted_node_is_checked_immediately(node: Node, autojump_clock)
     node.ledger.do(c.FailCheck(node="n", boot=1, started_at_index=0, error="noise"))
     node.ledger.do(join_command("n", 2))
     node.slots.busy = 0
+    files = save_work(node.directory)
     async with node.run(boot=2):
         await trio.sleep(1)
-        assert not node.is_quarantined
+        assert not node.is_quarantined and not any(map(Path.exists, files))
 
 
 async def test_crashing_check_warns_without_quarantining_the_node(
@@ -140,3 +161,29 @@ async def test_busy_gpu_does_not_hide_a_wrong_one(tmp_path: Path, monkeypatch) -
     monkeypatch.setattr(answer_check, "run_stages", run_stages)
     failure = await check_answers((), ["rules"], tmp_path, ["a", "b"])
     assert failure == CheckFailure("on GPU b, stage server failed: bad", "wrong_answer")
+
+
+async def test_early_release_waits_until_saved_work_is_deleted(node: Node, autojump_clock) -> None:
+    node.failure = NOISE
+    async with node.run() as monitor:
+        await trio.sleep(FIRST_CHECK_S + 10)
+        node.failure = None
+        node.ledger.do(c.ReleaseNode(node="n", by="n"))
+        await trio.sleep(10)
+        assert monitor.wrong_answer
+        files = save_work(node.directory)
+        (own := node.directory / "kept/notes").mkdir()
+        node.slots.busy = 0
+        await trio.sleep(10)
+        assert not monitor.wrong_answer and not any(map(Path.exists, files)) and own.exists()
+
+
+async def test_work_that_outlives_a_wrong_node_is_deleted_once(node: Node, autojump_clock) -> None:
+    node.failure = NOISE
+    async with node.run():
+        await trio.sleep(FIRST_CHECK_S + 10)
+    for boot, is_kept in ((2, False), (3, True)):
+        files = save_work(node.directory)
+        workspace = Workspace("n", boot, node.directory, (), None, None)
+        await JobRecovery(workspace, node.settings, VirtualClock(), run_inline, None).recover_all()
+        assert {path.exists() for path in files} == {is_kept}

@@ -447,3 +447,19 @@ async def test_unavailable_required_input_fails_attempt(tmp_path: Path, error: s
         expected = error or f"file {WEIGHTS} is not on this node"
         assert expected in (node.item(item).error or "")
         assert node.item(item).excluded == (NODE,)
+
+
+@pytest.mark.parametrize("kind", ["selfplay", "training"])
+async def test_node_with_wrong_answers_submits_nothing(tmp_path: Path, kind: str) -> None:
+    async with open_node(tmp_path) as node:
+        await node.propose(join_command("other"))
+        games = put_blob(BlobStore(tmp_path / "blobs"), random_content(1, 1_000))
+        await node.propose(RegisterShard(item=1, claim=1, shard=replace(shard(1), sha256=games)))
+        item = await (node.queue(4_000) if kind == "selfplay" else node.add(training((games,))))
+        worker = node.worker("good", 0.01 if kind == "selfplay" else 60.0)
+        node.workspace.suspicion.error = "noise"
+        async with node.run_worker(worker):
+            await sleep_until(node.unregistered_shards if kind == "selfplay" else worker.progress)
+            await worker.close("wrong answers")
+        assert node.item(item).state == "pending" and not node.item(item).left
+        assert list(node.state.shards.rows) == [games] and not node.unregistered_shards()

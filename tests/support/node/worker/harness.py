@@ -98,7 +98,7 @@ class WorkerHarness:
                 disk_floor_bytes=0,
             )
 
-        workspace = Workspace(
+        workspace = self.workspace = Workspace(
             node_id=NODE,
             boot=self.boot,
             directory=self.directory / "work",
