@@ -9,6 +9,7 @@ from typing import Final
 
 from ringrift.deploy.host import HostState
 from ringrift.train.base.boards import is_large_board
+from ringrift.wire.problems.kinds import MISMATCH_ACCEPTED
 from ringrift.wire.views import LoopView, NodeView, StatusView, WorkView
 from ringrift.wire.work_kinds import WORK_KINDS
 
@@ -76,6 +77,10 @@ def _check_loops(
     excused = {loop.name for loop in earlier if loop.healthy is False or _keeps_failing(loop)}
     others = (node for node in status.nodes if node.id not in (*changed, status.node_id))
     excused |= {name for node in others if node.alive for name in node.sick_loops or ()}
+    # Otherwise the setting that accepts a mismatch would be rolled back for its own warning.
+    for problem in status.problems or ():
+        if (problem.kind, problem.about) == (MISMATCH_ACCEPTED.code, status.node_id):
+            excused.update(problem.loops)
     loops = [loop for loop in status.loops if loop.name not in excused]
     for loop in filter(_keeps_failing, loops):
         yield Shortfall(f"its {loop.label} loop keeps failing: {loop.reason}", is_final=True)

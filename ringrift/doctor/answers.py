@@ -40,6 +40,9 @@ def check_known_answers(context: Context) -> Finding:
     if failure.cause == "gpu_busy":
         fix = "repeat the check when the GPU is free"
         return warning("correct on the CPU, but a GPU is busy", cause=failure.error, fix=fix)
+    if failure.cause == "wrong_answer" and settings.worker.wrong_answers == "warn":
+        fix = "if the machine may be faulty, set worker.wrong_answers=quarantine"
+        return warning("wrong answers are accepted", cause=failure.error, fix=fix)
     if failure.cause == "wrong_answer":
         return failed("wrong answers", cause=failure.error, fix=_WRONG_FIX)
     return failed("the check did not finish", cause=failure.error, fix=_INCOMPLETE_FIX)

@@ -21,6 +21,8 @@ SHARED_MEMORY = Path("/dev/shm")
 MIN_SHARED_MEMORY_BYTES = 1_000_000_000
 _HEX8_CELLS = 61
 _DIAGNOSTIC_FIXES: dict[Stage, str] = {
+    "inference": "test the GPU, whose results worker.wrong_answers=warn accepts",
+    "training": "test the GPU, whose gradients worker.wrong_answers=warn accepts",
     "hex_speed": "stop other programs that use the GPU, then run this check again",
     "precision": "unset NVIDIA_TF32_OVERRIDE if it is set; otherwise inference stays slower",
     "graph_memory": "stop other programs that use the GPU, or set RINGRIFT_GPU_GRAPHS=false",
@@ -46,8 +48,11 @@ def check_self_test(context: Context) -> Finding:
 
     from ringrift.node.worker.gpu_check import check_gpus
 
-    disabled = list_disabled_features(context.require_settings().gpu)
-    return describe_report(gpus, trio.run(partial(check_gpus, gpus, disabled, diagnose=True)))
+    settings = context.require_settings()
+    disabled = list_disabled_features(settings.gpu)
+    accepts_mismatch = settings.worker.wrong_answers == "warn"
+    check = partial(check_gpus, gpus, disabled, diagnose=True, accepts_mismatch=accepts_mismatch)
+    return describe_report(gpus, trio.run(check))
 
 
 def _describe_missing_gpu(context: Context) -> Finding:

@@ -17,8 +17,8 @@ HASH = "ab" * 32
 NODE_FILES = f"""
     identity.json tls/node.key tls.pending/signer.key log/vote log.draft/{1:020}.log up.log.1
     blobs/ab/{HASH} blobs/incoming/{HASH}-1-2 work/7-12/out/a.shard work/kept/hex8_2p/a.carry
-    reserve/0.reserve job-logs/7.jsonl cache/ringrift/a history.sqlite-wal replaced-1/identity.json backup.json
-    work/7-12/child.json
+    job-logs/7.jsonl cache/ringrift/a history.sqlite-wal replaced-1/identity.json backup.json
+    work/7-12/child.json work/suspect reserve/0.reserve
 """
 USER_FILES = f"""
     old-games.db backup/files/ab/{HASH} snapshots/{1:016}-{HASH[:32]}.snap work/2025-10/out/a

@@ -11,9 +11,10 @@ from ringrift.deploy.api_probe import ProbeReport, find_regression
 from ringrift.deploy.fleet import FleetError, RefusedRequestError
 from ringrift.deploy.host import UnreachableError
 from ringrift.deploy.host_rollout import BadChangeError
-from ringrift.deploy.node_health import check_attempts, find_failed_attempts
+from ringrift.deploy.node_health import check_attempts, check_node, find_failed_attempts
 from ringrift.deploy.status import read_fleet_status
 from ringrift.present.fleet_hosts import format_status
+from ringrift.wire.problems import kinds
 from tests.deploy.test_fleet_deploy import deploy
 from tests.deploy.test_fleet_upgrade import list_running, upgrade
 from tests.support.cli import ringrift
@@ -223,3 +224,15 @@ def test_final_check_excuses_only_a_minority_of_workers(crashed, is_rejected, mo
     monkeypatch.setattr(host_rollout, "verify_cluster", crash_and_verify)
     upgrade(world, raises=BadChangeError if is_rejected else None)
     assert list_running(world) == {OLD.name if is_rejected else NEW.name}
+
+
+@pytest.mark.parametrize(
+    "kind", [kinds.MISMATCH_ACCEPTED, kinds.CHECK_FAILS], ids=lambda it: it.code
+)
+def test_only_an_accepted_mismatch_passes_a_rollout(kind) -> None:
+    state = World.deployed().open_fleet().begin(lock=False)["x"]
+    before = state.status
+    loop = replace(before.loops[0], name="answer-check", healthy=False)
+    problem = replace(kind.build("noise", "x"), loops=(loop.name,))
+    state = replace(state, status=replace(before, loops=(loop,), problems=(problem,)))
+    assert (check_node(before, state, before.pid, ()) is None) == (kind is kinds.MISMATCH_ACCEPTED)

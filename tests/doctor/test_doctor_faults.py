@@ -104,6 +104,12 @@ def model_computes_noise(site: Site) -> None:
     report_answers(site, answer_check.CheckFailure(error, "wrong_answer"))
 
 
+@fault("answers", "warning", "noise")
+def mismatch_is_accepted(site: Site) -> None:
+    site.patch.setenv("RINGRIFT_WORKER_WRONG_ANSWERS", "warn")
+    report_answers(site, answer_check.CheckFailure("noise", "wrong_answer"))
+
+
 @fault("answers", "warning", "out of memory")
 def gpu_is_full(site: Site) -> None:
     report_answers(site, answer_check.CheckFailure("CUDA out of memory", "gpu_busy"))

@@ -25,7 +25,7 @@ class GpuCheckReport:
         unusable: The error of each GPU that must not be used.
         fallbacks: The error of each feature that failed on a usable GPU.
         flops: The measured speed of each usable GPU.
-        warnings: The error of each diagnostic stage that failed on a usable GPU.
+        warnings: The error of each diagnostic stage or accepted mismatch on a usable GPU.
         hex_seconds: The duration of each hexagonal convolution method on the first usable GPU.
     """
 
@@ -42,13 +42,18 @@ def list_disabled_features(settings: GpuSettings) -> tuple[GpuFeature, ...]:
     return tuple(feature for feature, on in zip(FEATURES, enabled, strict=True) if not on)
 
 
-def summarize_results(results: Mapping[str, Sequence[StageResult]]) -> GpuCheckReport:
-    """Combine each GPU's stage results."""
+def summarize_results(
+    results: Mapping[str, Sequence[StageResult]], *, accepts_mismatch: bool = False
+) -> GpuCheckReport:
+    """Combine each GPU's stage results. An accepted mismatch in a required stage is a warning."""
     unusable, fallbacks, flops = dict[str, str](), dict[GpuFeature, str](), dict[str, float]()
     warnings = dict[Stage, str]()
     hex_seconds = dict[str, float]()
     for gpu, stages in results.items():
         errors = {result.stage: result.error for result in stages if result.error}
+        if accepts_mismatch:
+            wrong = {result.stage for result in stages if result.cause == "wrong_answer"}
+            warnings |= {stage: errors.pop(stage) for stage in REQUIRED_STAGES if stage in wrong}
         if required := [stage for stage in REQUIRED_STAGES if stage in errors]:
             unusable[gpu] = f"{required[0]} failed: {errors[required[0]]}"
             continue

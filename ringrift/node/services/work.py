@@ -118,7 +118,9 @@ class WorkService(Service):
             server = InferenceServerLauncher(node.paths.work, gpu, devices=node.devices)
             loops.append(Loop(f"evaluator-{number}", f"inference server {number}", server.run))
         if node.devices.names:
-            loops.append(Loop("gpu-check", "GPU check", GpuMonitor(node.devices, node.clock).run))
+            accepts_mismatch = settings.wrong_answers == "warn"
+            monitor = GpuMonitor(node.devices, node.clock, accepts_mismatch=accepts_mismatch)
+            loops.append(Loop("gpu-check", "GPU check", monitor.run))
         ttl_s = node.leases.timeouts.claim_s
         renew = make_renewal_loop(self.worker, node.leader.renew, node.awake_clock, ttl_s)
         super().__init__([*loops, Loop("leases", "lease renewal", renew, ttl_s / 3)])

@@ -44,7 +44,11 @@ def list_stages(kinds: Collection[Kind]) -> list[Stage]:
 
 
 async def check_answers(
-    command: Sequence[str], stages: Sequence[Stage], work: Path, gpus: Sequence[str]
+    command: Sequence[str],
+    stages: Sequence[Stage],
+    work: Path,
+    gpus: Sequence[str],
+    accepts_mismatch: bool = False,
 ) -> CheckFailure | None:
     """Run `stages` on the CPU, then compare each GPU with the CPU. Return the worst failure.
 
@@ -53,21 +57,26 @@ async def check_answers(
         stages: The stages with stored answers.
         work: The directory that holds `DIRECTORY` and the inference servers' sockets.
         gpus: The GPUs in use.
+        accepts_mismatch: Continue after a wrong answer, so that it cannot hide a crash.
     """
     runs = [("", stages), *((gpu, _GPU_STAGES) for gpu in gpus)]
-    incomplete = None
-    for gpu, its_stages in runs:
-        last = (await run_stages(command, its_stages, work / DIRECTORY, gpu))[-1]
+    failures: dict[Cause, CheckFailure] = {}
+    while runs:
+        gpu, its_stages = runs.pop(0)
+        results = await run_stages(command, its_stages, work / DIRECTORY, gpu)
+        last = results[-1]
         if not last.error:
             continue
         where = f"on GPU {gpu}, " if gpu else ""
         failure = CheckFailure(f"{where}stage {last.stage} failed: {last.error}", last.cause)
         if failure.cause == "wrong_answer":
-            return failure
+            if not accepts_mismatch:
+                return failure
+            if remaining := its_stages[len(results) :]:
+                runs.append((gpu, remaining))
         # A GPU that is full must not hide a wrong answer from the next one.
-        if incomplete is None or incomplete.cause == "gpu_busy":
-            incomplete = failure
-    return incomplete
+        failures.setdefault(failure.cause, failure)
+    return failures.get("crash") or failures.get("wrong_answer") or failures.get("gpu_busy")
 
 
 async def check_without_node(
@@ -84,8 +93,13 @@ async def check_without_node(
     (work / DIRECTORY).mkdir()
     command = with_variables(settings.worker.command or SPAWN_COMMAND, variables)
     devices = GpuAllocator(gpus, settings=settings.gpu)
+    accepts_mismatch = settings.worker.wrong_answers == "warn"
     if devices.awaits_self_test:  # It finds the features that the servers must not use.
-        devices.apply_self_test(await check_gpus(gpus, devices.disabled_features, command))
+        devices.apply_self_test(
+            await check_gpus(
+                gpus, devices.disabled_features, command, accepts_mismatch=accepts_mismatch
+            )
+        )
 
     async def serve(gpu: str) -> None:
         server = with_variables(inference_server.COMMAND, variables)
@@ -98,6 +112,6 @@ async def check_without_node(
         for gpu in gpus:
             nursery.start_soon(serve, gpu)
         stages: list[Stage] = [*list_stages(settings.worker.kinds), "variants"]
-        failure = await check_answers(command, stages, work, gpus)
+        failure = await check_answers(command, stages, work, gpus, accepts_mismatch)
         nursery.cancel_scope.cancel()
     return failure

@@ -53,6 +53,8 @@ class CheckMonitor:
         self._replica = replica
         self._propose = propose
         self._stages = list_stages(settings.kinds)
+        self._accepts_mismatch = settings.wrong_answers == "warn"
+        self._accepted_error: str | None = None
         self._slots = slots
         self._recovery = recovery
         self._clock = clock
@@ -117,13 +119,20 @@ class CheckMonitor:
                 await self._recovery.mark_files_suspect()
                 await self._recovery.discard_suspect_files()
             failure = await check_answers(
-                workspace.command, self._stages, workspace.directory, workspace.devices.available
+                workspace.command,
+                self._stages,
+                workspace.directory,
+                workspace.devices.available,
+                self._accepts_mismatch,
             )
         # Code that is replaced during the check can give any result.
         if await workspace.check_environment() is not None:
             self._due_at = self._clock.now() + RETRY_INTERVAL_S
-        elif failure is None:
-            self._passes += 1
+        elif failure is None or (failure.cause == "wrong_answer" and self._accepts_mismatch):
+            if failure is None:
+                self._passes += 1
+            else:  # A later pass keeps the warning, because an intermittent fault passes most.
+                self._accepted_error = failure.error
             self._incomplete.clear()
             await self._submit(PassCheck(node=workspace.node_id, boot=workspace.boot))
         elif failure.cause == "wrong_answer":
@@ -181,6 +190,8 @@ class CheckMonitor:
         elif len(self._incomplete) >= MIN_REPORTED_INCOMPLETE:
             problem = kinds.CHECK_FAILS.build(self._incomplete[-1].error, severity="warning")
             reporter.report(metrics, problem=problem)
+        elif self._accepted_error is not None:
+            reporter.report(metrics, problem=kinds.MISMATCH_ACCEPTED.build(self._accepted_error))
         elif self._incomplete:
             reporter.report(metrics, f"will be repeated: {self._incomplete[-1].error}")
         else:

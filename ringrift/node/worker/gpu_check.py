@@ -1,6 +1,7 @@
 """Run the GPU self-test: the stages of the check that decide which GPUs and features to use."""
 
 from collections.abc import Collection, Sequence
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -20,10 +21,12 @@ async def check_gpus(
     command: Sequence[str] = SPAWN_COMMAND,
     *,
     diagnose: bool = False,
+    accepts_mismatch: bool = False,
 ) -> GpuCheckReport:
     """Test each GPU, and then all usable GPUs together.
 
-    `disabled` features are not tested. `diagnose` adds the diagnostic stages.
+    `disabled` features are not tested. `diagnose` adds the diagnostic stages. With
+    `accepts_mismatch`, a GPU stays usable despite a wrong answer.
     """
     optional: tuple[Stage, ...] = ("bfloat16", "graphs", "speed")
     stages: list[Stage] = [
@@ -35,21 +38,22 @@ async def check_gpus(
         if "graphs" in disabled:
             stages.remove("graph_memory")
     results: dict[str, list[StageResult]] = {gpu: [] for gpu in gpus}
+    summarize = partial(summarize_results, results, accepts_mismatch=accepts_mismatch)
 
     async def check(gpu: str, folder: Path) -> None:
         done = results[gpu]
-        while len(done) < len(stages) and gpu not in summarize_results(results).unusable:
+        while len(done) < len(stages) and gpu not in summarize().unusable:
             done += await run_stages(command, stages[len(done) :], folder, gpu)
 
     with TemporaryDirectory(prefix="ringrift-gpu-check-") as folder:
         async with trio.open_nursery() as nursery:
             for gpu in gpus:
                 nursery.start_soon(check, gpu, Path(folder))
-    unusable = summarize_results(results).unusable
+    unusable = summarize().unusable
     group = [gpu for gpu in gpus if gpu not in unusable and not gpu.startswith("MIG-")]
     if len(group) > 1 and "multi_gpu" not in disabled:
         results[group[0]].append(await _check_group(command, group))
-    return summarize_results(results)
+    return summarize()
 
 
 async def _check_group(command: Sequence[str], gpus: Sequence[str]) -> StageResult:

@@ -19,16 +19,27 @@ class GpuMonitor:
     """The background loop that applies the self-test's result to a `GpuAllocator`."""
 
     def __init__(
-        self, devices: GpuAllocator, clock: Clock, command: Sequence[str] = SPAWN_COMMAND
+        self,
+        devices: GpuAllocator,
+        clock: Clock,
+        command: Sequence[str] = SPAWN_COMMAND,
+        *,
+        accepts_mismatch: bool = False,
     ) -> None:
         self._devices, self._clock, self._command = devices, clock, command
+        self._accepts_mismatch = accepts_mismatch
 
     async def run(self, reporter: LoopReporter) -> None:
         devices = self._devices
         if devices.awaits_self_test:
             reporter.report({}, "running the self-test")
             devices.apply_self_test(
-                await check_gpus(devices.available, devices.disabled_features, self._command)
+                await check_gpus(
+                    devices.available,
+                    devices.disabled_features,
+                    self._command,
+                    accepts_mismatch=self._accepts_mismatch,
+                )
             )
         while True:
             metrics = {"gpus": len(devices.available), "gflops": devices.gflops}

@@ -308,6 +308,15 @@ CHECK_FAILS = _notice(
     effect="its results are not verified",
     fix=(FixStep("Repeat the check", ("doctor", "answers")), _RESTART),
 )
+MISMATCH_ACCEPTED = _notice(
+    "mismatch_accepted",
+    "warning",
+    "it works despite wrong answers",
+    "The node has failed the known-answer check since it started, and `worker.wrong_answers` is "
+    "`warn`.",
+    effect="its games, models and matches count, although they may be wrong",
+    fix=(FixStep("Repeat the check", ("doctor", "answers")),),
+)
 JOB_STALLED = _local(
     "job_stalled",
     "problem",

@@ -187,3 +187,25 @@ async def test_work_that_outlives_a_wrong_node_is_deleted_once(node: Node, autoj
         workspace = Workspace("n", boot, node.directory, (), None, None)
         await JobRecovery(workspace, node.settings, VirtualClock(), run_inline, None).recover_all()
         assert {path.exists() for path in files} == {is_kept}
+
+
+async def test_operator_can_turn_a_quarantine_into_a_warning(node: Node, autojump_clock) -> None:
+    node.ledger.do(c.FailCheck(node="n", boot=1, started_at_index=0, error="noise"))
+    node.ledger.do(join_command("n", 2))
+    node.settings = WorkerSettings(wrong_answers="warn")
+    async with node.run(boot=2) as monitor:
+        for failure in (NOISE, None):
+            node.failure = failure
+            await trio.sleep(2 * CHECK_INTERVAL_S)
+            assert not node.is_quarantined and monitor.wrong_answer is None
+            assert node.record.problem.kind == "mismatch_accepted"
+
+
+async def test_accepted_mismatch_does_not_hide_a_crash(tmp_path: Path, monkeypatch) -> None:
+    async def run_stages(_command, stages, _directory, _gpu) -> list[StageResult]:
+        cause = "wrong_answer" if stages[0] == "network" else "crash"
+        return [StageResult(stages[0], "bad", cause=cause)]
+
+    monkeypatch.setattr(answer_check, "run_stages", run_stages)
+    failure = await check_answers((), ["network", "match"], tmp_path, [], accepts_mismatch=True)
+    assert failure.cause == "crash"

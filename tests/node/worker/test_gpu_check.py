@@ -26,7 +26,9 @@ for stage in json.loads(input())["stages"]:
     elif stage == faulty_stage == "multi_gpu":
         time.sleep(600)
     flops = 5e13 if stage == "speed" else None
-    print(json.dumps({"line": "stage", "stage": stage, "error": error, "flops": flops}), flush=True)
+    cause = {"mismatch": "wrong_answer", "full": "gpu_busy"}[how] if error else "crash"
+    result = {"stage": stage, "error": error, "flops": flops, "cause": cause}
+    print(json.dumps({"line": "stage", **result}), flush=True)
     if error: break
 print(json.dumps({"line": "finished", "result": None}))
 """
@@ -105,3 +107,11 @@ def test_doctor_prints_the_hex_convolution_timings():
     timed = StageResult("hex_speed", seconds={"rows": 2e-6, "grid": 3.5e-6})
     finding = describe_report(["a"], summarize_results({"a": [timed]}))
     assert finding.state == "ok" and "rows 2.0 µs, grid 3.5 µs" in finding.value
+
+
+@pytest.mark.parametrize(("how", "state"), [("mismatch", "warning"), ("crash", "failed")])
+async def test_operator_can_accept_a_mismatch_but_not_a_crash(how, state):
+    command = (sys.executable, "-IS", "-c", SCRIPT, "b", "inference", how)
+    report = await check_gpus(["b"], (), command, accepts_mismatch=True)
+    assert describe_report(["b"], report).state == state
+    assert ("b" in report.flops) == (how == "mismatch")

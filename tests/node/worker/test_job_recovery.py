@@ -50,7 +50,7 @@ class FakeWorkspace:
         self.job_logs = JobLogFiles(directory / "job-logs")
         self.blobs = BlobStore(directory / "blobs")
         self.proposed: list[RegisterShard] = []
-        self.refuse = self.crash = False
+        self.refuse = self.crash = self.is_suspect = False
         self.published: list[str] = []
 
     async def publish(self, sha256: str) -> None:
@@ -247,3 +247,19 @@ async def test_other_directories_in_work_are_kept(tmp_path: Path) -> None:
     files = create_files(workspace.directory, "2025-10/notes 2025-01/out/notes 7-12")
     await workspace.recover_all()
     assert all(path.exists() for path in files)
+
+
+async def test_wrong_answer_during_an_upload_discards_every_shard(tmp_path: Path) -> None:
+    workspace = FakeWorkspace(tmp_path)
+    claim_dir = claim_directory(workspace.directory, 7, 12)
+    claim_dir.create()
+    for first_game in (0, 3):
+        write_test_shard(claim_dir.out, first_game)
+
+    async def publish(sha256: str) -> None:
+        workspace.published.append(sha256)
+        workspace.is_suspect = True
+
+    workspace.publish = publish
+    assert await workspace.recover_all() == 0
+    assert len(workspace.published) == 1 and not claim_dir.shards()

@@ -24,7 +24,7 @@ from ringrift.node.worker.admission import Admission, Slots
 from ringrift.node.worker.offline import OfflineSelfplay, find_blocker, plan_offline_work
 from ringrift.node.worker.workspace import JobRecovery, Workspace
 from tests.support.node.state.cluster import CONFIG, Ledger, join_command, sha
-from tests.support.paths import FAKE_JOB
+from tests.support.paths import FAKE_JOB, create_files
 from tests.support.waiting import sleep_until
 
 SETTINGS = WorkerSettings(autonomy_after_s=0.2, stop_grace_s=10.0, heartbeat_timeout_s=20.0)
@@ -213,3 +213,12 @@ async def test_selfplay_waits_for_cluster_state(
         assert node.slots.busy == 0
         node.replica.log, node.replica.applied_index = node.ledger.state, 3
         await sleep_until(lambda: node.pending_shards() != [])
+
+
+async def test_suspect_games_are_not_resumed_after_a_restart(tmp_path: Path) -> None:
+    node = OfflineNode(tmp_path)
+    node.slots.busy = node.slots.total
+    create_files(tmp_path / "work", "suspect kept/hex8_2p/a.carry")
+    async with node.running():
+        await sleep_until(lambda: node.record.runs > 0)
+    assert not list(tmp_path.rglob("*.carry"))

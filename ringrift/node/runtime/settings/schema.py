@@ -187,6 +187,13 @@ class WorkerSettings(Section, frozen=True):
     stop_grace_s: Annotated[
         Seconds, Meta(description="time between SIGTERM and SIGKILL for a job to save its results")
     ] = 30.0
+    wrong_answers: Annotated[
+        Literal["quarantine", "warn"],
+        Meta(
+            description="response to a mismatch in the known-answer check or GPU self-test; with "
+            "`warn`, the node keeps working and its results count"
+        ),
+    ] = "quarantine"
     autonomy_after_s: Annotated[
         Seconds, Meta(description="time without a leader before offline self-play starts")
     ] = 60.0
