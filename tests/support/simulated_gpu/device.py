@@ -21,7 +21,7 @@ import sys
 import weakref
 from collections import Counter
 from contextlib import ExitStack, contextmanager
-from functools import cache
+from functools import cache, wraps
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -71,6 +71,7 @@ class Device:
         self.syncs, self.pageable, self.collectives = Counter(), Counter(), Counter()
         self.graphs = weakref.WeakSet()
         self.refuse_pinning = False
+        self.memory_fraction = 1.0
         self.capturing = self.target = self.pending_error = None
         self.registered, self.workspaces, self.in_flight = {}, {}, []
 
@@ -285,6 +286,7 @@ def simulate_cuda(faults=(), *, bfloat16=True, capability=(7, 5), memory_bytes=6
         return {(tensors[0][0].device, dtype): group for (_, dtype), group in real(tensors).items()}
 
     def on_device_by_default(real):
+        @wraps(real)
         def call(*args, **kwargs):
             with device.placing(True):
                 return real(*args, **kwargs)
@@ -381,6 +383,7 @@ def simulate_cuda(faults=(), *, bfloat16=True, capability=(7, 5), memory_bytes=6
                 max_memory_allocated=lambda: device.peak_bytes,
                 memory_reserved=device.count_reserved_bytes,
                 reset_peak_memory_stats=device.reset_peak,
+                set_per_process_memory_fraction=lambda it: setattr(device, "memory_fraction", it),
                 set_device=lambda _device: None,
                 synchronize=device.sync,
                 cudart=lambda: device,
