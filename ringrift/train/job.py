@@ -29,6 +29,7 @@ from ringrift.train.base.gpus import (
     GpuOutOfMemoryError,
     GpuUnavailableError,
     assigned_gpus,
+    is_gpu_full,
 )
 from ringrift.train.base.process import limit_cpu_usage, retain_freed_memory
 from ringrift.train.training.multi_gpu import (
@@ -221,7 +222,11 @@ def _train_with_fallback(
 ) -> Finished | Failed:
     """Train on several GPUs. If that fails, resume on the first GPU alone."""
     outcome = train_on_gpus(gpus, spec, context)
-    if isinstance(outcome, Finished) or outcome.code == "gpu_unavailable" or context.stopping():
+    if (
+        isinstance(outcome, Finished)
+        or outcome.code in ("gpu_unavailable", "gpu_full")
+        or context.stopping()
+    ):
         return outcome
     print(f"Retrying on one GPU: {outcome.reason}", file=sys.stderr)
     os.environ[VISIBLE_DEVICES_VARIABLE] = gpus[0]  # This process has not initialized CUDA yet.
@@ -235,7 +240,7 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
     """Run a job in this process. Raise ValueError if its inputs are invalid."""
     import torch
 
-    from ringrift.train.base.cuda import enable_tf32
+    from ringrift.train.base.cuda import enable_tf32, limit_training_memory
     from ringrift.train.games.evaluation import run_evaluation
     from ringrift.train.inference.backend import open_inference_backend
     from ringrift.train.training.trainer import TrainingContext, train_model
@@ -255,6 +260,8 @@ def run_job(spec: JobSpec, world: JobContext) -> Finished:
         return Finished(result=run_transfer(spec))
     with open_process_group() as group:
         torch.set_num_threads(max(1, spec.threads // group.size))
+        if group.device.type == "cuda":
+            limit_training_memory()
         done = train_model(
             spec, TrainingContext(world.emit, world.stopping, clock=world.clock, team=group)
         )
@@ -305,6 +312,8 @@ def _build_failure(spec: JobSpec | CheckJob, error: Exception) -> Failed:
         return Failed(reason, code="gpu_unavailable", gpu=error.gpu)
     if isinstance(error, GpuOutOfMemoryError):
         return Failed(reason, code="gpu_out_of_memory")
+    if is_gpu_full(error):
+        return Failed(reason, code="gpu_full")
     return Failed(reason)
 
 

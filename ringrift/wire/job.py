@@ -27,7 +27,7 @@ Weighting = Annotated[str, msgspec.Meta(max_length=32)]
 Head = Literal["owner", "eliminations"]
 ConfigName = Annotated[str, msgspec.Meta(pattern="^(hex8|square8|square19|hexagonal)_[234]p$")]
 
-FailureCode = Literal["other", "gpu_unavailable", "gpu_out_of_memory"]
+FailureCode = Literal["other", "gpu_unavailable", "gpu_out_of_memory", "gpu_full"]
 
 # Other processes compare progress units, so these values must not change.
 GAMES_UNIT: Final = "games"

@@ -15,7 +15,7 @@ import pytest
 
 from ringrift.node.worker.forkserver import SOCKET
 from ringrift.train.base.context import JobContext
-from ringrift.train.base.gpus import GpuOutOfMemoryError, GpuUnavailableError
+from ringrift.train.base.gpus import GpuFullError, GpuOutOfMemoryError, GpuUnavailableError
 from ringrift.train.data.shards import read_shard
 from ringrift.train.games.batch import read_carry
 from ringrift.train.games.selfplay import run_selfplay
@@ -367,6 +367,9 @@ def test_nested_signal_does_not_deadlock(tmp_path: Path) -> None:
     [
         (GpuUnavailableError("GPU-a"), "gpu_unavailable", "GPU-a"),
         (GpuOutOfMemoryError(16), "gpu_out_of_memory", None),
+        (GpuFullError("no room"), "gpu_full", None),
+        (RuntimeError("CUDA error: out of memory"), "gpu_full", None),
+        (RuntimeError("DefaultCPUAllocator: can't allocate memory"), "other", None),
         (ValueError(str(GpuOutOfMemoryError(16))), "other", None),
     ],
 )

@@ -7,12 +7,14 @@ All graphs share one memory pool. Destroying any graph releases the cuBLAS works
 still use (pytorch/pytorch#193402), so the pool must never be returned to the driver. Sharing is
 safe because graphs replay one at a time and their outputs are copied immediately. The pool cannot
 merge its blocks, so each model captures its largest graph first, and the others reuse that memory.
+The pool reuses only what is freed, so all graphs also share one buffer for inputs and outputs.
 
 This module has run only on a simulated CUDA device. `train.check.gpu` tests it on real hardware.
 """
 
 import gc
 import logging
+import math
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache
@@ -22,6 +24,9 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch import Tensor
+
+from ringrift.base.forking import ForkSafeLock
+from ringrift.train.base.gpus import GPU_FULL_PATTERNS
 
 GRAPH_BATCH_SIZES = (64, 128, 256, 512, 768, 1024, 1536, 2048)
 """Batch sizes for which CUDA graphs are captured. Larger batches are split.
@@ -33,9 +38,20 @@ MAX_GRAPH_MEMORY_FRACTION = 1 / 8
 
 The pool reserves more than it allocates and never shrinks, and training runs on the same GPU.
 """
+_BUFFER_FRACTION = 1 / 4
+"""The part of that share that holds inputs and outputs, which take up to 500 kB per position."""
+_MAX_BUFFER_BYTES = 1 << 30
+"""Enough for the largest batch on the largest board."""
+_ALIGNMENT_BYTES = 512
+"""As in PyTorch's allocator. The fastest kernels need aligned tensors."""
+INFERENCE_MEMORY_FRACTION = 2 * MAX_GRAPH_MEMORY_FRACTION
+"""What training leaves free: a server needs its graphs, and as much again to warm up a model."""
+MEMORY_RETRY_BATCHES = 1000
+"""Batches until an allocation that failed is tried again. Each failure synchronizes the GPU."""
 _WARMUP_RUNS = 3
-_OUT_OF_MEMORY_PATTERNS = ("out of memory", "_ALLOC_FAILED", "can't allocate memory")
+_OUT_OF_MEMORY_PATTERNS = (*GPU_FULL_PATTERNS, "can't allocate memory")
 _LOG = logging.getLogger(__name__)
+_BUFFER_LOCK = ForkSafeLock()
 
 Forward = Callable[[Tensor], tuple[Tensor, Tensor]]
 Replay = Callable[[], tuple[Tensor, Tensor]]
@@ -58,6 +74,17 @@ def is_out_of_memory(error: RuntimeError) -> bool:
     return isinstance(error, torch.OutOfMemoryError) or any(
         pattern in str(error) for pattern in _OUT_OF_MEMORY_PATTERNS
     )
+
+
+def limit_training_memory() -> None:
+    """Make this process run out of GPU memory while the inference server still has room.
+
+    Otherwise PyTorch's cache keeps all that a batch has touched, even if that batch did not fit.
+    """
+    free_bytes, total_bytes = torch.cuda.mem_get_info()
+    available = free_bytes + torch.cuda.memory_reserved()
+    spared = min(INFERENCE_MEMORY_FRACTION * total_bytes, available / 2)
+    cast(Any, torch.cuda).set_per_process_memory_fraction((available - spared) / total_bytes)
 
 
 def enable_tf32() -> None:
@@ -134,12 +161,47 @@ def get_graph_memory_limit() -> float:
 
 def _measure_max_rows(forward: Forward, inputs: Tensor) -> float:
     """Extrapolate from one batch to the batch size that reaches the memory limit."""
-    forward(inputs)  # The first run also allocates workspaces, which do not grow with the batch.
+    # The first run also allocates workspaces, which do not grow with the batch.
+    buffer_bytes = sum(_align(tensor.nbytes) for tensor in (inputs, *forward(inputs)))
     torch.cuda.reset_peak_memory_stats()
     before = torch.cuda.memory_allocated()
     forward(inputs)
     used_bytes = max(1, torch.cuda.max_memory_allocated() - before)
-    return len(inputs) * get_graph_memory_limit() / used_bytes
+    capacity = _get_buffer_capacity()
+    pool_bytes = get_graph_memory_limit() - capacity
+    return len(inputs) * min(pool_bytes / used_bytes, capacity / buffer_bytes)
+
+
+def _align(size: int) -> int:
+    return _ALIGNMENT_BYTES * math.ceil(size / _ALIGNMENT_BYTES)
+
+
+def _get_buffer_capacity() -> int:
+    return min(_MAX_BUFFER_BYTES, _align(int(_BUFFER_FRACTION * get_graph_memory_limit())))
+
+
+@cache
+def _create_buffer(device: torch.device, size: int) -> Tensor:
+    """Return the process's buffer. It cannot grow, because graphs keep its address."""
+    return torch.empty(size, dtype=torch.uint8, device=device)
+
+
+def _view_buffer(examples: Sequence[Tensor], rows: int) -> list[Tensor]:
+    """Return disjoint views of the shared buffer that are like `examples`, but have `rows` rows."""
+    device = examples[0].device
+    sizes = [rows * example[0].nbytes for example in examples]
+    capacity = _get_buffer_capacity() if device.type == "cuda" else 0
+    # Only the smallest graph, which is never dropped, can exceed the capacity.
+    remaining = _create_buffer(device, max(capacity, sum(map(_align, sizes))))
+    views: list[Tensor] = []
+    for example, size in zip(examples, sizes, strict=True):
+        flat = remaining[:size].view(example.dtype)
+        remaining = remaining[_align(size) :]
+        if example.dim() == 4:  # channels last
+            views.append(flat.view(rows, *example.shape[2:], -1).permute(0, 3, 1, 2))
+        else:
+            views.append(flat.view(rows, *example.shape[1:]))
+    return views
 
 
 def _create_inputs(planes: Tensor, rows: int) -> Tensor:
@@ -182,8 +244,13 @@ class GraphedForward:
     ) -> None:
         self._forward, self._capture, self._sizes = forward, record, sizes
         self._graphs: dict[int, tuple[Tensor, Replay]] = {}
+        self._batches_until_capture = 0
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
+        with _BUFFER_LOCK, torch.inference_mode():
+            return self._run(planes)
+
+    def _run(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         if not self._graphs:
             self._sizes = self._select_sizes(planes)
             self._capture_largest(planes)
@@ -202,25 +269,42 @@ class GraphedForward:
 
     def _capture_largest(self, planes: Tensor) -> None:
         """Capture the largest size that fits beside the GPU's other processes."""
-        while not self._graphs:
-            try:
-                self._add_graph(planes, self._sizes[-1])
-            except RuntimeError as error:
-                if len(self._sizes) == 1 or not is_out_of_memory(error):
-                    raise
-                _LOG.warning("GPU out of memory for a graph of %d positions.", self._sizes[-1])
-                self._sizes = self._sizes[:-1]
+        for size in reversed(self._sizes[1:]):
+            if self._try_add_graph(planes, size):
+                break
+        else:
+            self._add_graph(planes, self._sizes[0])
+        self._sizes = [size for size in self._sizes if size <= max(self._graphs)]
+
+    def _try_add_graph(self, planes: Tensor, size: int) -> bool:
+        try:
+            self._add_graph(planes, size)
+        except RuntimeError as error:
+            if not is_out_of_memory(error):
+                raise
+            _LOG.warning("GPU out of memory for a graph of %d positions.", size)
+            return False
+        return True
 
     def _add_graph(self, planes: Tensor, size: int) -> None:
-        inputs = _create_inputs(planes, size)
-        self._graphs[size] = inputs, self._capture(self._forward, inputs)
+        forward = self._forward
+        inputs, first, second = _view_buffer([planes, *forward(planes[:1])], size)
+
+        def forward_into_buffer(given: Tensor) -> tuple[Tensor, Tensor]:
+            outputs = forward(given)
+            return first.copy_(outputs[0]), second.copy_(outputs[1])
+
+        self._graphs[size] = inputs, self._capture(forward_into_buffer, inputs.zero_())
 
     def _replay(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         rows = len(planes)
-        size = next(size for size in self._sizes if size >= rows)
-        if size not in self._graphs:
-            self._add_graph(planes, size)
-        inputs, replay = self._graphs[size]
+        best = next(size for size in self._sizes if size >= rows)
+        if self._batches_until_capture:
+            self._batches_until_capture -= 1
+        elif best not in self._graphs and not self._try_add_graph(planes, best):
+            self._batches_until_capture = MEMORY_RETRY_BATCHES
+        inputs, replay = self._graphs[min(size for size in self._graphs if size >= rows)]
         inputs[:rows] = planes
+        inputs[rows:].zero_()  # Another model's bytes may be invalid inputs for this model.
         first, second = replay()
         return first[:rows].clone(), second[:rows].clone()

@@ -11,6 +11,8 @@ VISIBLE_DEVICES_VARIABLE: Final = "CUDA_VISIBLE_DEVICES"
 PROCESS_GROUP_VARIABLE: Final = "RINGRIFT_TEAM"
 """Environment variable holding the rank, world size, micro-batch count and shared directory."""
 OUT_OF_MEMORY_MESSAGE: Final = "GPU out of memory"
+GPU_FULL_PATTERNS: Final = ("out of memory", "_ALLOC_FAILED")
+"""The driver, cuBLAS and cuDNN report a full GPU only in the text of a `RuntimeError`."""
 
 
 class GpuError(ValueError):
@@ -30,6 +32,17 @@ class GpuOutOfMemoryError(GpuError):
 
     def __init__(self, samples: int) -> None:
         super().__init__(f"{OUT_OF_MEMORY_MESSAGE} with a micro-batch of {samples} samples")
+
+
+class GpuFullError(GpuError):
+    """The inference server lacks GPU memory for a job, which can succeed later."""
+
+
+def is_gpu_full(error: Exception) -> bool:
+    """Return whether work failed because this process, or its server, lacked GPU memory."""
+    if isinstance(error, RuntimeError):
+        return any(pattern in str(error) for pattern in GPU_FULL_PATTERNS)
+    return isinstance(error, GpuFullError)
 
 
 def assigned_gpus() -> tuple[str, ...]:

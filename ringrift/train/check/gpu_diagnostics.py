@@ -27,8 +27,8 @@ _CONFIG: Final = "hex8_2p"
 _MIN_TF32_CAPABILITY: Final = (8, 0)
 _PRODUCT_SIZE: Final = 512
 """Large enough for cuBLAS to prefer tensor cores."""
-_ROWS_AT_MEMORY_LIMIT: Final = 600
-"""The largest graph then needs 0.85 times the limit, and all graphs together 1.6 times."""
+_ROWS_AT_MEMORY_LIMIT: Final = 700
+"""The largest graph then needs 0.98 times the limit with its buffer, and all graphs 1.6 times."""
 _MAX_RESERVED_RATIO: Final = 1.25
 _SECOND_PROCESS_TIMEOUT_S: Final = 120.0
 _SECOND_PROCESS_SCRIPT: Final = """

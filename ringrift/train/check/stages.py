@@ -8,6 +8,7 @@ import torch
 
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.cuda import enable_tf32, is_out_of_memory
+from ringrift.train.base.gpus import is_gpu_full
 from ringrift.train.check import gpu
 from ringrift.train.check.answers import MismatchError, compare_answers, read_answers
 from ringrift.train.check.hex_speed import time_hex_convolutions
@@ -56,6 +57,6 @@ def run_stage(stage: Stage, run_job: RunJob, *, bfloat16: bool = False) -> Stage
 def _classify(error: Exception) -> Cause:
     if isinstance(error, MismatchError):
         return "wrong_answer"
-    is_full = isinstance(error, RuntimeError) and is_out_of_memory(error)
+    is_full = is_gpu_full(error) or (isinstance(error, RuntimeError) and is_out_of_memory(error))
     # PyTorch has no exception type for a GPU that another process holds exclusively.
     return "gpu_busy" if is_full or "busy or unavailable" in str(error) else "crash"

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.train.base.cuda import is_gpu_usable
-from ringrift.train.base.gpus import GpuUnavailableError, assigned_gpus
+from ringrift.train.base.gpus import GpuFullError, GpuUnavailableError, assigned_gpus
 from ringrift.train.base.header import benefits_from_gpu, has_lookahead
 from ringrift.train.inference.evaluator import Evaluator, load_evaluator
 from ringrift.train.inference.serving import socket_name
@@ -59,6 +59,7 @@ def _connect_to_server(
     """Connect to the inference server of this job's GPU, or return None to run in process.
 
     Raises:
+        GpuFullError: The server has no memory for the model.
         GpuUnavailableError: The server is unavailable and PyTorch cannot use the GPU either.
     """
     gpu = os.environ.get("CUDA_VISIBLE_DEVICES")
@@ -71,6 +72,8 @@ def _connect_to_server(
     )
     try:
         return SharedEvaluator(Path("..", socket_name(gpu)), hello)
+    except GpuFullError:
+        raise  # In-process inference would need even more memory, for its own CUDA context.
     except ServerUnavailableError as error:
         if not is_gpu_usable():
             raise GpuUnavailableError(gpu) from error

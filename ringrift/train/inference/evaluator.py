@@ -24,7 +24,7 @@ from ringrift.base.arguments import convert_arguments
 from ringrift.base.forking import ForkSafeLock, PerProcess
 from ringrift.engine.config import BOARDS, Config
 from ringrift.engine.state import tables_for
-from ringrift.train.base.cuda import GraphedForward, upload
+from ringrift.train.base.cuda import MEMORY_RETRY_BATCHES, GraphedForward, upload
 from ringrift.train.base.cuda import is_out_of_memory as is_out_of_memory
 from ringrift.train.base.torch_state import default_torch_modes
 from ringrift.train.data.positions import generate_positions
@@ -96,12 +96,14 @@ Forward = Callable[[Tensor], tuple[Tensor, Tensor]]
 class BatchSplitter:
     """Wrapper that splits batches into chunks when `forward` runs out of memory.
 
-    Each failure logs a warning and permanently halves the chunk size.
+    Each failure logs a warning and halves the chunk size. Another process may hold the memory only
+    temporarily, so whole batches are tried again later.
     """
 
     def __init__(self, forward: Forward) -> None:
         self._forward = forward
         self._chunk_size: int | None = None
+        self._batches_until_retry = 0
 
     def __call__(self, planes: Tensor) -> tuple[Tensor, Tensor]:
         """Return `forward(planes)`, re-raising the error if a single position does not fit."""
@@ -111,6 +113,10 @@ class BatchSplitter:
         self, rows: int, forward: Callable[[slice], tuple[Tensor, Tensor]]
     ) -> tuple[Tensor, Tensor]:
         """Call `forward` on slices that cover `rows` positions, and concatenate the outputs."""
+        if self._batches_until_retry:
+            self._batches_until_retry -= 1
+        else:
+            self._chunk_size = None
         while True:
             size = min(rows, self._chunk_size or rows)
             try:
@@ -122,8 +128,10 @@ class BatchSplitter:
                 )
             except RuntimeError as error:
                 if size <= 1 or not is_out_of_memory(error):
+                    self._batches_until_retry = 0
                     raise
                 self._chunk_size = size // 2
+                self._batches_until_retry = MEMORY_RETRY_BATCHES
                 _LOG.warning(
                     "GPU out of memory with a batch of %d positions; retrying with %d.",
                     size,

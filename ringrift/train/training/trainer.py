@@ -288,6 +288,7 @@ class _TrainingLoop:
                     "GPU out of memory; retrying with micro-batches of "
                     f"{rows // self.micro_batches}."
                 )
+            torch.cuda.empty_cache()  # Not in the handler, whose traceback holds the activations.
         anomaly = self._monitor.detect_anomaly(step_losses.loss)
         self.loss_spikes += self._monitor.spikes > 0
         if anomaly is None and learning:

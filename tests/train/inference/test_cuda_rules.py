@@ -2,6 +2,7 @@
 
 import logging
 from functools import cache
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -17,9 +18,10 @@ from ringrift.train.inference import evaluator
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.job import run_job
 from ringrift.train.network import initial_network
+from ringrift.train.training import trainer
 from ringrift.train.training.distributed import ProcessGroup
 from ringrift.train.training.learner import Learner
-from ringrift.wire.job import TransferJob, Weights
+from ringrift.wire.job import TrainingJob, TransferJob, Weights
 from tests.support.paths import ROOT
 from tests.support.simulated_gpu import build_environment
 from tests.support.simulated_gpu.device import STREAM_POOL_SIZE, simulate_cuda
@@ -117,6 +119,53 @@ def test_largest_graph_shrinks_if_other_processes_hold_the_memory():
     with simulate_cuda():
         outputs, _ = cuda.GraphedForward(multiply, capture)(torch.ones(600, 2, device="cuda"))
         assert outputs.cpu().tolist() == [2] * 600
+
+
+def test_twelve_models_stay_within_the_limit_and_keep_their_own_results():
+    kept = {}
+
+    def capture(forward, inputs):
+        replay = cuda.capture_graph(forward, inputs)
+        storages = [tensor.untyped_storage() for tensor in (inputs, *replay())]
+        kept.update({storage.data_ptr(): storage.nbytes() for storage in storages})
+        return replay
+
+    def add_and_sum(number):  # The sum also covers the padding.
+        return lambda inputs: (inputs + number, inputs.sum().expand(len(inputs)))
+
+    with simulate_cuda(memory_bytes=8 << 20) as device:
+        models = [cuda.GraphedForward(add_and_sum(number), capture) for number in range(12)]
+        for rows in (100, 4, 70):
+            inputs = torch.ones(rows, 128, device="cuda")
+            for number, (added, total) in enumerate([model(inputs) for model in models]):
+                assert (added == 1 + number).all() and (total == inputs.numel()).all()
+        assert sum(kept.values()) + device.count_reserved_bytes() <= cuda.get_graph_memory_limit()
+
+
+def test_full_gpu_uses_a_larger_graph_and_captures_later(monkeypatch):
+    sizes = []
+
+    def capture(forward, inputs):
+        sizes.append(len(inputs))
+        if len(sizes) == 2:
+            raise torch.OutOfMemoryError("CUDA out of memory")
+        return cuda.capture_graph(forward, inputs)
+
+    monkeypatch.setattr(cuda, "MEMORY_RETRY_BATCHES", 1)
+    with simulate_cuda():
+        forward = cuda.GraphedForward(multiply, capture, (4, 8))
+        for attempted in ([8, 4], [8, 4], [8, 4, 4]):
+            assert forward(torch.ones(3, 2, device="cuda"))[0].tolist() == [2] * 3
+            assert sizes == attempted
+
+
+@pytest.mark.parametrize(("free_gb", "limit_gb"), [(8, 6), (5, 3), (1, 0.5)])
+def test_training_job_leaves_room_for_inference(free_gb, limit_gb, monkeypatch):
+    monkeypatch.setattr(trainer, "train_model", lambda *_: None)
+    with simulate_cuda() as device, monkeypatch.context() as patch:
+        patch.setattr(torch.cuda, "mem_get_info", lambda: (free_gb << 30, 8 << 30))
+        run_job(TrainingJob("hex8_2p", "7" * 32, "out", (), new_rows=1), Mock())
+    assert 8 * device.memory_fraction == limit_gb
 
 
 def warm_up_on_new_streams(monkeypatch):

@@ -1,6 +1,7 @@
 """Evaluator accuracy, device selection and out-of-memory handling."""
 
 import logging
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -9,6 +10,7 @@ import pytest
 import torch
 
 from ringrift.engine.config import Config
+from ringrift.train.base.cuda import MEMORY_RETRY_BATCHES
 from ringrift.train.inference.evaluator import (
     BatchSplitter,
     DeviceError,
@@ -228,3 +230,17 @@ def test_out_of_memory_on_single_position_is_raised():
 
     with pytest.raises(torch.OutOfMemoryError):
         BatchSplitter(forward)(torch.arange(10.0))
+
+
+@pytest.mark.parametrize(("max_rows", "batches"), [(0, 1), (1, MEMORY_RETRY_BATCHES + 1)])
+def test_whole_batches_return_once_memory_is_free(max_rows: int, batches: int):
+    def forward(batch: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
+        if len(batch) > max_rows:
+            raise torch.OutOfMemoryError
+        return batch * len(batch), batch
+
+    splitter = BatchSplitter(forward)
+    with suppress(torch.OutOfMemoryError):
+        splitter(torch.ones(2))
+    max_rows = 2
+    assert [splitter(torch.ones(2))[0].tolist() for _ in range(batches)][-1] == [2, 2]

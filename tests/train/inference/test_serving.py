@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import msgspec
@@ -21,7 +21,8 @@ from ringrift.engine.config import Config
 from ringrift.engine.state import Row, tables_for
 from ringrift.train.base.context import JobContext
 from ringrift.train.base.cuda import is_gpu_usable
-from ringrift.train.base.gpus import GpuError
+from ringrift.train.base.gpus import GpuError, GpuFullError
+from ringrift.train.inference import backend
 from ringrift.train.inference.evaluator import Evaluator, load_evaluator
 from ringrift.train.inference.serving import socket_name
 from ringrift.train.inference.serving.batching import BatchingPolicy
@@ -334,3 +335,42 @@ def test_server_and_clients_handle_each_others_exit(tmp_path: Path) -> None:
     assert processes[1].wait(60.0) == 0
     for client in clients[0] + clients[1]:
         client.close()
+
+
+def test_server_outlasts_a_full_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    errors = [torch.OutOfMemoryError("CUDA out of memory")] * 3
+    start = FakeEvaluator.start
+
+    def start_if_free(*arguments):
+        if errors:
+            raise errors.pop()
+        return start(*arguments)
+
+    monkeypatch.setattr(FakeEvaluator, "start", start_if_free)
+    module = InferenceServer.__module__
+    monkeypatch.setattr(f"{module}.FULL_GPU_RETRY_S", 0)
+    path = tmp_path / "socket"
+    planes = random_planes(2)
+    with running_server(path), closing(SharedEvaluator(path, hello())) as client:
+        with monkeypatch.context() as patch:
+            patch.setattr(f"{module}.FULL_GPU_TIMEOUT_S", 0)
+            with pytest.raises(GpuFullError):
+                client.evaluate(planes)
+        assert np.array_equal(client.evaluate(planes)[0], HashEvaluator(HEX8).evaluate(planes)[0])
+
+
+def test_job_does_not_load_a_model_on_a_full_gpu(tmp_path: Path, monkeypatch) -> None:
+    def fail(_hello: Hello) -> Evaluator:
+        raise torch.OutOfMemoryError("CUDA out of memory")
+
+    (tmp_path / "job").mkdir()
+    monkeypatch.chdir(tmp_path / "job")
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "0")
+    for name in ("benefits_from_gpu", "has_lookahead"):
+        monkeypatch.setattr(backend, name, lambda _: True)
+    with (
+        running_server(Path("..", socket_name("0")), fail),
+        backend.open_inference_backend("hex8_2p") as load,
+        pytest.raises(GpuFullError),
+    ):
+        load(Weights("0" * 64, "model"), 0, 4)

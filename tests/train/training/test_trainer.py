@@ -4,6 +4,7 @@ import hashlib
 import itertools
 import os
 import re
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -304,18 +305,22 @@ def test_out_of_memory_splits_step_into_micro_batches(
 ):
     forward_backward, notes = Learner.forward_backward, list[str]()
 
+    handled = []
+
     def with_limited_memory(learner: Learner, batches: list[Batch], learning: bool) -> StepLosses:
         if max(batch.rows for batch in batches) > 20:
             raise RuntimeError("MPS backend out of memory")
         return forward_backward(learner, batches, learning)
 
     monkeypatch.setattr(Learner, "forward_backward", with_limited_memory)
+    monkeypatch.setattr(torch.cuda, "empty_cache", lambda: handled.append(sys.exception()))
     assert train_model(
         job(), TrainingContext(lambda progress: None, lambda: False, note=notes.append)
     )
     assert notes == [
         f"GPU out of memory; retrying with micro-batches of {rows}." for rows in (32, 16)
     ]
+    assert handled == [None, None]  # A live traceback would keep the memory in use.
 
 
 def test_non_finite_loss_fails_job(job: MakeJob, tmp_path: Path):

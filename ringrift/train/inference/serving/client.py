@@ -10,8 +10,10 @@ from numpy.typing import NDArray
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
+from ringrift.train.base.gpus import GpuFullError
 from ringrift.train.base.header import read_lookahead_version
 from ringrift.train.inference.serving.memory import (
+    GPU_FULL_REPLY,
     GROUPS,
     MAX_HANDSHAKE_BYTES,
     Hello,
@@ -32,6 +34,10 @@ RESPONSE_TIMEOUT_S = 60.0
 
 class ServerUnavailableError(ValueError):
     """The inference server is unreachable or rejected the connection."""
+
+
+class ServerFullError(ServerUnavailableError, GpuFullError):
+    """The inference server has no GPU memory for another model."""
 
 
 class ServerLostError(ValueError):
@@ -83,7 +89,7 @@ class SharedEvaluator:
             raise _server_lost_error() from error
 
     def answer(self, group: int) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
-        """Wait for a group's logits and utilities. Raise ServerLostError on failure."""
+        """Wait for a group's logits and utilities. Raise ServerLostError or GpuFullError."""
         while not self._ready[group]:
             try:
                 received = self._connection.recv(GROUPS)
@@ -96,6 +102,8 @@ class SharedEvaluator:
                 raise _server_lost_error() from error
             if not received:
                 raise _server_lost_error()
+            if GPU_FULL_REPLY in received:
+                raise GpuFullError("The inference server's GPU is out of memory.")
             for done in received:
                 self._ready[done] = True
         self._ready[group] = False
@@ -142,9 +150,8 @@ def _connect(path: Path, hello: Hello, memory: int) -> socket.socket:
             json_decoder(Welcome).decode(received) if received else Welcome("connection closed.")
         )
         if welcome.refused is not None:
-            raise ServerUnavailableError(
-                f"The inference server rejected this job: {welcome.refused}"
-            )
+            kind = ServerFullError if welcome.is_gpu_full else ServerUnavailableError
+            raise kind(f"The inference server rejected this job: {welcome.refused}")
     except (OSError, msgspec.DecodeError) as error:
         connection.close()
         raise ServerUnavailableError(

@@ -21,6 +21,8 @@ from ringrift.wire.job import ConfigName, Weights
 
 GROUPS = 2
 """Number of game groups per client. One group is searched while the other is evaluated."""
+GPU_FULL_REPLY = 255
+"""Sent instead of a group's number if its request was dropped for lack of GPU memory."""
 MAX_HANDSHAKE_BYTES = 16_384
 _PAGE_BYTES = 4096
 """Buffers are page-aligned because memory is pinned in whole pages."""
@@ -52,6 +54,7 @@ class Welcome(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The server's handshake response. `refused` is the reason for a rejection, if any."""
 
     refused: str | None = None
+    is_gpu_full: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,9 +22,11 @@ from torch import Tensor
 
 from ringrift.engine.config import Config
 from ringrift.engine.state import tables_for
+from ringrift.train.base.gpus import is_gpu_full
 from ringrift.train.inference.evaluator import Evaluator
 from ringrift.train.inference.serving.batching import BatchingPolicy, PendingRequest, next_batch
 from ringrift.train.inference.serving.memory import (
+    GPU_FULL_REPLY,
     MAX_HANDSHAKE_BYTES,
     GroupBuffers,
     Hello,
@@ -34,6 +36,9 @@ from ringrift.train.inference.serving.memory import (
 from ringrift.wire.decoding import json_decoder
 
 HANDSHAKE_TIMEOUT_S = 1.0
+FULL_GPU_RETRY_S = 1.0
+FULL_GPU_TIMEOUT_S = 30.0
+"""How long a request waits for GPU memory. After twice as long, its client assumes a hang."""
 _LOG = logging.getLogger(__name__)
 
 
@@ -127,7 +132,14 @@ class InferenceServer:
         plan = next_batch(waiting, searching, self._clock(), self._policy, speeds)
         previous, self._running = self._running, None
         if plan.batch:
-            self._running = self._start_batch([self._pending[i] for i in plan.batch])
+            requests = [self._pending[i] for i in plan.batch]
+            try:
+                self._running = self._start_batch(requests)
+            except RuntimeError as error:
+                if not is_gpu_full(error):
+                    raise
+                self._postpone(requests, previous)
+                return FULL_GPU_RETRY_S
             taken = set(plan.batch)
             self._pending = [r for i, r in enumerate(self._pending) if i not in taken]
         if previous is not None:
@@ -137,6 +149,18 @@ class InferenceServer:
             self._running = None
         busy = self._running is not None or bool(plan.batch) or previous is not None
         return 0.0 if busy else plan.wait_s
+
+    def _postpone(self, requests: list[_Request], previous: _RunningBatch | None) -> None:
+        """Keep the requests that met a full GPU in the queue, unless they have waited too long."""
+        _LOG.warning("The GPU is full; inference waits for memory.")
+        if previous is not None:
+            self._send_results(previous)
+        for request in requests:
+            if self._clock() - request.since >= FULL_GPU_TIMEOUT_S:
+                self._pending.remove(request)
+                request.client.in_flight.discard(request.group)
+                with suppress(OSError):
+                    request.client.connection.sendall(bytes([GPU_FULL_REPLY]))
 
     def _start_batch(self, requests: list[_Request]) -> _RunningBatch:
         planes, indices, rows = list[Tensor](), list[Tensor](), 0
@@ -211,10 +235,11 @@ class InferenceServer:
             client = self._handshake(connection)
         except Exception as error:  # noqa: BLE001  # report any failure to this client only
             _LOG.warning("Rejecting client: %s", error)
-            _send_welcome(connection, f"{type(error).__name__}: {error}")
+            reason = f"{type(error).__name__}: {error}"
+            _send_welcome(connection, Welcome(reason, is_gpu_full(error)))
             connection.close()
             return
-        _send_welcome(connection, None)
+        _send_welcome(connection, Welcome())
         self._clients[connection] = client
         self._selector.register(connection, selectors.EVENT_READ)
 
@@ -248,6 +273,6 @@ class InferenceServer:
         return client
 
 
-def _send_welcome(connection: socket.socket, refused: str | None) -> None:
+def _send_welcome(connection: socket.socket, welcome: Welcome) -> None:
     with suppress(OSError):
-        connection.sendall(msgspec.json.encode(Welcome(refused)))
+        connection.sendall(msgspec.json.encode(welcome))
