@@ -83,9 +83,12 @@ def describe_report(gpus: Sequence[str], report: GpuCheckReport) -> Finding:
         )
         value += f"; hex convolution per position: {', '.join(timings)}"
     if report.unusable:
+        cause = "; ".join(f"GPU {gpu}: {error}" for gpu, error in report.unusable.items())
+        if len(report.busy) == len(report.unusable):
+            return warning(value, cause=cause, fix="repeat the check when the GPU is free")
         return failed(
             value,
-            cause="; ".join(f"GPU {gpu}: {error}" for gpu, error in report.unusable.items()),
+            cause=cause,
             fix="apply the `torch` check's fix if it has one; otherwise replace the GPU, or omit "
             "it from CUDA_VISIBLE_DEVICES",
         )

@@ -27,6 +27,7 @@ class GpuCheckReport:
         flops: The measured speed of each usable GPU.
         warnings: The error of each diagnostic stage or accepted mismatch on a usable GPU.
         hex_seconds: The duration of each hexagonal convolution method on the first usable GPU.
+        busy: The unusable GPUs that were only full or in use, and may pass later.
     """
 
     unusable: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -34,6 +35,7 @@ class GpuCheckReport:
     flops: Mapping[str, float] = field(default_factory=dict[str, float])
     warnings: Mapping[Stage, str] = field(default_factory=dict[Stage, str])
     hex_seconds: Mapping[str, float] = field(default_factory=dict[str, float])
+    busy: tuple[str, ...] = ()
 
 
 def list_disabled_features(settings: GpuSettings) -> tuple[GpuFeature, ...]:
@@ -49,8 +51,14 @@ def summarize_results(
     unusable, fallbacks, flops = dict[str, str](), dict[GpuFeature, str](), dict[str, float]()
     warnings = dict[Stage, str]()
     hex_seconds = dict[str, float]()
+    busy: list[str] = []
     for gpu, stages in results.items():
         errors = {result.stage: result.error for result in stages if result.error}
+        blocked = (result.stage for result in stages if result.cause == "gpu_busy")
+        if untested := [stage for stage in blocked if stage in (*REQUIRED_STAGES, *FEATURES)]:
+            unusable[gpu] = f"too busy to test {untested[0]}: {errors[untested[0]]}"
+            busy.append(gpu)
+            continue
         if accepts_mismatch:
             wrong = {result.stage for result in stages if result.cause == "wrong_answer"}
             warnings |= {stage: errors.pop(stage) for stage in REQUIRED_STAGES if stage in wrong}
@@ -63,4 +71,4 @@ def summarize_results(
             flops[gpu] = speeds[0]
         if not hex_seconds:
             hex_seconds = next((result.seconds for result in stages if result.seconds), hex_seconds)
-    return GpuCheckReport(unusable, fallbacks, flops, warnings, hex_seconds)
+    return GpuCheckReport(unusable, fallbacks, flops, warnings, hex_seconds, tuple(busy))

@@ -125,6 +125,7 @@ class Attempt:
         progress: The latest progress report, received at `progress_at`.
         stop_reason: The reason for the first stop request, if there was one.
         environment_changed: Whether the item was released because of a change on this machine.
+        gpu_shortage: The job's error, if the item was released because the GPU was full.
     """
 
     def __init__(self, context: AttemptContext, item: Item, claim: int, slots: int) -> None:
@@ -136,6 +137,7 @@ class Attempt:
         self.progress_at = 0.0
         self.stop_reason: str | None = None
         self.environment_changed = False
+        self.gpu_shortage: str | None = None
         self._context = context
         self._workspace, self._blocking = context.workspace, context.blocking
         self._log = JobLog(context.workspace.job_logs, item.id, context.clock, context.blocking)
@@ -507,6 +509,10 @@ class Attempt:
                 return self._build_release(self.stop_reason, await self._publish_checkpoint(job))
         except (BlobError, JobError) as error:
             return self._build_failure(str(error))
+        if isinstance(final_line, Failed) and final_line.code == "gpu_full":
+            release = self._build_release(final_line.reason, await self._publish_checkpoint(job))
+            self.gpu_shortage = release.reason
+            return release
         if isinstance(final_line, Failed):
             return self._build_failure(final_line.reason)
         return self._build_failure("job stopped early without a stop request")

@@ -59,6 +59,7 @@ class GpuAllocator:
     Attributes:
         awaits_self_test: Whether the self-test must finish before the node claims work.
         rejected: The error of each GPU that failed its self-test.
+        busy: The rejected GPUs that were too full for the self-test, which is repeated for them.
         fallbacks: The error of each feature that failed and is disabled until the node restarts.
         gflops: The measured speed of the slowest GPU.
     """
@@ -73,6 +74,7 @@ class GpuAllocator:
         self._settings = settings or GpuSettings(self_test=False)
         self.awaits_self_test = self._settings.self_test and cuda_available and bool(names)
         self.rejected: Mapping[str, str] = {}
+        self.busy: tuple[str, ...] = ()
         self.fallbacks: dict[GpuFeature, str] = {}
         self.gflops: int | None = None
         self._job_counts = Counter(dict.fromkeys(names, 0))
@@ -105,10 +107,15 @@ class GpuAllocator:
         return min((gpu.memory_bytes for gpu in usable if gpu.memory_bytes), default=None)
 
     def apply_self_test(self, report: GpuCheckReport) -> None:
-        """Stop using the GPUs and features that failed, and allow work to start."""
-        self.rejected, self.awaits_self_test = report.unusable, False
+        """Apply a test of all GPUs or, later, of the `busy` GPUs, and allow work to start."""
+        faulty = {gpu: error for gpu, error in self.rejected.items() if gpu not in self.busy}
+        self.rejected = {**faulty, **report.unusable}
+        self.busy = report.busy
+        self.awaits_self_test = False
         self.fallbacks.update(report.fallbacks)
-        self.gflops = max(1, round(min(report.flops.values()) / 1e9)) if report.flops else None
+        if report.flops:
+            gflops = max(1, round(min(report.flops.values()) / 1e9))
+            self.gflops = min(gflops, self.gflops or gflops)
 
     def record_fallback(self, feature: GpuFeature, reason: str) -> None:
         """Disable a feature that failed in a job or inference server."""

@@ -453,6 +453,10 @@ class Worker:
                 log.warning("job result was rejected", item=attempt.item.id, reason=result.reason)
             self._counts[_RESULT_METRICS[type(command)]] += 1
             self.record_result(attempt.item, command)
+            if (reason := attempt.gpu_shortage) is not None:
+                item = attempt.item
+                now = self._clock.now()
+                self._breakers.record_failure(item.kind, item.config, reason, now, JOB_BACKOFF)
             # A killed job may have finished a shard without reporting it.
             recovered = await self.recovery.recover(attempt.claim_dir)
             self._counts["recovered"] += recovered  # `+= await` would lose concurrent updates.

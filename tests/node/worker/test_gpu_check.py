@@ -1,18 +1,21 @@
 """The GPU self-test's driver and fallbacks, with a scripted test process."""
 
 import sys
+from unittest.mock import Mock
 
 import pytest
+import trio
 
 from ringrift.doctor.gpu import check_shared_memory, describe_report
 from ringrift.node.runtime.gpu_features import summarize_results
 from ringrift.node.runtime.settings import GpuSettings
-from ringrift.node.worker import check_job
+from ringrift.node.worker import check_job, gpu_check
 from ringrift.node.worker.devices import GpuAllocator
 from ringrift.node.worker.gpu_check import check_gpus
-from ringrift.node.worker.gpu_monitor import describe_gpu_faults
+from ringrift.node.worker.gpu_monitor import RETEST_INTERVAL_S, GpuMonitor, describe_gpu_faults
 from ringrift.wire.check import StageResult
 from ringrift.wire.job import TrainingJob
+from tests.support.node.virtual_clock import VirtualClock
 
 SCRIPT = """
 import json, os, sys, time
@@ -26,7 +29,7 @@ for stage in json.loads(input())["stages"]:
     elif stage == faulty_stage == "multi_gpu":
         time.sleep(600)
     flops = 5e13 if stage == "speed" else None
-    cause = {"mismatch": "wrong_answer", "full": "gpu_busy"}[how] if error else "crash"
+    cause = "wrong_answer" if error else "crash"
     result = {"stage": stage, "error": error, "flops": flops, "cause": cause}
     print(json.dumps({"line": "stage", **result}), flush=True)
     if error: break
@@ -115,3 +118,18 @@ async def test_operator_can_accept_a_mismatch_but_not_a_crash(how, state):
     report = await check_gpus(["b"], (), command, accepts_mismatch=True)
     assert describe_report(["b"], report).state == state
     assert ("b" in report.flops) == (how == "mismatch")
+
+
+@pytest.mark.parametrize("stage", ["inference", "graphs"])
+async def test_full_gpu_is_tested_again_but_a_wrong_one_is_not(stage, monkeypatch, autojump_clock):
+    causes = {("a", "training"): "wrong_answer", ("b", stage): "gpu_busy"}
+
+    async def run_stages(_command, stages, _folder, gpu):
+        cause = causes.pop((gpu, stages[0]), "")
+        return [StageResult(stages[0], cause, cause=cause or "crash")]
+
+    monkeypatch.setattr(gpu_check, "run_stages", run_stages)
+    devices = GpuAllocator(("a", "b"), settings=GpuSettings())
+    with trio.move_on_after(2 * RETEST_INTERVAL_S):
+        await GpuMonitor(devices, VirtualClock()).run(Mock())
+    assert (devices.available, devices.disabled_features) == (("b",), ())

@@ -463,3 +463,13 @@ async def test_node_with_wrong_answers_submits_nothing(tmp_path: Path, kind: str
             await worker.close("wrong answers")
         assert node.item(item).state == "pending" and not node.item(item).left
         assert list(node.state.shards.rows) == [games] and not node.unregistered_shards()
+
+
+async def test_full_gpu_delays_work_without_using_an_attempt(tmp_path: Path) -> None:
+    async with open_node(tmp_path) as node:
+        item = await node.queue(max_attempts=1)
+        worker = node.worker("gpu-full", 0.0)
+        async with node.run_worker(worker):
+            await sleep_until(worker.describe_gates)
+            await worker.close("done")
+        assert (node.item(item).state, node.item(item).attempts) == ("pending", 0)

@@ -215,6 +215,9 @@ def main() -> None:
         raise SystemExit("simulated crash")
     elif behavior == "exception":
         raise RuntimeError("[red]simulated[/] \x1b[2Jexception")
+    elif behavior == "gpu-full":
+        emit(line="failed", reason="CUDA out of memory", code="gpu_full")
+        sys.exit(1)
     elif behavior == "refuse":
         emit(line="failed", reason="spec: games must be positive")
         sys.exit(2)
