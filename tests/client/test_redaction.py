@@ -106,11 +106,16 @@ def test_structured_values_are_redacted() -> None:
     ["a", " ", "://", "token=", 'token:"', "token:(", "eyJ", "http://a/", "bearer ", KEY[:28]],
 )
 def test_repetitive_input_takes_linear_time(unit: str) -> None:
-    stream = LineRedactor(Redactor())
-    stream.redact(KEY[:27])
-    started = time.process_time()
-    stream.redact("token " + unit * (64_000 // len(unit)) + "!")
-    assert time.process_time() - started < 0.5
+    def measure_s(length: int) -> float:
+        stream = LineRedactor(Redactor())
+        stream.redact(KEY[:27])
+        started = time.process_time()
+        stream.redact("token " + unit * (length // len(unit)) + "!")
+        return time.process_time() - started
+
+    # Quadratic time would make the ratio 32. Shorter times are too noisy to compare.
+    whole_s = measure_s(64_000)
+    assert whole_s < 0.5 or whole_s < 4 * sum(measure_s(2_000) for _ in range(32))
 
 
 def test_secret_added_after_text_was_cached_is_redacted():

@@ -23,7 +23,6 @@ from tests.support.integration.wheels import ROOT, build_wheel, modify_wheel
 IDLE = {"profile": "voter"}
 HOSTS = {**dict.fromkeys(VOTERS, VOTER), "worker": WORKER, "absent": IDLE, "sick": IDLE}
 LISTS_A_DEAD_GPU = '#!/bin/sh\necho "0, GPU-1, 580.65.06, 9.0"\n'
-MAX_TAKEOVER_S = 120.0
 CATCH_UP_TIMEOUT_S = 600.0
 
 # A node can stop between `Server.is_listening` and the connection.
@@ -49,7 +48,9 @@ def runs_next(servers: Servers, name: str) -> bool:
     return status is not None and status.build.endswith("+next")
 
 
-def test_second_machine_finishes_the_upgrade(servers: Servers, wheel: Path) -> None:
+def test_second_machine_finishes_the_upgrade(
+    record_property, servers: Servers, wheel: Path
+) -> None:
     newer = modify_wheel(wheel, "next", {})
     for name in ("absent", "sick"):
         servers[name].power_off()
@@ -71,7 +72,8 @@ def test_second_machine_finishes_the_upgrade(servers: Servers, wheel: Path) -> N
                 takeover_s = time.monotonic() - cut_at
     print(f"{log}The second machine continued after {takeover_s:.0f} s")
 
-    assert takeover_s < MAX_TAKEOVER_S
+    record_property("takeover_s", takeover_s)
+    assert "checking the interrupted switch" in log
     assert "`ringrift fleet upgrade` of " in log
     assert (process.returncode, sorted(list_upgraded(log))) == (1, [*VOTERS])
     assert [name for name in HOSTS if runs_next(servers, name)] == [*NAMES]

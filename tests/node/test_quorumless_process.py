@@ -1,11 +1,9 @@
 """Offline self-play and shutdown without a quorum, with real node processes and fake jobs."""
 
 import signal
-import time
 
 import pytest
 
-from ringrift.node.runtime.settings import WorkerSettings
 from ringrift.wire.views import StatusView
 from tests.support.node.process import NodeProcess, games, is_gone
 from tests.support.node.process_cluster import SETTINGS, Cluster, cluster, is_converged
@@ -17,8 +15,6 @@ pytestmark = pytest.mark.extended
 SELFPLAY_ONLY = SETTINGS.replace("[worker]", "[worker]\noffline_selfplay_after_s = 1").replace(
     "fit_first_rows = 320", "fit_first_rows = 1000000\nfit_most_rows = 1000000"
 )
-MAX_SHUTDOWN_S = WorkerSettings().stop_grace_s
-"""The jobs' grace period, which is far longer than it takes to detect that there is no leader."""
 
 
 def list_pending_shards(site: NodeProcess) -> set[str]:
@@ -47,13 +43,15 @@ def test_node_without_quorum_plays_offline_and_submits_games_later() -> None:
 
         # A voter that starts alone uses its local log without knowing which entries are committed.
         survivor = nodes.sites["third"]
+        # A shutdown that waited out this grace period for a leader would miss its deadline.
+        grace = f"[worker]\nstop_grace_s = {10 * DEADLINE_S}"
+        survivor.profile.write_text(SELFPLAY_ONLY.replace("[worker]", grace))
         with survivor.running("ringrift.node") as node:
             survivor.until(lambda s: s.leader_id is None and "hex8_2p" in get_offline_status(s))
             survivor.until(lambda _: len(list_pending_shards(survivor)) >= 4)
-            signaled_at = time.monotonic()
             node.send_signal(signal.SIGTERM)
             assert node.wait(DEADLINE_S) == 0
-            assert time.monotonic() - signaled_at < MAX_SHUTDOWN_S
+        survivor.profile.write_text(SELFPLAY_ONLY)
         kept = list_pending_shards(survivor)
         assert len(kept) >= 4
 

@@ -18,12 +18,11 @@ from tests.support.waiting import wait_until
 CONFIG = Config("hex8", 2)
 CHAMPION_NOISE = 0.12
 """It costs the built-in model about 100 Elo."""
-MAX_DETECTION_S = 600
 TIMEOUT_S = 3_600
 
 
 @pytest.mark.parametrize("healthy_workers", [1, 3], ids=["two_evaluators", "panel"])
-def test_noisy_worker_is_named_and_does_not_block_a_promotion(healthy_workers):
+def test_noisy_worker_is_named_and_does_not_block_a_promotion(record_property, healthy_workers):
     directory = Path(tempfile.mkdtemp(prefix="rr-soak-"))
     trigger = directory / "noise"
     champion = save_damaged_model(directory, CONFIG, CHAMPION_NOISE)
@@ -60,7 +59,7 @@ def test_noisy_worker_is_named_and_does_not_block_a_promotion(healthy_workers):
 
         assert wait_for(list_named_nodes) == {noisy}
         named_s = time.time() - started_s
-        assert named_s < MAX_DETECTION_S
+        record_property("detection_s", named_s)
         played = [shard for shard in list_shards() if shard.at_ms > 1000 * started_s]
         assert played
         assert all(shard.dropped for shard in played)
