@@ -19,8 +19,8 @@ from ringrift.cli.shared.options import AsJson, DataDirectory, PortOffset, flag
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.target import Target
-from ringrift.connection import DEFAULT_PROFILE
-from ringrift.connection.addresses import choose_directory, is_user_directory
+from ringrift.connection.addresses import is_user_directory
+from ringrift.location.locate import Need, locate
 from ringrift.wire.text import printable
 
 if TYPE_CHECKING:
@@ -119,8 +119,8 @@ def _resolve_installation(
     from ringrift.client import Remote
     from ringrift.doctor.runner import resolve_installation
 
-    target = Target(profile or DEFAULT_PROFILE, data, url)
-    directory = choose_directory(target.profile, data, remote=url is not None).data
+    target = Target(profile, data, url)
+    directory = locate(profile, data, warn, Need.ACCESS if url is None else Need.CREDENTIALS)
     if url is None and not is_user_directory(directory):
         return resolve_installation(directory, profile, port_offset)
     address = _choose_address(

@@ -12,11 +12,13 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from ringrift.base.errors import UserError
-from ringrift.cli.shared.options import AsJson, DataDirectory, Profile
+from ringrift.cli.shared.options import AsJson, DataDirectory, NodeProfile
 from ringrift.cli.shared.output import Console, json_result, warn
 from ringrift.cli.shared.target import Target, open_client
-from ringrift.connection import DEFAULT_PROFILE, format_target_options
-from ringrift.connection.addresses import is_user_directory, locate_directory
+from ringrift.connection import format_target_options
+from ringrift.connection.addresses import is_user_directory
+from ringrift.location.locate import Need, locate_usable
+from ringrift.location.paths import DEFAULT_PROFILE
 
 
 def import_files(
@@ -39,7 +41,7 @@ def import_files(
         bool,
         Parameter(negative="", help="Only check the files and replay the games. Needs no node."),
     ] = False,
-    profile: Profile = DEFAULT_PROFILE,
+    profile: NodeProfile = None,
     data: DataDirectory = None,
     as_json: AsJson = False,
 ) -> None:
@@ -64,13 +66,15 @@ def import_files(
     with json_result(as_json) as result, Console() as console, ExitStack() as stack:
         importer = None
         if not dry_run:
-            directory = locate_directory(profile, data, warn)
+            directory = locate_usable(profile, data, warn, Need.CONNECTION)
             if is_user_directory(directory):
                 raise UserError(
                     f"{directory} holds no node. Run the import on a machine with a running node"
                 )
             client = stack.enter_context(open_client(Target(profile, directory)))
-            floor_bytes = load_settings(profile, os.environ).node.disk_floor_bytes
+            floor_bytes = load_settings(
+                profile or DEFAULT_PROFILE, os.environ
+            ).node.disk_floor_bytes
             options = format_target_options(profile, data)
             importer = Importer(client, directory, floor_bytes, options)
         run = ImportRun(importer, source, console)

@@ -14,7 +14,8 @@ from cyclopts import Parameter
 from ringrift.cli.shared.options import AsJson, DataDirectory, JoinFile, Profile
 from ringrift.cli.shared.output import Console, json_result
 from ringrift.cli.shared.paths import NameOrPath
-from ringrift.connection import DEFAULT_PROFILE, format_target_options
+from ringrift.connection import format_target_options
+from ringrift.location.paths import DEFAULT_PROFILE
 from ringrift.ops.join_token import TokenSource
 from ringrift.wire.join import Timing
 

@@ -17,6 +17,7 @@ from ringrift.cli.shared.output import warn
 from ringrift.cli.shared.streams import exit_when_output_closes
 from ringrift.cli.shared.submit import INVALID_REQUEST_STATUSES, resolve_node_id
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_connection
+from ringrift.location.locate import Need
 from ringrift.wire.logs import MAX_LOG_LINES, LogLevel, LogsView
 
 
@@ -56,7 +57,7 @@ def logs(
     from ringrift.ops.logs import LogSource, follow_log
 
     item = None if job is None else 0 if job == "0" else parse_work_id(job)
-    with open_connection(target) as connection:
+    with open_connection(target, Need.ACCESS) as connection:
         client = connection.connect()
         if isinstance(client.address, str):
             raise UserError(

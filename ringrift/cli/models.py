@@ -33,6 +33,7 @@ from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.paths import parse_destination
 from ringrift.cli.shared.submit import resolve_hash_prefix, submit
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client, open_registry
+from ringrift.location.locate import Need
 from ringrift.wire import actions
 from ringrift.wire.actions import TransferModel
 from ringrift.wire.views import ModelQuery, ModelView, PromotionTestView
@@ -204,7 +205,10 @@ def transfer(
     name = parse_config_name(config)
     source_hash = None
     if source is not None:
-        with as_user_error(UserError, option="--from"), open_registry(target) as registry:
+        with (
+            as_user_error(UserError, option="--from"),
+            open_registry(target, Need.CONNECTION) as registry,
+        ):
             source_hash = registry.find(parse_reference(source, None), live_only=True).sha256
     with open_client(target) as client:
         submit(client, TransferModel(config=name, source=source_hash), as_json=as_json)

@@ -14,8 +14,7 @@ from ringrift.base.errors import UserError
 from ringrift.base.signals import handle_interrupts
 from ringrift.cli.shared.options import AutoProfile, DataDirectory, JoinFile, PortOffset
 from ringrift.cli.shared.output import Console, print_note, warn
-from ringrift.connection import DEFAULT_PROFILE
-from ringrift.connection.addresses import locate_directory
+from ringrift.location.locate import locate_usable
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.sentinel import sentinel_command
@@ -45,7 +44,7 @@ def node(
     from ringrift.node.runtime.profile import load_settings
 
     token = TokenSource.take(join_file)
-    directory = locate_directory(profile or DEFAULT_PROFILE, data, warn)
+    directory = locate_usable(profile, data, warn)
     if profile is None:
         # The directory keeps its default name, so that other commands find it without options.
         profile, reason = choose_default_profile(NodePaths(directory))

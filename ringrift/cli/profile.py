@@ -9,7 +9,6 @@ ringrift profile new worker.toml --extends cpu
 import json
 import os
 import shlex
-from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -21,7 +20,6 @@ from ringrift.base.writing import atomic_write
 from ringrift.cli.shared.options import AsJson, Profile, flag
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.paths import NameOrPath
-from ringrift.connection import DEFAULT_PROFILE
 from ringrift.present.table import format_fields
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.text import printable
@@ -132,17 +130,4 @@ def new(
     if as_json:
         print_json({"path": str(path), "extends": extends})
     else:
-        print(f"Start a node with it: {_format_start_command(path)}")
-
-
-def _format_start_command(profile: Path) -> str:
-    """Name the standalone node's directory, because another profile would start a new run."""
-    from ringrift.node.lifecycle.locate import holds_standalone_node
-    from ringrift.node.runtime.directory import NodePaths, PathError, resolve_directory
-
-    command = ["ringrift", "node", "--profile", str(profile)]
-    with suppress(PathError):  # Without a home directory, there is no default node.
-        default = NodePaths(resolve_directory(DEFAULT_PROFILE, None))
-        if holds_standalone_node(default):
-            command += ["--data", str(default.data)]
-    return shlex.join(command)
+        print(f"Start a node with it: ringrift node --profile {shlex.quote(str(path))}")

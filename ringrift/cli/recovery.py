@@ -18,8 +18,9 @@ from ringrift.cli.shared.options import AsJson, DataDirectory, Profile, flag
 from ringrift.cli.shared.output import Console, json_result, print_json, warn
 from ringrift.cli.shared.paths import parse_destination
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
-from ringrift.connection import DEFAULT_PROFILE, format_target_options
-from ringrift.connection.addresses import locate_directory
+from ringrift.connection import format_target_options
+from ringrift.location.locate import locate_usable
+from ringrift.location.paths import DEFAULT_PROFILE
 from ringrift.node.runtime.directory import NodePaths
 
 File = Annotated[Path, Parameter(help="Snapshot file.")]
@@ -109,7 +110,7 @@ def recover(
     from ringrift.ops import recovery
 
     addresses = recovery.parse_addresses(at)
-    paths = NodePaths(locate_directory(profile, data, warn))
+    paths = NodePaths(locate_usable(profile, data, warn))
     with json_result(as_json) as result:
         cluster, token, repairs = recovery.recover(paths, compare, addresses, confirm, Console())
         print(recovery.format_next_steps(cluster, profile, paths.data, token))
@@ -131,7 +132,7 @@ def rejoin(
     """Move a stopped node to a recovered or restored cluster."""
     from ringrift.ops import recovery
 
-    paths = NodePaths(locate_directory(profile, data, warn))
+    paths = NodePaths(locate_usable(profile, data, warn))
     with json_result(as_json) as result:
         cluster, changed = recovery.rejoin(
             paths, rejoin_token, confirm, Console(), lose_newer=lose_newer
@@ -156,7 +157,7 @@ def authority(
     """
     from ringrift.ops.recovery import authorize
 
-    paths = NodePaths(locate_directory(profile, data, warn))
+    paths = NodePaths(locate_usable(profile, data, warn))
     options = format_target_options(profile, data)
     with json_result(as_json) as result:
         result.update(authorize(paths, root, options, Console()), data=str(paths.data))

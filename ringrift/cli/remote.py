@@ -13,8 +13,9 @@ from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AsJson, DataDirectory, Profile
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.target import Target, open_client
-from ringrift.connection import DEFAULT_PROFILE
-from ringrift.connection.addresses import is_user_directory, load_known_urls, locate_directory
+from ringrift.connection.addresses import is_user_directory
+from ringrift.location.locate import Need, locate_usable
+from ringrift.location.paths import DEFAULT_PROFILE
 from ringrift.present.table import format_fields
 
 app = App(
@@ -60,7 +61,7 @@ def set_address(
 
 
 def _resolve_user_directory(profile: str, data: Path | None) -> Path:
-    directory = locate_directory(profile, data, warn, remote=True)
+    directory = locate_usable(profile, data, warn, Need.CREDENTIALS)
     if not is_user_directory(directory):
         raise UserError(
             f"{directory} holds no operator or viewer credentials. Create a token on a voter with "
@@ -70,6 +71,8 @@ def _resolve_user_directory(profile: str, data: Path | None) -> Path:
 
 
 def _print_addresses(directory: Path, as_json: bool) -> None:
+    from ringrift.client.local import load_known_urls
+
     url, *failover = load_known_urls(directory)
     if as_json:
         print_json({"url": url, "failover": failover, "data": str(directory)})

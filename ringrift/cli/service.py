@@ -30,8 +30,6 @@ from ringrift.cli.shared.options import (
 from ringrift.cli.shared.output import print_json, warn
 from ringrift.cli.shared.paths import require_utf8
 from ringrift.cli.shared.submit import confirm_stop
-from ringrift.connection import DEFAULT_PROFILE
-from ringrift.connection.addresses import locate_directory
 from ringrift.deploy import service
 from ringrift.deploy.env_file import check_env_file
 from ringrift.deploy.service_spec import (
@@ -44,6 +42,7 @@ from ringrift.deploy.service_spec import (
     get_own_account,
     validate_name,
 )
+from ringrift.location.locate import locate_usable
 from ringrift.ops.node_processes import find_node_processes
 from ringrift.ops.service import (
     check_membership,
@@ -291,7 +290,7 @@ def build_spec(options: ServiceOptions, command: tuple[str, ...] = ()) -> Servic
             if command:
                 data = get_task_directory(name)
             else:
-                data = locate_directory(options.profile or DEFAULT_PROFILE, options.data, warn)
+                data = locate_usable(options.profile, options.data, warn)
         executable = options.executable
         return ServiceSpec(
             name=name,

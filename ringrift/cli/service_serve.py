@@ -30,7 +30,7 @@ def check_serve_command(command: Sequence[str], *, has_env_file: bool) -> None:
     target: Target = options["target"]
     references = map(parse_reference, options["models"])
     paths = [token_file, target.data, *(each.value for each in references if each.kind == "path")]
-    if absolute_profile(target.profile) != target.profile:
+    if target.profile is not None and absolute_profile(target.profile) != target.profile:
         paths.append(target.profile)
     for path in paths:
         if path is not None and not Path(path).is_absolute():

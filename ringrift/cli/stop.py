@@ -14,7 +14,8 @@ from ringrift.cli.shared.options import AsJson, Yes, parse_duration
 from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.submit import confirm_stop
 from ringrift.cli.shared.target import LOCAL_NODE, Target
-from ringrift.connection.addresses import is_user_directory, locate_node_or_user
+from ringrift.connection.addresses import is_user_directory
+from ringrift.location.locate import Need, locate_usable
 
 
 def stop(
@@ -37,7 +38,7 @@ def stop(
     from ringrift.ops.node_processes import stop_node
 
     timeout_s = parse_duration(timeout, "--timeout", minimum="1s", maximum="1d")
-    directory = locate_node_or_user(target.profile, target.data, warn)
+    directory = locate_usable(target.profile, target.data, warn, Need.ACCESS)
     if node is not None or target.url is not None or is_user_directory(directory):
         raise UserError(
             "`ringrift stop` stops only a local node. Run it on the node's machine without a name "

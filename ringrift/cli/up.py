@@ -17,8 +17,8 @@ from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AutoProfile, DataDirectory, JoinFile, PortOffset
 from ringrift.cli.shared.output import Console, warn
 from ringrift.cli.shared.streams import discard_output
-from ringrift.connection import DEFAULT_PROFILE
-from ringrift.connection.addresses import load_proxy, locate_directory
+from ringrift.connection.addresses import load_proxy
+from ringrift.location.locate import locate_usable
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.ops.join_token import TokenSource
@@ -52,7 +52,7 @@ def up(
     from ringrift.node.runtime.variables import list_variable_warnings
 
     token = TokenSource.take(join_file)
-    directory = locate_directory(profile or DEFAULT_PROFILE, data, warn)
+    directory = locate_usable(profile, data, warn)
     if profile is None:
         profile, reason = choose_default_profile(NodePaths(directory))
     else:

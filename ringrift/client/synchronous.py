@@ -14,6 +14,7 @@ import msgspec
 from ringrift.base.arguments import convert_arguments
 from ringrift.base.forking import PerProcess
 from ringrift.client.addresses import Address, Remote, validate_address
+from ringrift.client.local import find_default_address
 from ringrift.client.responses import (
     NOT_MODIFIED,
     DownloadVerifier,
@@ -83,17 +84,18 @@ class Client:
 
     Args:
         address: The path of a Unix socket, a loopback URL or a `Remote`. A `Remote`'s
-            certificate is renewed daily while the client is in use.
+            certificate is renewed daily while the client is in use. By default, the node that
+            `ringrift status` uses.
         failover: Move to another node of the cluster if a `Remote` stops responding. An action is
             never sent twice.
 
     Raises:
-        AddressError: The URL is invalid or the socket path is too long.
+        AddressError: The URL is invalid, the socket path is too long, or the default is ambiguous.
         CredentialsError: The credentials of a `Remote` are missing or unreadable.
     """
 
-    def __init__(self, address: Address, *, failover: bool = False) -> None:
-        self.address = validate_address(address)
+    def __init__(self, address: Address | None = None, *, failover: bool = False) -> None:
+        self.address = validate_address(find_default_address() if address is None else address)
         self._failover = failover
         self._connections = PerProcess[_Connection]()
         self._connections.get(self._create_connection)  # Report unusable credentials now.

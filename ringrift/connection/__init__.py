@@ -5,16 +5,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from ringrift.location.paths import DEFAULT_PROFILE
+
 Warn = Callable[[str], None]
 """Receives a message for the user about something that did not keep the request from working."""
 
 
-DEFAULT_PROFILE = "laptop"
-
-
-def format_target_options(profile: str, data: Path | None) -> str:
+def format_target_options(profile: str | None, data: Path | None) -> str:
     """Format `--profile` and `--data` for use in a suggested command."""
-    named = "" if profile == DEFAULT_PROFILE else f" --profile {shlex.quote(profile)}"
+    named = "" if profile in (None, DEFAULT_PROFILE) else f" --profile {shlex.quote(profile)}"
     return named if data is None else f"{named} --data {shlex.quote(str(data))}"
 
 

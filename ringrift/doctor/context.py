@@ -1,15 +1,12 @@
 """Observations that several checks share. Each is made at most once, when it is first needed."""
 
-import errno
 import os
 import shlex
-import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 
 import httpx
 import msgspec
@@ -26,7 +23,7 @@ from ringrift.doctor.check import (
     skipped,
 )
 from ringrift.doctor.engine import probe_engine
-from ringrift.node.lifecycle.locate import holds_user_credentials, is_member
+from ringrift.location.contents import holds_user_credentials, is_member, is_unserved
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.node.runtime.profile import load_settings
@@ -191,16 +188,6 @@ class Context:
         if self._port_offset and arguments[0] in COMMANDS_WITH_PORTS:
             target += ["--port-offset", str(self._port_offset)]
         return shlex.join(["ringrift", *arguments, *target])
-
-
-def is_unserved(path: Path) -> bool:
-    """Return whether it is certain that no process listens on a Unix socket path."""
-    if not os.access(path, os.F_OK):
-        return True
-    with socket.socket(socket.AF_UNIX) as probe, suppress(OSError):  # The path may be too long.
-        probe.setblocking(False)  # The backlog of a hung node may be full.
-        return probe.connect_ex(str(path)) == errno.ECONNREFUSED
-    return False
 
 
 def find_loop(status: StatusView, name: str) -> LoopView | None:

@@ -18,9 +18,10 @@ from ringrift.doctor.check import (
     run_script,
     warning,
 )
-from ringrift.doctor.context import NOT_RUNNING, is_unserved
+from ringrift.doctor.context import NOT_RUNNING
 from ringrift.doctor.permissions import plan_chmod
 from ringrift.engine.caches import can_write
+from ringrift.location.contents import is_unserved
 from ringrift.node.runtime.directory import NodePaths
 
 LOG_TIMEOUT_S = 120.0

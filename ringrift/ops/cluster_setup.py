@@ -8,17 +8,18 @@ from pathlib import Path
 
 from ringrift.base.errors import UserError
 from ringrift.base.writing import write_private_file
-from ringrift.connection import DEFAULT_PROFILE, format_target_options
+from ringrift.connection import format_target_options
+from ringrift.location.contents import is_member
+from ringrift.location.locate import list_other_directories
+from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
 from ringrift.node.lifecycle.create import create_cluster, has_joined_with_token, require_unused
-from ringrift.node.lifecycle.locate import is_member, list_sibling_directories
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
     lock_data_directory,
     read_identity,
-    resolve_data_directory,
     save_profile_name,
 )
 from ringrift.node.runtime.profile import load_settings
@@ -69,7 +70,7 @@ def join(
     """Join a token's cluster unless this machine is a member. Return the result for `--json`."""
     paths = NodePaths(resolve_data_directory(profile, data))
     token = begin_join(paths, source)
-    siblings = list_sibling_directories(paths.data) if data is None else []
+    siblings = list_other_directories(paths.data) if data is None else []
     for candidate in [paths, *(each for each in siblings if has_joined_with_token(each, token))]:
         if member := find_existing_member(candidate, token, reporter):
             intent.clear(paths)
@@ -128,7 +129,7 @@ def _finish_setup(paths: NodePaths, profile: str, data: Path | None, reporter: R
     if profile != DEFAULT_PROFILE:
         save_profile_name(paths, profile)
     if data is None and is_member(paths):
-        for other in filter(is_member, list_sibling_directories(paths.data)):
+        for other in filter(is_member, list_other_directories(paths.data)):
             reporter.warn(
                 f"this machine has another membership in {other.data}. Use --data to choose one."
             )

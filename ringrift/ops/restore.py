@@ -15,7 +15,10 @@ from typing import NoReturn
 from ringrift.base.errors import UserError
 from ringrift.base.format import plural
 from ringrift.connection import format_target_options
-from ringrift.connection.addresses import load_proxy, locate_directory
+from ringrift.connection.addresses import load_proxy
+from ringrift.location.contents import holds_node
+from ringrift.location.locate import list_other_directories, locate_usable
+from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.node.data.backup.catalog import Catalog, SelectionError
 from ringrift.node.data.backup.contents import list_required_files
 from ringrift.node.data.backup.location import find_backup
@@ -35,12 +38,7 @@ from ringrift.node.lifecycle.restore import (
     restore_files,
 )
 from ringrift.node.lifecycle.restore_target import Journal, TargetInUseError
-from ringrift.node.runtime.directory import (
-    NodePaths,
-    PathError,
-    lock_data_directory,
-    resolve_data_directory,
-)
+from ringrift.node.runtime.directory import NodePaths, PathError, lock_data_directory
 from ringrift.node.state.state import ClusterState
 from ringrift.ops import Reporter
 from ringrift.ops.backups import format_snapshots, format_time, report_errors, report_files
@@ -79,7 +77,7 @@ def run_backup_restore(
     machine_role: bool,
 ) -> dict[str, object]:
     """Restore a snapshot and its files from the backup at `place`, and return a summary."""
-    paths = NodePaths(resolve_data_directory(request.profile, request.data))
+    paths = NodePaths(_choose_directory(request, reporter))
     with _lock_for_restore(paths, request):
         repository, named = find_backup(
             place, os.environ, machine_role=machine_role, proxy=load_proxy(request.profile)
@@ -97,7 +95,7 @@ def run_snapshot_restore(
     file: Path, request: RestoreRequest, reporter: Reporter
 ) -> dict[str, object]:
     """Restore cluster state from a local snapshot file, and return a summary."""
-    paths = NodePaths(locate_directory(request.profile, request.data, reporter.warn))
+    paths = NodePaths(locate_usable(request.profile, request.data, reporter.warn))
     with _lock_for_restore(paths, request):
         if file.is_dir() or file.parts[0] == "s3:":
             raise UserError(
@@ -109,6 +107,16 @@ def run_snapshot_restore(
         job = _Restore(paths, request, reporter, file, catalog)
         job.from_snapshot(backup.load(file) if key is None else job.read(key))
     return job.summary
+
+
+def _choose_directory(request: RestoreRequest, reporter: Reporter) -> Path:
+    """Return the machine's node, unless `--profile` selects a directory of its own."""
+    if request.profile == DEFAULT_PROFILE or request.data is not None:
+        return locate_usable(None, request.data, reporter.warn)
+    directory = resolve_data_directory(request.profile, None)
+    for other in filter(holds_node, list_other_directories(directory)):
+        reporter.warn(f"this machine has another node in {other.data}. Use --data to choose one.")
+    return directory
 
 
 @contextmanager

@@ -7,9 +7,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from ringrift.base.errors import UserError
+from ringrift.base.paths import list_data_roots
 from ringrift.connection import Warn
+from ringrift.location.locate import list_other_directories
+from ringrift.location.roots import list_roots
 from ringrift.node.lifecycle import intent
-from ringrift.node.lifecycle.locate import holds_standalone_node, list_sibling_directories
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE
@@ -20,7 +22,7 @@ def check_start(directory: Path, warn: Warn, *, is_default: bool) -> str | None:
 
     Args:
         directory: The data directory.
-        warn: Receives a message about an unfinished join or restore, or another profile's node.
+        warn: Receives a message about an unfinished join or restore, or a missing disk.
         is_default: Whether `--data` was omitted. If so, also check the directories of other
             profiles.
 
@@ -39,13 +41,11 @@ def check_start(directory: Path, warn: Warn, *, is_default: bool) -> str | None:
         from ringrift.node.lifecycle.creation_guard import check_identity
 
         check_identity(paths, restarted=False)
-        for other in list_sibling_directories(directory) if is_default else ():
+        for other in list_other_directories(directory) if is_default else ():
             intent.require_none_pending(other)
-            if holds_standalone_node(other):
-                warn(
-                    "each profile has its own data directory, so this starts a new training run. "
-                    f"To continue the existing run, add `--data {shlex.quote(str(other.data))}`"
-                )
+        for root in list_roots() if is_default else ():
+            if root not in list_data_roots() and not os.path.lexists(root):
+                warn(f"{root} held a node, but is missing. If its disk is not mounted, stop now.")
     for name, value in os.environ.items():
         if name.startswith("RINGRIFT_") and "TOKEN" in name and PREFIX in value:
             raise UserError(

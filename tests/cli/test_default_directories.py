@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from ringrift.node.lifecycle.locate import locate
+from ringrift.location.locate import locate
 from tests.support.cli import ringrift
 
 
@@ -16,19 +16,19 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_new_directory_follows_the_variable(tmp_path):
     (tmp_path / ".local/share/ringrift/cpu").mkdir(parents=True)
-    assert locate("laptop", None).data == tmp_path / "xdg/ringrift/laptop"
+    assert locate("laptop", None, print) == tmp_path / "xdg/ringrift/laptop"
 
 
 @pytest.mark.parametrize("value", ["", "relative"])
 def test_unusable_variable_is_ignored(value, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", value)
-    assert locate("laptop", None).data == tmp_path / ".local/share/ringrift/laptop"
+    assert locate("laptop", None, print) == tmp_path / ".local/share/ringrift/laptop"
 
 
 def test_existing_directory_is_preferred(tmp_path):
     existing = tmp_path / ".local/share/ringrift/laptop"
     existing.mkdir(parents=True)
-    assert locate("laptop", None).data == existing
+    assert locate("laptop", None, print) == existing
 
 
 @pytest.mark.parametrize("root", [".local/share", "xdg"])
@@ -36,7 +36,7 @@ def test_membership_of_another_profile_is_found(root, tmp_path):
     member = tmp_path / root / "ringrift/voter"
     member.mkdir(parents=True)
     (member / "seeds.json").touch()
-    assert locate("laptop", None).data == member
+    assert locate("laptop", None, print) == member
 
 
 def test_service_names_the_directory_because_it_lacks_the_variable(tmp_path):

@@ -112,17 +112,6 @@ def test_new_profile_does_not_silently_abandon_a_standalone_run(root, started):
     assert "new cluster" not in ringrift(*shlex.split(hint.partition(": ringrift ")[2])).stderr
     assert str(root / "laptop") in started.pop()
 
-    assert str(root / "laptop") in ringrift("node", "--profile", "my own.toml").stderr
-    assert str(root / "my own") in started.pop()
-
-
-def test_command_names_the_node_that_runs_under_another_profile(root):
-    make_standalone(root / "h100")
-    assert not ringrift("stop").stderr
-    NodePaths(root / "h100").socket.touch()
-    assert str(root / "h100") in ringrift("stop").stderr
-    assert not ringrift("stop", "--data", root / "laptop").stderr
-
 
 def test_several_memberships_are_ambiguous(cluster, root, started):
     ringrift("init", "--profile", "voter")
@@ -148,7 +137,6 @@ def test_failed_join_blocks_cluster_creation_until_its_marker_is_removed(cluster
 def test_failed_join_leaves_an_existing_node_usable(cluster, root):
     make_standalone(root / "laptop")
     assert ringrift("join", cluster.text).returncode == 2
-    assert ringrift("node", "--profile", "h100").returncode == 2
     assert ringrift("node").returncode == 0
     assert cluster.requests == 0
 

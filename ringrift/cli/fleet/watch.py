@@ -88,7 +88,7 @@ def _install(settings: WatchSettings, target: Target, env_file: Path | None) -> 
         arguments += [f"--follow=git+{git.url}@{git.ref}", f"--interval={settings.interval_s:.0f}s"]
     arguments += [f"--pool={absolute_path(file)}" for file in settings.pools]
     arguments += [f"--ignore={pattern}" for pattern in settings.ignore]
-    if target.profile != LOCAL_NODE.profile:
+    if target.profile is not None:
         arguments.append(f"--profile={absolute_profile(target.profile)}")
     if target.data is not None:
         arguments.append(f"--data={absolute_path(target.data)}")

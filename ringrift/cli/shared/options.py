@@ -23,6 +23,12 @@ def number(description: str, minimum: int, maximum: int | None = None) -> Parame
 
 
 Profile = Annotated[NameOrPath, Parameter(help="Built-in profile name or path to a .toml file.")]
+NodeProfile = Annotated[
+    NameOrPath | None,
+    Parameter(
+        help="Built-in profile name or path to a .toml file. Default: the local node's profile."
+    ),
+]
 AutoProfile = Annotated[
     NameOrPath | None,
     Parameter(
@@ -35,8 +41,8 @@ AutoProfile = Annotated[
 DataDirectory = Annotated[
     Path | None,
     Parameter(
-        help="Data directory. Default: ringrift/PROFILE in $XDG_DATA_HOME or ~/.local/share or, "
-        "if that holds no node, the directory of this machine's cluster membership.",
+        help="Data directory. Default: this machine's existing node or, for a new node, "
+        "ringrift/PROFILE in $XDG_DATA_HOME or ~/.local/share.",
         validator=require_utf8,
     ),
 ]

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.target import Target, open_client, open_registry
+from ringrift.location.locate import Need
 from ringrift.present.nodes import build_display_names
 from ringrift.wire import actions
 from ringrift.wire.impact import ActionWarning, action_warnings, stop_warnings
@@ -127,7 +128,7 @@ def resolve_hash_prefix(target: Target, text: str, config: str | None) -> str:
     reference = parse_reference(text, config)
     if reference.kind == "hash" and reference.config == config:
         return reference.value
-    with open_registry(target) as registry:
+    with open_registry(target, Need.CONNECTION) as registry:
         return registry.find(reference, live_only=True).sha256
 
 

@@ -3,14 +3,15 @@
 from collections.abc import Generator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.shared.options import DataDirectory, Profile
+from ringrift.cli.shared.options import DataDirectory, NodeProfile
 from ringrift.cli.shared.output import print_note, warn
-from ringrift.connection import DEFAULT_PROFILE
+from ringrift.location.locate import Need
 
 if TYPE_CHECKING:
     from ringrift.client import Address, Client
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 class Target:
     """The node to connect to: local by data directory or loopback URL, or remote over HTTPS."""
 
-    profile: Profile = DEFAULT_PROFILE
+    profile: NodeProfile = None
     data: DataDirectory = None
     url: Annotated[
         str | None,
@@ -34,26 +35,26 @@ class Target:
         ),
     ] = None
 
-    def locate(self) -> "list[Address]":
+    def locate(self, need: Need = Need.ACCESS) -> "list[Address]":
         """Return the preferred address, followed by the failover candidates."""
         from ringrift.connection.addresses import locate_addresses
 
-        return locate_addresses(self.profile, self.data, self.url, warn)
+        return locate_addresses(self.profile, self.data, self.url, warn, need)
 
-    def create_connection(self) -> "NodeConnection":
+    def create_connection(self, need: Need = Need.ACCESS) -> "NodeConnection":
         """Return an unopened connection, which the caller must close."""
         from ringrift.connection.failover import NodeConnection
 
-        return NodeConnection(self.locate(), warn, probe=self.url is None)
+        return NodeConnection(self.locate(need), warn, probe=self.url is None)
 
 
 LOCAL_NODE = Target()
 
 
 @contextmanager
-def open_connection(target: Target) -> Generator["NodeConnection"]:
+def open_connection(target: Target, need: Need = Need.CONNECTION) -> Generator["NodeConnection"]:
     """Yield a connection that fails over between requests."""
-    with closing(target.create_connection()) as connection:
+    with closing(target.create_connection(need)) as connection:
         yield connection
     if target.url is not None:
         from ringrift.connection.addresses import remember_address
@@ -68,7 +69,7 @@ def open_client(target: Target) -> Generator["Client"]:
         yield connection.connect()
 
 
-def open_registry(target: Target) -> "ModelRegistry":
+def open_registry(target: Target, need: Need = Need.ACCESS) -> "ModelRegistry":
     """Open the target's models and games. The node is contacted only if the registry needs it."""
     from ringrift.registry import ModelRegistry
 
@@ -76,5 +77,8 @@ def open_registry(target: Target) -> "ModelRegistry":
         print_note(f"The node is not running; reading {data}.")
 
     return ModelRegistry(
-        target.locate, on_stopped=report_stopped, warn=warn, failover=target.url is None
+        partial(target.locate, need),
+        on_stopped=report_stopped,
+        warn=warn,
+        failover=target.url is None,
     )

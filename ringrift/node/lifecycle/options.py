@@ -7,7 +7,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
 
-from ringrift.node.runtime.directory import NodePaths, resolve_data_directory
+from ringrift.location.paths import resolve_data_directory
+from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.profile import load_settings
 from ringrift.node.runtime.settings import Settings, SettingsError
 from ringrift.wire.text import printable_lines

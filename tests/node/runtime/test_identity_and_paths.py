@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from ringrift.location.paths import resolve_data_directory
 from ringrift.node.runtime.directory import (
     NodePaths,
     PathError,
     lock_data_directory,
-    resolve_data_directory,
     start_next_boot,
 )
 

@@ -1,0 +1,123 @@
+"""Select the data directory for a command or a Python client."""
+
+import os
+import shlex
+from collections.abc import Callable, Sequence
+from enum import Enum, auto
+from pathlib import Path
+
+from ringrift.base.paths import list_data_roots
+from ringrift.location.contents import holds_node, holds_user_credentials, is_member, is_unserved
+from ringrift.location.paths import (
+    DEFAULT_PROFILE,
+    NodePaths,
+    PathError,
+    resolve_data_directory,
+    resolve_directory,
+)
+from ringrift.location.roots import list_default_directories
+
+
+class Need(Enum):
+    """What the caller needs from the directory."""
+
+    NODE = auto()
+    """A node's files, to start, convert or repair it."""
+    ACCESS = auto()
+    """A node, even a stopped one, or an operator's or viewer's credentials."""
+    CONNECTION = auto()
+    """Like `ACCESS`, but a stopped node is of no use."""
+    CREDENTIALS = auto()
+    """A certificate for the node at `--url`."""
+
+
+def locate(
+    profile: str | None, data: Path | None, warn: Callable[[str], None], need: Need = Need.NODE
+) -> Path:
+    """Return the directory that `--profile` and `--data` select. It may be missing or unusable.
+
+    The first rule that matches applies:
+
+    1. `data`.
+    2. The node in the profile's own directory, which is `laptop` without a profile.
+    3. A cluster member.
+    4. An operator's or viewer's credentials, unless the caller needs a node's files.
+    5. A standalone node.
+    6. The profile's own directory, for a new node.
+
+    If a rule matches several nodes, the only running one is selected. Without a profile, the
+    machine's only running node also replaces a stopped node for `Need.CONNECTION`.
+    `Need.CREDENTIALS` ignores standalone nodes, and applies rule 4 before rule 3.
+
+    Args:
+        profile: The name or path of a profile, or None if the user named none.
+        data: The value of `--data`.
+        warn: Receives a message that names the machine's other nodes.
+        need: What the caller needs from the directory.
+
+    Raises:
+        PathError: Several directories qualify, or the home directory is unknown.
+    """
+    default = resolve_directory(profile or DEFAULT_PROFILE, data)
+    if data is not None:
+        return default
+    own = _remove_aliases([root / default.name for root in reversed(list_data_roots())])
+    directories = _remove_aliases([*own, *list_default_directories()])
+    nodes = [each for each in directories if holds_node(NodePaths(each))]
+    members = [each for each in nodes if is_member(NodePaths(each))]
+    running = [each for each in nodes if not is_unserved(NodePaths(each).socket)]
+    users = [each for each in directories if holds_user_credentials(NodePaths(each))]
+    users = [] if need is Need.NODE else _intersect(own, users)[:1] or users
+
+    if need is Need.CREDENTIALS:
+        matches = _intersect(own, members)[:1] or users or members
+    else:
+        own_nodes = _intersect(own, running) or _intersect(own, nodes)
+        matches = own_nodes[:1] or members or users or nodes
+    is_replaceable = need is Need.CONNECTION and profile is None and matches != users
+    preferred = running if is_replaceable else _intersect(matches, running)
+    if len(preferred) == 1:
+        matches = preferred
+    if len(matches) > 1:
+        raise PathError(
+            f"This machine has several data directories. Add {_format_choices(matches)}"
+        )
+    if not matches:
+        return default
+
+    (selected,) = matches
+    others = [each for each in nodes if each != selected]
+    if profile is not None and selected in own:
+        # The user chose this node, but may not know that it hides a membership or a namesake.
+        others = _intersect(others, own if selected in members else [*own, *members])
+    if others and selected in nodes and need is not Need.CREDENTIALS:
+        warn(f"using the node in {selected}. For another node, add {_format_choices(others)}")
+    return selected
+
+
+def locate_usable(
+    profile: str | None, data: Path | None, warn: Callable[[str], None], need: Need = Need.NODE
+) -> Path:
+    """Like `locate`, but also raise `PathError` if the path is too long for the node's socket."""
+    return resolve_data_directory(DEFAULT_PROFILE, locate(profile, data, warn, need))
+
+
+def list_other_directories(data: Path) -> list[NodePaths]:
+    """List the default directories except `data`."""
+    return [NodePaths(each) for each in _remove_aliases([data, *list_default_directories()])[1:]]
+
+
+def _remove_aliases(directories: Sequence[Path]) -> list[Path]:
+    """Keep the first of the paths that lead to the same directory."""
+    distinct: dict[str, Path] = {}
+    for directory in directories:
+        distinct.setdefault(os.path.realpath(directory), directory)
+    return list(distinct.values())
+
+
+def _intersect(ordered: Sequence[Path], allowed: Sequence[Path]) -> list[Path]:
+    return [each for each in ordered if each in allowed]
+
+
+def _format_choices(directories: Sequence[Path]) -> str:
+    return " or ".join(f"`--data {shlex.quote(str(each))}`" for each in directories)
