@@ -15,10 +15,11 @@ from cyclopts import Parameter
 
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import flag
-from ringrift.cli.shared.output import print_json
+from ringrift.cli.shared.output import Console, print_json
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_connection
 from ringrift.cli.status import print_status
 from ringrift.connection.addresses import load_proxy
+from ringrift.location.locate import Need
 from ringrift.tui.screen_names import ScreenName
 
 if TYPE_CHECKING:
@@ -45,11 +46,12 @@ def tui(
 ) -> None:
     """Open the dashboard for a running node.
 
-    Quitting the dashboard does not stop the node.
+    Waits for a node that is starting. Quitting the dashboard does not stop the node.
     """
     import asyncio
 
     from ringrift.connection.failover import find_node
+    from ringrift.ops.local_node import await_starting_node
     from ringrift.tui import run
 
     if as_json and not once:
@@ -61,6 +63,8 @@ def tui(
         raise UserError("The dashboard needs a terminal; use --once for one frame of text.")
     if screenshot is not None and not screenshot.parent.is_dir():
         raise UserError(f"--screenshot {screenshot}: directory {screenshot.parent} does not exist.")
+    if target.url is None:
+        await_starting_node(target.profile, target.data, Need.CONNECTION, Console())
     with open_connection(target) as connection:
         client = connection.connect()
         if as_json:

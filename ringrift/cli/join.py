@@ -5,17 +5,14 @@ ringrift join rr1.…  # a token from `ringrift token create`
 ringrift join --join-file token --name gpu-3
 """
 
-import shlex
 from pathlib import Path
 from typing import Annotated
 
 from cyclopts import Parameter
 
-from ringrift.cli.shared.options import AsJson, DataDirectory, JoinFile, Profile
+from ringrift.cli.shared.options import AsJson, DataDirectory, JoinFile, NodeProfile
 from ringrift.cli.shared.output import Console, json_result
 from ringrift.cli.shared.paths import NameOrPath
-from ringrift.connection import format_target_options
-from ringrift.location.paths import DEFAULT_PROFILE
 from ringrift.ops.join_token import TokenSource
 from ringrift.wire.join import Timing
 
@@ -33,26 +30,19 @@ def init(
     root: Annotated[
         Path, Parameter(help="Where to write the root key; move it off this machine.")
     ] = Path(ROOT_FILE),
-    profile: Profile = DEFAULT_PROFILE,
+    profile: NodeProfile = None,
     data: DataDirectory = None,
     as_json: AsJson = False,
 ) -> None:
     """Create a cluster with this machine as its first voter.
 
-    Writes the root key and prints the next steps. A stopped standalone node is converted and keeps
-    its games and models. For a single machine, `ringrift up` is enough.
+    Writes the root key and prints the next steps. A standalone node keeps its games and models,
+    and is restarted if it is running. For a single machine, `ringrift up` is enough.
     """
     from ringrift.ops.cluster_setup import initialize
 
     with json_result(as_json) as result:
         result.update(initialize(profile, data, name, timing, root, Console()))
-        here = format_target_options(profile, data)
-        print(
-            f"Next: ringrift node{here}, then ringrift token create --role voter{here}\n"
-            "Only this voter can sign certificates: while it is down, no machine can join or "
-            "renew. Once a second voter has joined, copy the root key to it and run there: "
-            f"ringrift operator authority --root {shlex.quote(root.name)}"
-        )
 
 
 def join(
@@ -66,7 +56,7 @@ def join(
     ],
     join_file: JoinFile = None,
     name: Name = None,
-    profile: Profile = DEFAULT_PROFILE,
+    profile: NodeProfile = None,
     data: DataDirectory = None,
     as_json: AsJson = False,
 ) -> None:

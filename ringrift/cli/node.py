@@ -56,7 +56,7 @@ def node(
 
         # Exit with code 0 on a signal, as a running node does, even as PID 1.
         with handle_interrupts(sys.exit), keep_service_alive("Waiting to join the cluster"):
-            join_if_needed(directory, token, profile, Console())
+            join_if_needed(directory, token, profile, Console(), is_default=data is None)
     if announcement := check_start(directory, warn, is_default=data is None):
         if not create:
             raise UserError(

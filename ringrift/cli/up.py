@@ -64,7 +64,7 @@ def up(
             if token.is_given:
                 from ringrift.ops.enrollment import join_if_needed
 
-                join_if_needed(directory, token, profile, Console())
+                join_if_needed(directory, token, profile, Console(), is_default=data is None)
             if is_running(client):
                 _print_line(
                     f"Attaching to the node in {directory}. It keeps running when you exit."

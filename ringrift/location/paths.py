@@ -22,6 +22,7 @@ class NodePaths:
     def __init__(self, data: Path) -> None:
         self.data = data
         self.lock = data / "lock"  # locked with flock while the node runs
+        self.start_hold = data / "start.lock"  # locked while `init` or `join` restarts the node
         self.identity = data / "identity.json"  # node ID, cluster ID and boot counter
         self.profile = data / "profile"  # the name or path of the most recently used profile
         self.intent = data / "intent"  # names a join or restore that has not finished

@@ -31,6 +31,7 @@ from ringrift.node.runtime.garbage_collection import SurvivorFreezer
 from ringrift.node.runtime.log_reserve import LogReserve
 from ringrift.node.runtime.preflight import describe_os_error, require_usable
 from ringrift.node.runtime.reporting import print_error, print_warning
+from ringrift.node.runtime.start_hold import wait_for_release
 from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.node.runtime.variables import list_variable_warnings
 from ringrift.node.state.commands import CommandError
@@ -63,6 +64,7 @@ def main(arguments: Sequence[str]) -> int:
                 print_warning(warning)
         require_usable(options.paths)
         LogReserve(options.paths.reserve).release_for_startup()
+        wait_for_release(options.paths)
         return trio.run(run, options, clock=EventLoopClock())
     except STARTUP_ERRORS as error:
         return _report(EXIT_UNAVAILABLE if is_temporary(error) else EXIT_REFUSED, str(error))

@@ -3,14 +3,15 @@
 import datetime as dt
 import os
 import secrets
+import shlex
 from functools import partial
 from pathlib import Path
 
 from ringrift.base.errors import UserError
 from ringrift.base.writing import write_private_file
 from ringrift.connection import format_target_options
-from ringrift.location.contents import is_member
-from ringrift.location.locate import list_other_directories
+from ringrift.location.contents import holds_standalone_node, is_member
+from ringrift.location.locate import Need, list_other_directories, locate_usable
 from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
@@ -18,28 +19,31 @@ from ringrift.node.lifecycle.create import create_cluster, has_joined_with_token
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
-    lock_data_directory,
     read_identity,
+    read_profile_name,
     save_profile_name,
 )
-from ringrift.node.runtime.profile import load_settings
+from ringrift.node.runtime.profile import absolute_profile, load_settings
 from ringrift.ops import Reporter
 from ringrift.ops.enrollment import (
+    USER_ROLES,
     begin_join,
     enroll,
     find_existing_member,
     has_joined,
+    redeem_token,
     renew_with_token,
     resolve_node_name,
 )
 from ringrift.ops.join_token import TokenSource
+from ringrift.ops.local_node import await_starting_node, is_supervised, lock_for_setup
 from ringrift.ops.startup import explain_setup_errors
 from ringrift.wire.join import JoinReply, Timing
 
 
 @explain_setup_errors()
 def initialize(
-    profile: str,
+    profile: str | None,
     data: Path | None,
     name: str | None,
     timing: Timing,
@@ -47,10 +51,15 @@ def initialize(
     reporter: Reporter,
 ) -> dict[str, object]:
     """Create a cluster, and write its root key to `root`. Return the result for `--json`."""
-    paths = NodePaths(resolve_data_directory(profile, data))
-    load_settings(profile, os.environ)
-    with lock_data_directory(paths):
-        node_name = resolve_node_name(profile, name)
+    paths = _choose_directory(profile, data, reporter)
+    effective_profile = _resolve_profile(paths, profile)
+    load_settings(effective_profile, os.environ)
+    node_name = resolve_node_name(effective_profile, name)
+    if has_joined(paths):
+        require_unused(paths)
+    if holds_standalone_node(paths):
+        _require_free_root(root)  # Do not restart the node in vain.
+    with lock_for_setup(paths, reporter):
         if name is not None and paths.identity.exists() and not has_joined(paths):
             reporter.warn(
                 f"an existing node keeps its name. To change it, set RINGRIFT_NODE_NAME={name}"
@@ -60,28 +69,55 @@ def initialize(
         _finish_setup(paths, profile, data, reporter)
         identity = read_identity(paths)
     assert identity is not None
+    reporter.info(_format_init_steps(paths, root, format_target_options(profile, data)))
     return _describe_member(identity, paths) | {"root": str(root)}
 
 
 @explain_setup_errors()
 def join(
-    source: TokenSource, profile: str, data: Path | None, name: str | None, reporter: Reporter
+    source: TokenSource,
+    profile: str | None,
+    data: Path | None,
+    name: str | None,
+    reporter: Reporter,
 ) -> dict[str, object]:
     """Join a token's cluster unless this machine is a member. Return the result for `--json`."""
-    paths = NodePaths(resolve_data_directory(profile, data))
+    paths = _choose_directory(profile, data, reporter)
+    effective_profile = _resolve_profile(paths, profile)
     token = begin_join(paths, source)
     siblings = list_other_directories(paths.data) if data is None else []
     for candidate in [paths, *(each for each in siblings if has_joined_with_token(each, token))]:
         if member := find_existing_member(candidate, token, reporter):
             intent.clear(paths)
-            if renew_with_token(candidate, token, profile, reporter, retry=False):
+            if renew_with_token(candidate, token, effective_profile, reporter, retry=False):
                 return _describe_member(member, candidate) | {"role": None, "changed": True}
             reporter.info(
                 f"{member.node_id} in {candidate.data} is already a member of this cluster; "
                 "nothing changed. To add another member, choose another directory with --data."
             )
             return _describe_member(member, candidate) | {"role": None, "changed": False}
-    reply = enroll(paths, token, profile, name, reporter, retry=False)
+    send = redeem_token(token, effective_profile, reporter, retry=False)
+    reply, own = enroll(paths, token, resolve_node_name(effective_profile, name), send, reporter)
+    return _finish_join(reply, own, profile, data if own is paths else own.data, reporter)
+
+
+def _choose_directory(profile: str | None, data: Path | None, reporter: Reporter) -> NodePaths:
+    """Return the machine's node. Beside a member, `--profile` adds a second membership."""
+    if profile is not None and data is None:
+        own = resolve_data_directory(profile, None)
+        if any(map(is_member, list_other_directories(own))):
+            return NodePaths(own)
+    await_starting_node(profile, data, Need.NODE, reporter)
+    return NodePaths(locate_usable(profile, data, reporter.warn))
+
+
+def _resolve_profile(paths: NodePaths, profile: str | None) -> str:
+    return profile or read_profile_name(paths) or DEFAULT_PROFILE
+
+
+def _finish_join(
+    reply: JoinReply, paths: NodePaths, profile: str | None, data: Path | None, reporter: Reporter
+) -> dict[str, object]:
     _finish_setup(paths, profile, data, reporter)
     reporter.info(_format_join_reply(reply, paths, format_target_options(profile, data)))
     member = {"member": reply.node, "cluster": reply.incarnation, "data": str(paths.data)}
@@ -114,9 +150,13 @@ def _initialize_cluster(paths: NodePaths, name: str, timing: Timing, root: Path)
     return f"{summary}\nThe root key is in {root}: move it to a safe place off this machine."
 
 
-def _write_root_key(path: Path, pem: bytes) -> None:
+def _require_free_root(path: Path) -> None:
     if os.path.lexists(path):
         raise UserError(f"{path} exists; choose another file with --root")
+
+
+def _write_root_key(path: Path, pem: bytes) -> None:
+    _require_free_root(path)
     try:
         write_private_file(path, pem)
     except OSError as error:
@@ -124,9 +164,14 @@ def _write_root_key(path: Path, pem: bytes) -> None:
         raise UserError(f"{problem}; choose another file with --root") from error
 
 
-def _finish_setup(paths: NodePaths, profile: str, data: Path | None, reporter: Reporter) -> None:
+def _finish_setup(
+    paths: NodePaths, profile: str | None, data: Path | None, reporter: Reporter
+) -> None:
     """Save a non-default profile name, and warn if this machine has other cluster memberships."""
-    if profile != DEFAULT_PROFILE:
+    if profile is not None and is_supervised(paths):
+        if absolute_profile(profile) != read_profile_name(paths):
+            reporter.warn("the running node keeps its profile until you start it with another.")
+    elif profile is not None and profile != DEFAULT_PROFILE:
         save_profile_name(paths, profile)
     if data is None and is_member(paths):
         for other in filter(is_member, list_other_directories(paths.data)):
@@ -135,10 +180,20 @@ def _finish_setup(paths: NodePaths, profile: str, data: Path | None, reporter: R
             )
 
 
+def _format_init_steps(paths: NodePaths, root: Path, options: str) -> str:
+    start = "" if is_supervised(paths) else f"ringrift node{options}, then "
+    return (
+        f"Next: {start}ringrift token create --role voter{options}\n"
+        "Only this voter can sign certificates: while it is down, no machine can join or renew. "
+        "Once a second voter has joined, copy the root key to it and run there: "
+        f"ringrift operator authority --root {shlex.quote(root.name)}"
+    )
+
+
 def _format_join_reply(reply: JoinReply, paths: NodePaths, options: str) -> str:
     joined = f"{reply.node} joined cluster {reply.incarnation[:8]} as {reply.role}."
-    if reply.role in ("node", "voter"):
-        return f"{joined} Next: ringrift node{options}"
+    if reply.role not in USER_ROLES:
+        return f"{joined} Next: ringrift {'tui' if is_supervised(paths) else 'node'}{options}"
     return (
         f"{joined} Next: ringrift tui{options}\n"
         f"Commands connect to the cluster's nodes automatically; see `ringrift remote{options}`. "

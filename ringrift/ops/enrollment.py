@@ -3,6 +3,7 @@
 import os
 import random
 import shlex
+import shutil
 import socket
 import time
 from collections.abc import Callable
@@ -17,28 +18,35 @@ from ringrift.client import ClientError, NotRunningError, RefusedError, request_
 from ringrift.client.known_nodes import save_join_urls
 from ringrift.client.renewal import replace_if_expired
 from ringrift.connection import Warn
+from ringrift.location.contents import holds_standalone_node
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.create import build_join_request, complete_join, prepare_to_join
+from ringrift.node.lifecycle.restore_target import archive_node_files, is_archive_interrupted
 from ringrift.node.net import credentials
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
     PathError,
     lock_data_directory,
+    make_directory,
     read_identity,
 )
 from ringrift.node.runtime.profile import load_settings, sanitize_name
 from ringrift.ops import Reporter
 from ringrift.ops.join_token import TokenSource
+from ringrift.ops.local_node import is_supervised, lock_for_setup
 from ringrift.ops.startup import explain_setup_errors
 from ringrift.wire import certificates
-from ringrift.wire.join import JoinReply, Token, TokenFormatError
+from ringrift.wire.join import JoinReply, JoinRequest, Token, TokenFormatError
 from ringrift.wire.proxy import parse_proxy
 
 MIN_BACKOFF_S = 2.0
 MAX_BACKOFF_S = 30.0
 
+USER_ROLES = ("operator", "viewer")
+
 T = TypeVar("T")
+SendJoin = Callable[[JoinRequest], JoinReply]
 
 
 def has_joined(paths: NodePaths) -> bool:
@@ -59,22 +67,21 @@ def begin_join(paths: NodePaths, source: TokenSource) -> Token:
 
 
 def find_existing_member(paths: NodePaths, token: Token, reporter: Reporter) -> Identity | None:
-    """Return the directory's identity in the token's cluster, or None if it has no identity.
+    """Return the directory's identity in the token's cluster, or None if it has not joined.
 
     Raises:
         PathError: The directory belongs to a different cluster.
         CertificateError: Its credentials are damaged.
     """
     identity = read_identity(paths)
-    if identity is None:
+    if identity is None or holds_standalone_node(paths):
         return None
     own = credentials.read(paths.tls)
     # Disaster recovery changes the cluster ID but keeps the root certificate.
     if own is None or own.root != certificates.read_certificates(token.root.encode())[0]:
-        kind = "a standalone node" if own is None else "a member"
         elsewhere = shlex.quote(f"{paths.data}-{token.incarnation[:8]}")
         raise PathError(
-            f"{paths.data} already holds {identity.node_id}, {kind} of cluster "
+            f"{paths.data} already holds {identity.node_id}, a member of cluster "
             f"{identity.incarnation[:8]}, but the token is for cluster {token.incarnation[:8]}. "
             f"Join in another directory, for example with `--data {elsewhere}`"
         )
@@ -88,30 +95,79 @@ def find_existing_member(paths: NodePaths, token: Token, reporter: Reporter) -> 
 
 
 def enroll(
-    paths: NodePaths,
-    token: Token,
-    profile: str,
-    name: str | None,
-    reporter: Reporter,
-    *,
-    retry: bool,
-) -> JoinReply:
-    """Join the token's cluster and store the issued credentials.
+    paths: NodePaths, token: Token, name: str, send: SendJoin, reporter: Reporter
+) -> tuple[JoinReply, NodePaths]:
+    """Join a cluster, and return its reply and the directory that holds the credentials.
 
-    A transient failure is retried if `retry` is set, and raises `UserError` with exit code 1
-    otherwise.
+    A standalone node keeps running until the cluster has admitted this machine. It is then
+    archived, unless the new member is an operator or viewer.
+    """
+    if not holds_standalone_node(paths):
+        with lock_data_directory(paths):
+            if is_archive_interrupted(paths):
+                _archive_standalone(paths, reporter)
+            prepare_to_join(paths)
+            reply = send(build_join_request(paths, token, name))
+            _store_membership(paths, token, reply)
+        return reply, paths
+    if not is_supervised(paths):
+        require_stopped(paths)  # Fail before the token is used.
+    reply = send(build_join_request(paths, token, name))
+    if reply.role in USER_ROLES:
+        paths = _move_key_to_new_directory(paths, reply)
+        _store_membership(paths, token, reply)
+        return reply, paths
+    with lock_for_setup(paths, reporter):
+        intent.record(paths, "join")
+        _archive_standalone(paths, reporter)
+        _store_membership(paths, token, reply)
+    return reply, paths
+
+
+def require_stopped(paths: NodePaths) -> None:
+    """Raise `PathError` if a node is running in the directory."""
+    with lock_data_directory(paths):
+        pass
+
+
+def _store_membership(paths: NodePaths, token: Token, reply: JoinReply) -> None:
+    complete_join(paths, token, reply)
+    if reply.role in USER_ROLES:
+        save_join_urls(paths.data, token, reply)
+    intent.complete(paths)
+
+
+def _archive_standalone(paths: NodePaths, reporter: Reporter) -> None:
+    archive = archive_node_files(paths, set(), keep_key=True)
+    if archive is not None and (files := paths.blobs / archive.name).exists():
+        command = shlex.join(["ringrift", "import", str(files), "--data", str(paths.data)])
+        reporter.info(
+            f"The standalone node's games and models are kept. To add them to the cluster, run: "
+            f"{command}"
+        )
+
+
+def _move_key_to_new_directory(paths: NodePaths, reply: JoinReply) -> NodePaths:
+    """Give an operator's or viewer's key a directory beside the standalone node."""
+    own = NodePaths(paths.data.with_name(sanitize_name(f"{reply.role}-{reply.node[-6:]}")))
+    make_directory(own)
+    shutil.move(paths.tls, own.tls)
+    intent.clear(paths)
+    return own
+
+
+def redeem_token(token: Token, profile: str, reporter: Reporter, *, retry: bool) -> SendJoin:
+    """Return the function that joins with a token.
+
+    It retries a transient failure if `retry` is set, and otherwise raises `UserError` with exit
+    code 1.
     """
     proxy = parse_proxy(load_settings(profile, os.environ).peers.proxy)
-    name = resolve_node_name(profile, name)
-    with lock_data_directory(paths):
-        prepare_to_join(paths)
-        request = partial(request_join, token, build_join_request(paths, token, name), proxy)
-        reply = _send(request, "join", reporter, retry=retry)
-        complete_join(paths, token, reply)
-        if reply.role in ("operator", "viewer"):
-            save_join_urls(paths.data, token, reply)
-        intent.complete(paths)
-    return reply
+
+    def send(request: JoinRequest) -> JoinReply:
+        return _send(partial(request_join, token, request, proxy), "join", reporter, retry=retry)
+
+    return send
 
 
 def renew_with_token(
@@ -119,7 +175,7 @@ def renew_with_token(
 ) -> bool:
     """Replace a member's certificate if it has expired, and return whether it had.
 
-    This takes no lock, because a running node loads the result. Failures are as for `enroll`.
+    It takes no lock, because a running node loads the result. Failures are as in `redeem_token`.
     """
     proxy = parse_proxy(load_settings(profile, os.environ).peers.proxy)
     request = partial(replace_if_expired, paths.data, token, proxy)
@@ -184,8 +240,13 @@ def resolve_node_name(profile: str, name: str | None) -> str:
 
 
 @explain_setup_errors()
-def join_if_needed(directory: Path, source: TokenSource, profile: str, reporter: Reporter) -> None:
-    """Join a cluster or renew an expired certificate, retrying while it is unreachable."""
+def join_if_needed(
+    directory: Path, source: TokenSource, profile: str, reporter: Reporter, *, is_default: bool
+) -> None:
+    """Join a cluster or renew an expired certificate, retrying while it is unreachable.
+
+    A standalone node is replaced only if it is stopped, and `--data` was omitted (`is_default`).
+    """
     paths = NodePaths(directory)
     try:
         token = begin_join(paths, source)
@@ -196,7 +257,14 @@ def join_if_needed(directory: Path, source: TokenSource, profile: str, reporter:
         return
     member = find_existing_member(paths, token, reporter)
     if member is None:
-        reply = enroll(paths, token, profile, None, reporter, retry=True)
+        if holds_standalone_node(paths) and not is_default:
+            raise PathError(
+                f"{paths.data} already holds a standalone node. Replace it with `ringrift join`, "
+                "or choose another directory with --data"
+            )
+        require_stopped(paths)
+        send = redeem_token(token, profile, reporter, retry=True)
+        reply, _ = enroll(paths, token, resolve_node_name(profile, None), send, reporter)
         reporter.info(f"Joined cluster {reply.incarnation[:8]} as {reply.node} ({reply.role}).")
     else:
         try:

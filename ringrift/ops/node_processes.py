@@ -4,6 +4,7 @@ Processes are identified by their command line. A recorded PID could be stale, a
 process to record one while the sentinel waits to restart it.
 """
 
+import os
 import socket
 import time
 from collections.abc import Callable, Sequence
@@ -15,6 +16,7 @@ from typing import Final, NamedTuple
 import psutil
 
 from ringrift.base.errors import UserError
+from ringrift.location.roots import list_roots
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.limits import PSUTIL_ERRORS
 from ringrift.ops import Reporter
@@ -23,6 +25,8 @@ SENTINEL_MODULE: Final = "ringrift.node.lifecycle.sentinel"
 NODE_MODULE: Final = "ringrift.node"
 CONNECT_TIMEOUT_S = 2.0
 POLL_INTERVAL_S = 0.1
+MAX_LAUNCH_S = 30.0
+"""After this time, `ringrift up` has started its sentinel, which names the directory."""
 
 
 class NodeProcesses(NamedTuple):
@@ -67,13 +71,50 @@ def find_node_processes(directory: Path) -> NodeProcesses:
     return found
 
 
+def is_node_expected(directory: Path | None) -> bool:
+    """Return whether a process runs or is about to start a node in `directory`.
+
+    None stands for any default directory.
+    """
+    for process in psutil.process_iter():
+        with suppress(*PSUTIL_ERRORS):  # The process exited or cannot be inspected.
+            if _starts_node(process, directory):
+                return True
+    return False
+
+
+def _starts_node(process: psutil.Process, directory: Path | None) -> bool:
+    arguments = process.cmdline()
+    # These commands inspect the hardware and the network before they start the sentinel.
+    is_launcher = any(
+        Path(program).name == "ringrift" and command in ("node", "up")
+        for program, command in pairwise(arguments[:4])
+    )
+    if not is_launcher and parse_command_line(arguments) is None:
+        return False
+    data = _find_data_option(arguments)
+    if data is None:
+        is_default = directory is None or directory.parent in list_roots()
+        is_recent = time.time() - process.create_time() < MAX_LAUNCH_S
+        return is_default and is_recent and process.environ().get("HOME") == os.environ.get("HOME")
+    data = process.cwd() / data
+    if directory is None:
+        return data.parent in list_roots()
+    return data.resolve() == directory.resolve()
+
+
+def _find_data_option(arguments: Sequence[str]) -> Path | None:
+    values = [value for name, value in pairwise(arguments) if name == "--data"]
+    return Path(values[-1]) if values else None
+
+
 def parse_command_line(arguments: Sequence[str]) -> tuple[str, Path] | None:
     """Return the module and `--data` of a sentinel or node, or None for any other command."""
     rest = [argument for argument in arguments[1:] if argument != "-P"]
     if rest[:2] not in (["-m", SENTINEL_MODULE], ["-m", NODE_MODULE]):
         return None
-    values = [value for name, value in pairwise(rest) if name == "--data"]
-    return (rest[1], Path(values[-1])) if values else None
+    data = _find_data_option(rest)
+    return None if data is None else (rest[1], data)
 
 
 def has_exited(process: psutil.Process) -> bool:

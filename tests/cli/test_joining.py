@@ -2,30 +2,40 @@
 
 import datetime as dt
 import io
+import json
 import os
 import random
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import tempfile
 import textwrap
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from ringrift.cli.shared.target import Target
 from ringrift.client import NotRunningError, RefusedError
 from ringrift.node.health.clocks import ClockSkew
-from ringrift.node.lifecycle import intent
+from ringrift.node.lifecycle import intent, restore_target
 from ringrift.node.net import credentials
-from ringrift.node.runtime.directory import Identity, NodePaths, write_identity
+from ringrift.node.runtime.directory import (
+    Identity,
+    NodePaths,
+    lock_data_directory,
+    read_identity,
+    write_identity,
+)
 from ringrift.ops import enrollment
 from ringrift.ops.join_token import TokenSource
 from ringrift.wire import certificates
 from ringrift.wire.join import TOKEN_VARIABLE, JoinReply, Place, Token, write_token
 from tests.support.cli import ringrift
+from tests.support.paths import ROOT
 
 VOTER = Place("127.0.0.1", 8775)
 
@@ -100,8 +110,8 @@ def test_member_is_found_with_any_profile(cluster, root, started, setup, profile
 
 
 def test_standalone_node_takes_precedence_over_membership_with_a_warning(cluster, root, started):
-    make_standalone(root / "h100")
     ringrift("join", cluster.text)
+    make_standalone(root / "h100")
     assert str(root / "laptop") in ringrift("node", "--profile", "h100").stderr
     assert str(root / "h100") in started.pop()
 
@@ -136,9 +146,53 @@ def test_failed_join_blocks_cluster_creation_until_its_marker_is_removed(cluster
 
 def test_failed_join_leaves_an_existing_node_usable(cluster, root):
     make_standalone(root / "laptop")
+    cluster.failures = [RefusedError("used", 403)]
     assert ringrift("join", cluster.text).returncode == 2
     assert ringrift("node").returncode == 0
+    assert read_identity(NodePaths(root / "laptop")).node_id == "alone"
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_join_archives_a_standalone_run(cluster, root, monkeypatch, is_interrupted):
+    paths = NodePaths(shutil.copytree(ROOT / "tests/released/laptop", root / "h100"))
+    files = {path.name for path in paths.blobs.glob("??/*")}
+    if is_interrupted:
+        with monkeypatch.context() as patch:
+            patch.setattr(restore_target, "_move_blobs", Mock(side_effect=KeyboardInterrupt))
+            assert ringrift("join", cluster.text, "--data", paths.data).returncode == 130
+        assert ringrift("node").returncode == 2
+    done = ringrift("join", cluster.text, "--profile", "h100")
+    assert read_identity(paths).node_id == "new"
+    archive = Path(shlex.split(re.search("ringrift import (.*)", done.stdout)[1])[0])
+    assert {path.name for path in archive.glob("??/*")} == files != set()
+
+
+def test_operator_token_leaves_a_standalone_node_in_place(cluster, root):
+    make_standalone(root / "laptop")
+    cluster.role = "operator"
+    data = Path(json.loads(ringrift("join", cluster.text, "--json").stdout)["data"])
+    assert read_identity(NodePaths(root / "laptop")).node_id == "alone"
+    assert str(Target(data=data).locate()[0]) == f"https://{VOTER}"
+
+
+def test_service_with_a_token_does_not_replace_a_standalone_node(cluster, root, monkeypatch):
+    make_standalone(root / "laptop")
+    monkeypatch.setenv(TOKEN_VARIABLE, cluster.text)
+    assert ringrift("node", "--data", root / "laptop").returncode == 2
     assert cluster.requests == 0
+
+
+def test_token_is_not_used_beside_a_node_that_cannot_be_restarted(cluster, root):
+    make_standalone(root / "laptop")
+    with lock_data_directory(NodePaths(root / "laptop")):
+        assert ringrift("join", cluster.text).returncode == 2
+    assert cluster.requests == 0
+
+
+def test_init_does_not_create_a_cluster_beside_a_member(cluster, root):
+    ringrift("join", cluster.text, "--profile", "h100")
+    assert ringrift("init").returncode == 2
+    assert [path.name for path in root.iterdir()] == ["h100"]
 
 
 def test_node_retries_and_keeps_the_token_secret(cluster, started, monkeypatch):

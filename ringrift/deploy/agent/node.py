@@ -10,7 +10,7 @@ from contextlib import closing
 from typing import Any
 
 from ringrift.deploy.agent import ownership
-from ringrift.deploy.agent.layout import Layout
+from ringrift.deploy.agent.layout import Layout, is_member
 from ringrift.deploy.agent.system import AgentError, read_json, run, write_file
 
 STATUS_TIMEOUT_S = 5
@@ -65,6 +65,9 @@ def create_cluster(layout: Layout, timing: str) -> None:
 
 def join_cluster(layout: Layout, token: str) -> None:
     """Join a cluster. The error has exit code 1 if a retry may help."""
+    if (layout.data / "identity.json").exists() and not is_member(layout.data):
+        # `ringrift join` would archive it, and its report would not reach the operator.
+        raise AgentError(f"{layout.data} holds a standalone node; move it away, or change `data`")
     _run_command(layout, "Joining", ["join", "--join-file=-", f"--name={layout.name}"], token)
 
 

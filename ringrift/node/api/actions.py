@@ -76,8 +76,8 @@ NO_LEADER = (
     "reachable; see `ringrift health`"
 )
 STANDALONE = (
-    "This node is standalone, so other machines cannot join it. Stop it and run `ringrift init` on "
-    "its data directory; its games and models are kept"
+    "This node is standalone, so other machines cannot join it. Run `ringrift init` on its "
+    "machine; its games and models are kept"
 )
 LABEL_ONLY = (
     "Warning: only the champion changed. Resetting the self-play model and training parent "

@@ -1,4 +1,4 @@
-"""Check and prepare the data directory that a restore writes to. Nothing here deletes data."""
+"""Check and prepare the data directory for a restore or a join. Nothing here deletes data."""
 
 import os
 import re
@@ -72,18 +72,22 @@ def check_restore_target(paths: NodePaths, inputs: Sequence[Path]) -> None:
             )
 
 
-def archive_node_files(paths: NodePaths, keep_blobs: set[str] | None) -> Path | None:
+def archive_node_files(
+    paths: NodePaths, keep_blobs: set[str] | None, *, keep_key: bool = False
+) -> Path | None:
     """Move a previous node's files to an archive subdirectory.
 
     Args:
         paths: The data directory.
         keep_blobs: Blobs that the restored node needs, or None to keep all blobs. Other blobs are
             archived under `blobs/`, which may be on another disk. Retention ignores the archive.
+        keep_key: Leave `tls/`, which holds only the key for a join.
 
     Returns:
         The archive directory, or None if there were no files to move.
     """
     files = [path for path in _list_node_files(paths) if os.path.lexists(path)]
+    files = [path for path in files if not (keep_key and path == paths.tls)]
     if not files:
         return None
     folder = _choose_archive_directory(paths, files)
@@ -98,6 +102,13 @@ def archive_node_files(paths: NodePaths, keep_blobs: set[str] | None) -> Path | 
     fsync_path(folder)
     fsync_path(paths.data)
     return folder
+
+
+def is_archive_interrupted(paths: NodePaths) -> bool:
+    """Return whether `archive_node_files` has moved the identity, but not yet the Raft log."""
+    archives = map(NodePaths, paths.data.glob(f"{REPLACED_PREFIX}*"))
+    is_partial = any(each.identity.exists() and not each.log.exists() for each in archives)
+    return is_partial and paths.log.exists() and not paths.identity.exists()
 
 
 def _choose_archive_directory(paths: NodePaths, files: Sequence[Path]) -> Path:
