@@ -35,6 +35,7 @@ COMMAND_GROUPS: Final = {
         Command("init", "join:init", "Create a cluster with this machine as its first voter."),
         Command("token", "tokens:app", "Create, list and revoke join tokens."),
         Command("join", "join:join", "Join a cluster as a node, operator or viewer."),
+        Command("admit", "admit:admit", "Admit a machine that asks to join, or list the requests."),
         Command("node", "node:node", "Run a node in the foreground, without the dashboard."),
         Command("stop", "stop:stop", "Stop the node on this machine."),
         Command(

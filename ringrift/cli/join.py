@@ -1,10 +1,13 @@
 """`ringrift init` and `ringrift join`: create or join a cluster.
 
 ringrift init --timing lan
+ringrift join  # find a cluster, and ask to be admitted
+ringrift join --at 10.0.0.5
 ringrift join rr1.…  # a token from `ringrift token create`
 ringrift join --join-file token --name gpu-3
 """
 
+import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -55,6 +58,10 @@ def join(
         ),
     ],
     join_file: JoinFile = None,
+    at: Annotated[
+        str | None,
+        Parameter(help="A voter's HOST or HOST:PORT, if mDNS and Tailscale cannot find it."),
+    ] = None,
     name: Name = None,
     profile: NodeProfile = None,
     data: DataDirectory = None,
@@ -62,12 +69,19 @@ def join(
 ) -> None:
     """Join a cluster as a node, operator or viewer.
 
-    Reads the token from an argument, a file, standard input or RINGRIFT_JOIN_TOKEN. Exits 0 if
-    already a member of that cluster, after renewing its certificate if that has expired. To start
-    a node afterwards, run `ringrift node`.
+    Without a token, finds clusters through mDNS and Tailscale, and asks to be admitted. Both ends
+    then confirm a code; see `ringrift admit`. A running standalone node restarts as the new member,
+    and its games and models are kept for import. Otherwise, run `ringrift node` afterwards.
+
+    A token is read from an argument, a file, standard input or RINGRIFT_JOIN_TOKEN. With a token,
+    exits 0 if already a member of that cluster, after renewing an expired certificate.
     """
     from ringrift.ops import cluster_setup
 
     source = TokenSource.take(join_file, " ".join(token) if token else None)
     with json_result(as_json) as result:
-        result.update(cluster_setup.join(source, profile, data, name, Console()))
+        # Scripts pipe a token to a plain `ringrift join`.
+        if source.is_given or (at is None and not sys.stdin.isatty()):
+            result.update(cluster_setup.join(source, profile, data, name, at, Console()))
+        else:
+            result.update(cluster_setup.request_admission(profile, data, name, at, Console()))

@@ -12,6 +12,7 @@ from ringrift.client.errors import InvalidResponseError, NotRunningError, Refuse
 from ringrift.wire.decoding import json_decoder
 from ringrift.wire.fixes import RemoteAccess, resolve_fixes
 from ringrift.wire.join import JoinReply, RenewReply
+from ringrift.wire.pairing import ClusterInfo, PairResult
 from ringrift.wire.text import sanitize_json
 from ringrift.wire.views import ErrorView, EventView, StatusView
 
@@ -79,7 +80,12 @@ def append_limited(body: bytearray, chunk: bytes) -> None:
 
 def decode_response(body: bytes | bytearray, kind: type[T]) -> T:
     """Decode a response, removing control characters from text that may be displayed."""
-    if kind not in (JoinReply, RenewReply):  # PEM certificates need their newlines
+    if kind not in (
+        JoinReply,
+        RenewReply,
+        ClusterInfo,
+        PairResult,
+    ):  # PEM certificates need their newlines
         body = sanitize_json(body)
     try:
         return json_decoder(kind).decode(body)

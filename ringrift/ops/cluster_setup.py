@@ -7,6 +7,8 @@ import shlex
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from ringrift.base.errors import UserError
 from ringrift.base.writing import write_private_file
 from ringrift.connection import format_target_options
@@ -15,7 +17,12 @@ from ringrift.location.locate import Need, list_other_directories, locate_usable
 from ringrift.location.paths import DEFAULT_PROFILE, resolve_data_directory
 from ringrift.node.lifecycle import intent
 from ringrift.node.lifecycle.convert import convert_standalone, finish_conversion
-from ringrift.node.lifecycle.create import create_cluster, has_joined_with_token, require_unused
+from ringrift.node.lifecycle.create import (
+    create_cluster,
+    discard_unused_key,
+    has_joined_with_token,
+    require_unused,
+)
 from ringrift.node.runtime.directory import (
     Identity,
     NodePaths,
@@ -25,6 +32,7 @@ from ringrift.node.runtime.directory import (
 )
 from ringrift.node.runtime.profile import absolute_profile, load_settings
 from ringrift.ops import Reporter
+from ringrift.ops.cluster_search import parse_place, search_clusters
 from ringrift.ops.enrollment import (
     USER_ROLES,
     begin_join,
@@ -37,8 +45,10 @@ from ringrift.ops.enrollment import (
 )
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.local_node import await_starting_node, is_supervised, lock_for_setup
+from ringrift.ops.pairing import Pairing, choose_cluster
 from ringrift.ops.startup import explain_setup_errors
 from ringrift.wire.join import JoinReply, Timing
+from ringrift.wire.proxy import parse_proxy
 
 
 @explain_setup_errors()
@@ -79,12 +89,16 @@ def join(
     profile: str | None,
     data: Path | None,
     name: str | None,
+    at: str | None,
     reporter: Reporter,
 ) -> dict[str, object]:
     """Join a token's cluster unless this machine is a member. Return the result for `--json`."""
     paths = _choose_directory(profile, data, reporter)
     effective_profile = _resolve_profile(paths, profile)
     token = begin_join(paths, source)
+    if at is not None:
+        place = parse_place(at, load_settings(effective_profile, os.environ), "--at")
+        token = replace(token, places=(place, *token.places))
     siblings = list_other_directories(paths.data) if data is None else []
     for candidate in [paths, *(each for each in siblings if has_joined_with_token(each, token))]:
         if member := find_existing_member(candidate, token, reporter):
@@ -99,6 +113,33 @@ def join(
     send = redeem_token(token, effective_profile, reporter, retry=False)
     reply, own = enroll(paths, token, resolve_node_name(effective_profile, name), send, reporter)
     return _finish_join(reply, own, profile, data if own is paths else own.data, reporter)
+
+
+@explain_setup_errors()
+def request_admission(
+    profile: str | None, data: Path | None, name: str | None, at: str | None, reporter: Reporter
+) -> dict[str, object]:
+    """Find a cluster, and join it with an operator's approval. Return the result for `--json`."""
+    await_starting_node(profile, data, Need.NODE, reporter)
+    paths = NodePaths(locate_usable(profile, data, reporter.warn))
+    if not holds_standalone_node(paths) and (member := read_identity(paths)):
+        raise UserError(
+            f"{paths.data} already holds {member.node_id}, a member of cluster "
+            f"{member.incarnation[:8]}. To join another cluster, stop the node and move that "
+            "directory elsewhere, or choose another one with --data"
+        )
+    effective_profile = _resolve_profile(paths, profile)
+    settings = load_settings(effective_profile, os.environ)
+    name = resolve_node_name(effective_profile, name)
+    only = None if at is None else parse_place(at, settings, "--at")
+    if not holds_standalone_node(paths):
+        intent.record(paths, "join")
+    reporter.note("Searching for clusters.")
+    place, info = choose_cluster(search_clusters(settings, only), reporter)
+    pairing = Pairing(place, info, parse_proxy(settings.peers.proxy), reporter)
+    discard_unused_key(paths)  # An interrupted attempt may have registered it.
+    reply, paths = enroll(paths, pairing.token, name, pairing.send, reporter)
+    return _finish_join(reply, paths, profile, data, reporter)
 
 
 def _choose_directory(profile: str | None, data: Path | None, reporter: Reporter) -> NodePaths:
@@ -181,9 +222,10 @@ def _finish_setup(
 
 
 def _format_init_steps(paths: NodePaths, root: Path, options: str) -> str:
-    start = "" if is_supervised(paths) else f"ringrift node{options}, then "
+    start = "" if is_supervised(paths) else f"`ringrift node{options}` here, then "
     return (
-        f"Next: {start}ringrift token create --role voter{options}\n"
+        f"Next: {start}`ringrift join` on each other machine, and `ringrift tui{options}` here to "
+        f"admit them. For an unattended machine, use `ringrift token create{options}`.\n"
         "Only this voter can sign certificates: while it is down, no machine can join or renew. "
         "Once a second voter has joined, copy the root key to it and run there: "
         f"ringrift operator authority --root {shlex.quote(root.name)}"

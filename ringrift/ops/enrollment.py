@@ -12,9 +12,17 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from ringrift.base.backoff import compute_backoff_s
 from ringrift.base.errors import UserError
-from ringrift.client import ClientError, NotRunningError, RefusedError, request_join
+from ringrift.client import (
+    ClientError,
+    CredentialsError,
+    NotRunningError,
+    RefusedError,
+    request_join,
+)
 from ringrift.client.known_nodes import save_join_urls
 from ringrift.client.renewal import replace_if_expired
 from ringrift.connection import Warn
@@ -32,13 +40,15 @@ from ringrift.node.runtime.directory import (
     read_identity,
 )
 from ringrift.node.runtime.profile import load_settings, sanitize_name
+from ringrift.node.runtime.settings import Settings
 from ringrift.ops import Reporter
+from ringrift.ops.cluster_search import search_clusters
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.local_node import is_supervised, lock_for_setup
 from ringrift.ops.startup import explain_setup_errors
 from ringrift.wire import certificates
 from ringrift.wire.join import JoinReply, JoinRequest, Token, TokenFormatError
-from ringrift.wire.proxy import parse_proxy
+from ringrift.wire.proxy import Proxy, parse_proxy
 
 MIN_BACKOFF_S = 2.0
 MAX_BACKOFF_S = 30.0
@@ -162,10 +172,14 @@ def redeem_token(token: Token, profile: str, reporter: Reporter, *, retry: bool)
     It retries a transient failure if `retry` is set, and otherwise raises `UserError` with exit
     code 1.
     """
-    proxy = parse_proxy(load_settings(profile, os.environ).peers.proxy)
+    settings = load_settings(profile, os.environ)
 
-    def send(request: JoinRequest) -> JoinReply:
-        return _send(partial(request_join, token, request, proxy), "join", reporter, retry=retry)
+    def send(join: JoinRequest) -> JoinReply:
+        def post(token: Token, proxy: Proxy | None) -> JoinReply:
+            return request_join(token, join, proxy)
+
+        request = partial(_post_with_discovery, post, token, settings)
+        return _send(request, "join", reporter, retry=retry)
 
     return send
 
@@ -177,12 +191,33 @@ def renew_with_token(
 
     It takes no lock, because a running node loads the result. Failures are as in `redeem_token`.
     """
-    proxy = parse_proxy(load_settings(profile, os.environ).peers.proxy)
-    request = partial(replace_if_expired, paths.data, token, proxy)
+    settings = load_settings(profile, os.environ)
+    request = partial(
+        _post_with_discovery, partial(replace_if_expired, paths.data), token, settings
+    )
     is_renewed = _send(request, "renew the expired certificate", reporter, retry=retry)
     if is_renewed:
         reporter.info(f"Renewed the expired certificate in {paths.data}. The ID and data are kept.")
     return is_renewed
+
+
+def _post_with_discovery(
+    post: Callable[[Token, Proxy | None], T], token: Token, settings: Settings
+) -> T:
+    """Try the token's addresses, then discovered ones. TLS verifies both with the token's root."""
+    proxy = parse_proxy(settings.peers.proxy)
+    try:
+        return post(token, proxy)
+    except (NotRunningError, CredentialsError) as error:
+        found = search_clusters(settings).list_places(token.incarnation)
+        if places := tuple(place for place in found if place not in token.places):
+            # The original addresses stay, so that an impostor cannot end the retries.
+            return post(replace(token, places=places + token.places), proxy)
+        if isinstance(error, CredentialsError):
+            raise
+        raise NotRunningError(
+            f"{error} If the voters' addresses have changed, create a new token."
+        ) from error
 
 
 def _send(request: Callable[[], T], purpose: str, reporter: Reporter, *, retry: bool) -> T:

@@ -54,12 +54,12 @@ class TokenSource:
             )
         if self.variable is not None:
             return _parse_token(self.variable, TOKEN_VARIABLE)
-        if sys.stdin.isatty():
+        try:
+            return _read_token_file("-")
+        except TokenFormatError as error:
             raise TokenFormatError(
-                f"No join token given. Pass it as an argument, with --join-file or in "
-                f"{TOKEN_VARIABLE}."
-            )
-        return _read_token_file("-")
+                f"{error}\nTo join without a token, run `ringrift join` in a terminal (`ssh -t`)."
+            ) from error
 
 
 def _read_token_file(name: str) -> Token:

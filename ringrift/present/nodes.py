@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ringrift.base.format import plural
 from ringrift.present import text
-from ringrift.wire.views import MemberView, NodeView, StatusView
+from ringrift.wire.views import JoinRequestView, MemberView, NodeView, StatusView
 
 _CALM_MEMORY_TIERS = (None, "NORMAL", "CAUTION")
 
@@ -83,3 +83,11 @@ def get_games_per_s(status: StatusView) -> float | None:
         return status.games_per_s
     rates = [config.games_per_s for config in status.configs if config.games_per_s is not None]
     return sum(rates) if rates else None
+
+
+def describe_join_request(request: JoinRequestView) -> str:
+    """Name a joining machine, and state which end must still confirm its code."""
+    machine = f"{request.name} ({request.address})"
+    if request.role is None:
+        return f"{machine} asks to join"
+    return f"{machine} is approved; confirm the code there"

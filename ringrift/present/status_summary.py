@@ -10,6 +10,7 @@ from ringrift.present import text
 from ringrift.present.fleet import describe_cost, describe_upgrade, get_upgrade_label
 from ringrift.present.nodes import (
     count_up,
+    describe_join_request,
     format_conditions,
     get_games_per_s,
     is_up,
@@ -44,6 +45,7 @@ def list_topics(status: StatusView, names: Mapping[str, str]) -> list[Topic]:
     topics = (
         Topic("Cluster", list(_describe_leadership(status, names))),
         Topic("Nodes", list(_describe_nodes(status, names))),
+        Topic("Joining", [describe_join_request(each) for each in status.join_requests or ()]),
         Topic(get_upgrade_label(status), describe_upgrade(status)),
         Topic("Self-play", list(_describe_throughput(status))),
         Topic("Work", list(_describe_queue(status))),

@@ -10,6 +10,7 @@ import msgspec
 
 from ringrift.wire.job import ConfigName, RunId, Sha256
 from ringrift.wire.join import Role, Timing
+from ringrift.wire.pairing import Code
 
 MAX_RECORD_CHARS = 250
 
@@ -196,6 +197,28 @@ class RevokeToken(_Action, frozen=True, tag="revoke_token"):
     """
 
     token: HashPrefix
+
+
+class ApproveJoin(_Action, frozen=True, tag="approve_join"):
+    """Approve a join request. The machine is admitted once its user has confirmed the code too.
+
+    Attributes:
+        code: The code that `ringrift join` shows on the new machine.
+        role: The new member's role.
+    """
+
+    code: Code
+    role: Literal["node", "voter"] = "node"
+
+
+class DenyJoin(_Action, frozen=True, tag="deny_join"):
+    """Deny a join request. Like the request, the denial is not written to the Raft log.
+
+    Attributes:
+        code: The request's code.
+    """
+
+    code: Code
 
 
 class ChangeRole(_Action, frozen=True, tag="change_role"):
@@ -397,6 +420,8 @@ ActionRequest = (
     | TransferModel
     | ReleaseNode
     | RecordAction
+    | ApproveJoin
+    | DenyJoin
 )
 
 

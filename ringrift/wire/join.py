@@ -6,6 +6,7 @@ nodes to its successor. It contains no secret, because the new member table alre
 
 import base64
 import binascii
+import hashlib
 import re
 import unicodedata
 from typing import Annotated, Literal, TypeVar
@@ -69,6 +70,10 @@ Timing = Literal["local", "lan", "wan"]
 Hex = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 Pem = Annotated[str, msgspec.Meta(max_length=8_192)]
 Secret = Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{2}){16,64}$")]
+# `$` alone would also match before a final newline.
+MemberName = Annotated[
+    str, msgspec.Meta(min_length=1, max_length=48, pattern=r"^[A-Za-z0-9_-]+$(?!\n)")
+]
 Host = Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
 Port = Annotated[int, msgspec.Meta(ge=1, le=65_535)]
 
@@ -116,7 +121,7 @@ class JoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     secret: Secret
     request: Pem
-    name: Annotated[str, msgspec.Meta(min_length=1, max_length=48, pattern="^[A-Za-z0-9_-]+$")]
+    name: MemberName
 
 
 class JoinReply(msgspec.Struct, frozen=True):
@@ -173,6 +178,11 @@ class RenewReply(msgspec.Struct, frozen=True):
 
     chain: str
     voters: dict[str, tuple[Place, ...]] = {}
+
+
+def hash_secret(secret: str) -> str:
+    """Return the SHA-256 of a hex secret, under which a token or a join request is stored."""
+    return hashlib.sha256(bytes.fromhex(secret)).hexdigest()
 
 
 def write_token(token: Token) -> str:

@@ -11,10 +11,19 @@ import msgspec
 from ringrift.wire.decoding import msgpack_decoder
 from ringrift.wire.details import PeerLinkView
 from ringrift.wire.fleet import CostPerHour, FleetReport
+from ringrift.wire.pairing import MAX_PENDING_REQUESTS
 from ringrift.wire.problems.kinds import LOOP_FAILS
 from ringrift.wire.redaction import REDACTOR
 from ringrift.wire.text import printable
-from ringrift.wire.views import CircuitView, FixStep, GpuView, LoopView, ProblemView, View
+from ringrift.wire.views import (
+    CircuitView,
+    FixStep,
+    GpuView,
+    JoinRequestView,
+    LoopView,
+    ProblemView,
+    View,
+)
 
 REPORT_TOPIC = "report"
 DETAILS_TOPIC = "details"
@@ -116,6 +125,7 @@ class NodeReport(View, frozen=True, omit_defaults=True):
         format_hold: Its state format hold, if it has one.
         fleet: The unexpired fleet reports that were sent to it.
         problems: The problems that only it can detect. None on earlier releases.
+        join_requests: The join requests that it holds.
     """
 
     boot: int
@@ -145,6 +155,9 @@ class NodeReport(View, frozen=True, omit_defaults=True):
     problems: Annotated[tuple[ProblemView, ...], msgspec.Meta(max_length=MAX_PROBLEMS)] | None = (
         None
     )
+    join_requests: Annotated[
+        tuple[JoinRequestView, ...], msgspec.Meta(max_length=MAX_PENDING_REQUESTS)
+    ] = ()
 
 
 class NodeDetails(View, frozen=True):

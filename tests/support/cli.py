@@ -29,6 +29,8 @@ def ringrift(*arguments: str | Path) -> CommandResult:
         stack.callback(time.tzset)
         stack.enter_context(patch.dict(os.environ, {"COLUMNS": "100", "TZ": "UTC"}))
         stack.enter_context(patch.object(sys, "argv", ["ringrift", *map(str, arguments)]))
+        for source in ("browse_mdns", "query_tailnet"):  # Do not search the developer's network.
+            stack.enter_context(patch(f"ringrift.ops.cluster_search._Search.{source}", _skip))
         for name, stream in streams.items():
             stack.enter_context(patch.object(sys, name, stream))
         time.tzset()
@@ -38,6 +40,10 @@ def ringrift(*arguments: str | Path) -> CommandResult:
         code = _run_for_exit_code(main)
     out, err = (streams[name].detach().getvalue().decode() for name in ("stdout", "stderr"))
     return CommandResult(code, out, err)
+
+
+async def _skip(*_: object) -> None:
+    pass
 
 
 def _make_stream() -> io.TextIOWrapper:

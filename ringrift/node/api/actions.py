@@ -15,6 +15,7 @@ import msgspec
 from ringrift import builtin
 from ringrift.base.format import plural
 from ringrift.node.api.game_selection import build_drop_commands, describe_selection, select_shards
+from ringrift.node.api.join_requests import SendQuery, query_join_request
 from ringrift.node.api.manual_transfer import build_manual_transfer
 from ringrift.node.api.manual_work import build_manual_work
 from ringrift.node.api.references import (
@@ -26,6 +27,7 @@ from ringrift.node.api.references import (
 )
 from ringrift.node.api.setting_changes import build_setting_commands
 from ringrift.node.net.access import RequestError
+from ringrift.node.net.pairing import DENY_TOPIC, LOOKUP_TOPIC
 from ringrift.node.pipeline.cluster.devices import get_lookahead_feature
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.raft.proposer import SessionLostError
@@ -45,7 +47,9 @@ from ringrift.wire.actions import (
     AddEvaluation,
     AddSelfplay,
     AddTraining,
+    ApproveJoin,
     CreateToken,
+    DenyJoin,
     DropGames,
     ImportGames,
     ImportNetwork,
@@ -56,6 +60,7 @@ from ringrift.wire.actions import (
     TransferLeadership,
     TransferModel,
 )
+from ringrift.wire.pairing import REQUEST_LIFETIME_S
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.setting_text import describe_changes
 from ringrift.wire.token_views import TOKEN_ID_LENGTH
@@ -117,6 +122,7 @@ class ActionHandler:
         unreachable: Returns the IDs of unreachable nodes.
         read_architecture: Describes a local model file's architecture, or returns None.
         store_file: Copies a file with the given hash into this node's blob store.
+        query: Queries another node. None on a standalone node.
     """
 
     state: Callable[[], ClusterState]
@@ -130,6 +136,7 @@ class ActionHandler:
     unreachable: Callable[[], AbstractSet[str]] = frozenset
     read_architecture: Callable[[str], Awaitable[str | None]] | None = None
     store_file: Callable[[Path, str], Awaitable[None]] | None = None
+    query: SendQuery | None = None
 
     async def act(self, request: ActionRequest, member: str | None = None) -> ActionReply:
         """Commit an action for a remote `member`, or for the user of this node's socket.
@@ -155,6 +162,8 @@ class ActionHandler:
                 return await self._create_token(request, by)
             case RevokeToken():
                 return await self._revoke_token(request, by)
+            case ApproveJoin() | DenyJoin():
+                return await self._decide_join(request, by)
             case ShareSettings():
                 return await self._change_settings(request, by)
             case SetChampion():
@@ -209,6 +218,24 @@ class ActionHandler:
         digest = resolve_prefix(request.token, self.state().tokens.rows, "token")
         reply = await self._submit(commands.ExpireToken(token=digest, by=by))
         return ActionReply(reply.index, f"revoked token {digest[:TOKEN_ID_LENGTH]}")
+
+    async def _decide_join(self, request: ApproveJoin | DenyJoin, by: str) -> ActionReply:
+        if self.query is None:
+            raise RequestError(409, STANDALONE)
+        topic = DENY_TOPIC if isinstance(request, DenyJoin) else LOOKUP_TOPIC
+        voters = self.state().voters
+        ticket = await query_join_request(request.code, topic, voters, self.query, self.clock)
+        if isinstance(request, DenyJoin):
+            return ActionReply(self.state().index, f"denied the join request of {ticket.name}")
+        if approval := self.state().tokens.rows.get(ticket.token):
+            message = f"{ticket.name} is already approved as {approval.role}"
+            raise RequestError(409, f"{message}. Confirm the code on that machine")
+        command = commands.CreateToken(
+            token=ticket.token, role=request.role, lifetime_s=REQUEST_LIFETIME_S, by=by
+        )
+        reply = await self._submit(command)
+        text = f"{ticket.name} joins as {request.role} once {request.code} is confirmed there"
+        return ActionReply(reply.index, text)
 
     async def _change_settings(self, request: ShareSettings, by: str) -> ActionReply:
         *before, change = build_setting_commands(

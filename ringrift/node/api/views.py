@@ -9,6 +9,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from ringrift.base.quorum import count_quorum
+from ringrift.node.api.join_requests import list_join_requests
 from ringrift.node.api.peer_views import build_peer_view, get_role
 from ringrift.node.api.work_views import build_work_view, select_work_items
 from ringrift.node.health.candidates import build_candidate_views
@@ -311,6 +312,7 @@ def build_status_view(
         peers={node: peer for node, peer in peers.items() if node != process.node_id},
         upgrade=build_upgrade_view(state, observed),
         cost=fleet.cost,
+        join_requests=list_join_requests(voters, observed.reports),
     )
     own = state.members.rows.get(process.node_id)
     if own is not None and own.ephemeral:  # Set by its join token, whatever its profile says.

@@ -103,6 +103,12 @@ def _read_interrupted_ids(paths: NodePaths, disk: RealDisk) -> tuple[str, str] |
     raise _build_missing_identity_error(paths)
 
 
+def discard_unused_key(paths: NodePaths) -> None:
+    """Delete the key of an earlier attempt to join, unless it has a certificate."""
+    if not (paths.tls / own.CHAIN).exists():
+        (paths.tls / own.KEY).unlink(missing_ok=True)
+
+
 def build_join_request(paths: NodePaths, token: Token, name: str) -> JoinRequest:
     """Build a join request. The private key is generated once and reused for retries."""
     create_directory(paths.tls, 0o700)

@@ -211,6 +211,10 @@ def _select_evictions(entries: Iterable[tuple[_K, _Entry]], count: int) -> list[
 
 MAX_ADDRESSES = 8
 _TAILSCALE = (ipaddress.ip_network("100.64.0.0/10"), ipaddress.ip_network("fd7a:115c:a1e0::/48"))
+# `is_private` would also accept tunnels to the internet, such as 6to4 and Teredo.
+_PRIVATE = tuple(
+    map(ipaddress.ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"))
+)
 _BRIDGES = ("docker", "br-", "veth", "virbr", "cni", "lxc", "podman")
 """Name prefixes of container bridges, which are usually unreachable from other machines."""
 
@@ -265,6 +269,18 @@ def rank_addresses(
 def is_unicast(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
     """Return whether the address identifies a single host."""
     return not (address.is_multicast or address.is_unspecified)
+
+
+def parse_nearby_address(text: str) -> str | None:
+    """Normalize an IP address on this machine, a private network or a tailnet, or return None."""
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        return None
+    if address.version == 6:
+        address = address.ipv4_mapped or address
+    is_private = any(address in network for network in (*_PRIVATE, *_TAILSCALE))
+    return str(address) if is_private or address.is_loopback or address.is_link_local else None
 
 
 def _rank(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> int:

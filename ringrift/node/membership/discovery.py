@@ -112,7 +112,7 @@ class Discovery:
             wakeup.notify()
 
         changed = partial(token.run_sync_soon, on_change)
-        interfaces = self._select_interfaces(addresses)
+        interfaces = select_interfaces(self._settings, addresses)
         mdns = await self._blocking(partial(Mdns, self._me, addresses, interfaces, changed))
         try:
             retried_at = self._clock.now()
@@ -134,14 +134,15 @@ class Discovery:
     async def _list_addresses(self) -> tuple[str, ...]:
         return await self._blocking(partial(list_local_addresses, self._listen))
 
-    def _select_interfaces(self, addresses: Sequence[str]) -> Sequence[str]:
-        """Return the multicast interfaces. A loopback-only node announces only on loopback."""
-        local = all(address in LOOPBACK for address in addresses)
-        return self._settings.interfaces or (addresses if local else ())
-
     def _add_hints(self, hints: Sequence[Hint]) -> None:
         if self._book.add(hints, self._clock.now()):
             self._on_new_address()
+
+
+def select_interfaces(settings: DiscoverySettings, addresses: Sequence[str]) -> Sequence[str]:
+    """Return the multicast interfaces. A loopback-only node uses only loopback."""
+    local = all(address in LOOPBACK for address in addresses)
+    return settings.interfaces or (addresses if local else ())
 
 
 def _format_status(metrics: Mapping[str, int]) -> str:

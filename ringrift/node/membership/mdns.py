@@ -203,13 +203,14 @@ class Mdns:
     The constructor blocks for about two seconds and raises `MdnsError` on failure.
 
     Args:
+        me: The announcement, or None to only browse.
         interfaces: Interface names or addresses. Empty means all interfaces.
         changed: Called with (name, gone) when a service changes. It must not block.
     """
 
     def __init__(
         self,
-        me: Announcement,
+        me: Announcement | None,
         addresses: Sequence[str],
         interfaces: Sequence[str],
         changed: Callable[[str, bool], None],
@@ -231,15 +232,16 @@ class Mdns:
                 "[discovery] interfaces, or set mdns = false"
             ) from error
         try:
-            service = z.ServiceInfo(
-                SERVICE,
-                f"{me.node[:MAX_LABEL]}.{SERVICE}",
-                port=me.port,
-                properties=me.txt(),
-                parsed_addresses=list(addresses),
-            )
-            # The name is only for display. The TXT record identifies the node.
-            self._zeroconf.register_service(service, allow_name_change=True)
+            if me is not None:
+                service = z.ServiceInfo(
+                    SERVICE,
+                    f"{me.node[:MAX_LABEL]}.{SERVICE}",
+                    port=me.port,
+                    properties=me.txt(),
+                    parsed_addresses=list(addresses),
+                )
+                # The name is only for display. The TXT record identifies the node.
+                self._zeroconf.register_service(service, allow_name_change=True)
             self._browser = z.ServiceBrowser(self._zeroconf, SERVICE, [on_change])
         except (OSError, RuntimeError, z.Error) as error:
             self._zeroconf.close()

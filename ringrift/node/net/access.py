@@ -39,6 +39,7 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork
 from ringrift.wire.certificates import Subject
 from ringrift.wire.details import AccessView
+from ringrift.wire.pairing import CLUSTER_PATH, PAIR_PATH, POLL_PATH
 from ringrift.wire.views import ErrorView
 
 T = TypeVar("T")
@@ -251,7 +252,7 @@ def authorize_request(
     """
     if (invalid := find_path_error(path)) is not None:
         return invalid  # Blob uploads do not pass through `RequestGuard`.
-    if path in (JOIN_PATH, REISSUE_PATH):
+    if path in (JOIN_PATH, REISSUE_PATH, CLUSTER_PATH, PAIR_PATH, POLL_PATH):
         return None
     if subject is None:
         return RequestError(

@@ -6,7 +6,6 @@ retry with the same key receives another certificate.
 `POST /renew` identifies the member by its client certificate and signs only that member's key.
 """
 
-import hashlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
@@ -40,6 +39,7 @@ from ringrift.wire.join import (
     Place,
     RenewReply,
     RenewRequest,
+    hash_secret,
 )
 
 MAX_CONCURRENT_JOINS = 4
@@ -121,11 +121,6 @@ class JoinHandler:
                 f"{error}. Joining requires a reachable signer{known}; to add one, run "
                 "`ringrift operator authority --root FILE` on a voter",
             ) from error
-
-
-def hash_secret(secret: str) -> str:
-    """Return the hash under which the state stores a token with this hex secret."""
-    return hashlib.sha256(bytes.fromhex(secret)).hexdigest()
 
 
 def voter_addresses(state: ClusterState) -> dict[str, tuple[Place, ...]]:

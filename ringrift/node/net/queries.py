@@ -1,10 +1,11 @@
-"""Send read-only queries to other nodes over peer links.
+"""Send queries to other nodes over peer links.
 
     requester ──▶ its relay ──▶ the target's relay ──▶ target
 
 A query takes the direct link if there is one. Otherwise each node on the route proxies it to the
 next, and tries another relay if that one has no route. Any node may query any other node, so the
-HTTP route that sends a query must authorize its caller.
+HTTP route that sends a query must authorize its caller. For the same reason, a query never changes
+anything, except to deny a join request.
 """
 
 import math

@@ -24,7 +24,7 @@ from ringrift.node.net.access import (
     json_response,
 )
 from ringrift.node.net.credentials import TOKEN_REQUIRED, read_csr_key
-from ringrift.node.net.joining import JoinHandler, hash_secret, voter_addresses
+from ringrift.node.net.joining import JoinHandler, voter_addresses
 from ringrift.node.raft.replica import ReplicaError
 from ringrift.node.state.commands import AdmitMember, ExpireToken
 from ringrift.node.state.members import NODE_ROLES, Member
@@ -32,7 +32,7 @@ from ringrift.node.state.results import Done, Refused
 from ringrift.wire import certificates
 from ringrift.wire.certificates import Subject
 from ringrift.wire.decoding import json_decoder
-from ringrift.wire.join import MAX_JOIN_BYTES, ReissueRequest, RenewReply
+from ringrift.wire.join import MAX_JOIN_BYTES, ReissueRequest, RenewReply, hash_secret
 
 log: structlog.stdlib.BoundLogger = structlog.get_logger("credentials")
 

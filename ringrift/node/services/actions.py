@@ -39,6 +39,7 @@ class ActionService(Service):
             read_architecture=self._read_architecture,
             store_file=self._store_file,
             unreachable=node.dead_nodes,
+            query=None if node.peers is None else node.queries.request,
         )
         super().__init__(
             routes=[

@@ -24,6 +24,7 @@ from ringrift.node.net.credentials import (
     send_peer_request,
 )
 from ringrift.node.net.joining import JoinHandler, build_join_route, build_renew_route
+from ringrift.node.net.pairing import DENY_TOPIC, LOOKUP_TOPIC, PairingHandler, build_pairing_routes
 from ringrift.node.net.peers import Peers
 from ringrift.node.net.reachability import ReachabilityMonitor
 from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
@@ -106,7 +107,12 @@ class PeerService(Service):
             barrier=node.leader.barrier,
         )
         reissue = ReissueHandler(joining, lambda: node.replica.voters, peers.record_expired)
+        is_enabled = node.settings.discovery.join_requests
+        self._pairing = PairingHandler(joining, node.clock.now, is_enabled=is_enabled)
+        node.queries.register(LOOKUP_TOPIC, partial(self._pairing.serve_query, deny=False))
+        node.queries.register(DENY_TOPIC, partial(self._pairing.serve_query, deny=True))
         routes = [
+            *build_pairing_routes(self._pairing),
             build_join_route(joining, node.clock.now),
             build_reissue_route(reissue),
             build_renew_route(issuer, node.state),
@@ -125,7 +131,11 @@ class PeerService(Service):
 
     def add_to_report(self, report: NodeReport) -> NodeReport:
         days_left = self._peers.credentials.days_left(self._node.utc_now())
-        return replace(report, certificate_expires_s=86_400 * days_left)
+        return replace(
+            report,
+            certificate_expires_s=86_400 * days_left,
+            join_requests=self._pairing.list_views(),
+        )
 
     async def _serve_port(self, reporter: LoopReporter) -> None:
         node = self._node

@@ -51,6 +51,7 @@ from ringrift.wire.views.models import (
 )
 from ringrift.wire.views.nodes import (
     GpuView,
+    JoinRequestView,
     MemberView,
     NodeMode,
     NodeView,
@@ -104,6 +105,7 @@ __all__ = [
     "GameStatsView",
     "GpuView",
     "HealthView",
+    "JoinRequestView",
     "LoopState",
     "LoopView",
     "MatchView",

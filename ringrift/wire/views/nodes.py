@@ -247,3 +247,21 @@ class SentinelView(View, frozen=True):
     formula: str
     memory_pressure_tier: str | None
     memory_percent: float | None
+
+
+class JoinRequestView(View, frozen=True):
+    """A machine that has asked to join without a token.
+
+    Attributes:
+        code: The code that `ringrift join` must show on that machine.
+        name: The name that it chose.
+        address: The IP address from which it connected.
+        expires_in_s: Seconds until the request expires.
+        role: The role with which an operator approved it, or None until then.
+    """
+
+    code: str
+    name: str
+    address: str
+    expires_in_s: float
+    role: str | None = None

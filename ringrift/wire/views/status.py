@@ -7,7 +7,7 @@ from ringrift.wire.views.configs import ConfigView
 from ringrift.wire.views.fleet import CostView, UpgradeView
 from ringrift.wire.views.health import CircuitView, HealthView, LoopView, ProblemView
 from ringrift.wire.views.learning import ArchitectureView, FeedbackView
-from ringrift.wire.views.nodes import MemberView, NodeView, PeerRole, PeerView
+from ringrift.wire.views.nodes import JoinRequestView, MemberView, NodeView, PeerRole, PeerView
 from ringrift.wire.views.work import StageView, WaitCountView, WorkView
 
 Readiness = Literal[
@@ -108,6 +108,7 @@ class StatusView(View, frozen=True):
         cost: The cluster's hourly cost, or None if no machine's cost is known.
         election_percentiles_s: `p50`, `p95` and `p99` of `election_s` over the last 100 elections
             since this node started, or None if it has observed none.
+        join_requests: The machines that are waiting to be admitted, oldest first.
     """
 
     at: float
@@ -165,3 +166,4 @@ class StatusView(View, frozen=True):
     upgrade: UpgradeView | None = None
     cost: CostView | None = None
     election_percentiles_s: dict[str, float] | None = None
+    join_requests: tuple[JoinRequestView, ...] | None = None

@@ -661,6 +661,10 @@ class DiscoverySettings(Section, frozen=True):
         tuple[str, ...],
         Meta(max_length=64, description="static peer addresses: HOST, HOST:PORT or [IPV6]:PORT"),
     ] = ()
+    join_requests: Annotated[
+        bool,
+        Meta(description="accept join requests without a token from private networks and tailnets"),
+    ] = True
 
 
 class BackupSettings(Section, frozen=True):

@@ -26,6 +26,7 @@ from ringrift.node.net.access import AccessControl
 from ringrift.node.net.credentials import CertificateIssuer
 from ringrift.node.net.joining import JoinHandler, build_join_route, build_renew_route
 from ringrift.node.net.leader_api import LeaderApi
+from ringrift.node.net.pairing import DENY_TOPIC, PairingHandler, build_pairing_routes
 from ringrift.node.net.peers import NodeAddress, Peers
 from ringrift.node.net.reissue import ReissueHandler, build_reissue_route
 from ringrift.node.pipeline.cluster.expiry import LeaseTable, LeaseTimeouts
@@ -147,10 +148,15 @@ class PeerServer:
         )
         blobs, blocking = BlobStore(self.paths.blobs), ThreadRunner(4)
         blob_server = BlobServer(blobs, blocking, clock)
-        actions = ActionHandler(
+        self.skipped_s = 0.0
+        self.pairing = PairingHandler(
+            join_handler, lambda: clock.now() + self.skipped_s, is_enabled=True
+        )
+        self.actions = ActionHandler(
             state, self.propose, lambda: (self.voter.term, self.voter.leader_id), node,
             self._new_token, Settings(profile="test"), clock,
             lambda sha256: blocking(partial(blobs.size, sha256)),
+            query=lambda _, topic, code: self.pairing.serve_query(code, deny=topic == DENY_TOPIC),
         )  # fmt: skip
         monitoring = build_monitoring_routes(FakeViewCache(), self.events, self._recent)
         return [
@@ -158,8 +164,9 @@ class PeerServer:
             build_reissue_route(self.reissue),
             build_renew_route(signing, state),
             build_blob_route(blob_server),
+            *build_pairing_routes(self.pairing),
             *monitoring,
-            build_actions_route(actions.act),
+            build_actions_route(self.actions.act),
         ]
 
     async def _recent(
