@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from ringrift.tui import plans
@@ -55,6 +56,10 @@ def _has_role(*roles: str) -> Condition:
         m.id == member and m.role in roles and not (m.revoked or m.left)
         for m in data.status.members
     )
+
+
+def _awaits_approval(data: ClusterData, code: str) -> bool:
+    return code in data.join_requests and data.join_requests[code].role is None
 
 
 def _has_config_mode(mode: str) -> Condition:
@@ -156,6 +161,33 @@ ACTIONS: Final = (
         _is_node,
         plans.plan_reset_everywhere,
         optional_subject=True,
+    ),
+    Action(
+        "admit",
+        "w",
+        "admit worker",
+        "Admit a machine that asks to join, as a worker.",
+        "request",
+        _awaits_approval,
+        partial(plans.plan_admission, "node"),
+    ),
+    Action(
+        "admit-voter",
+        "W",
+        "admit voter",
+        "Admit a machine that asks to join, as a voter.",
+        "request",
+        _awaits_approval,
+        partial(plans.plan_admission, "voter"),
+    ),
+    Action(
+        "deny",
+        "X",
+        "deny",
+        "Deny a machine's request to join.",
+        "request",
+        lambda data, code: code in data.join_requests,
+        plans.plan_denial,
     ),
     Action(
         "voter",
@@ -301,10 +333,14 @@ ACTIONS: Final = (
     ),
 )
 ACTIONS_BY_COMMAND: Final = {action.command: action for action in ACTIONS}
+GLOBAL_ACTIONS: Final = ("admit", "admit-voter", "deny", "fix")
+"""The commands of the actions that every page offers."""
 
 
 VOTER_ONLY: Final = frozenset(
     {
+        "admit",
+        "admit-voter",
         "elect",
         "voter",
         "non-voter",

@@ -17,6 +17,7 @@ _NOUNS: Final = {
     "work": "work item",
     "config": "game configuration",
     "circuit": "node",
+    "request": "join request",
     "feedback": "feedback loop",
 }
 
@@ -40,6 +41,8 @@ def _list_names(data: ClusterData, kind: str) -> dict[str, str]:
             return {data.get_name(node): node for node in data.nodes}
         case "member":
             return {data.get_name(member.id): member.id for member in data.status.members}
+        case "request":
+            return {code: code for code in data.join_requests}
         case "config":
             return {name: name for name in data.configs}
         case "work":

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from ringrift.tui.actions import ACTIONS_BY_COMMAND
+from ringrift.tui.actions import ACTIONS_BY_COMMAND, GLOBAL_ACTIONS
 from ringrift.tui.page import Page
 
 NAVIGATION_KEYS: Final = (
@@ -32,7 +32,7 @@ def build_help(page: Page, *, can_act: bool) -> dict[str, Sequence[tuple[str, st
     """Return the help sections, starting with the keys of the current page."""
     actions = [
         ACTIONS_BY_COMMAND[command]
-        for command in ("fix", *page.actions, *page.rare_actions)
+        for command in (*page.actions, *page.rare_actions, *GLOBAL_ACTIONS)
         if can_act
     ]
     own = [(action.key, action.description) for action in actions]

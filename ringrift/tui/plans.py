@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -138,6 +139,29 @@ def plan_add_voter(data: ClusterData, members: Sequence[str]) -> Plan:
         f"Give {_name_members(data, members)} the voter role?",
         f"The change needs a restart, which is automatic. With {plural(voters, 'voter')}, "
         f"quorum is {count_quorum(voters)}.",
+    )
+
+
+def plan_admission(role: Literal["node", "voter"], data: ClusterData, codes: Sequence[str]) -> Plan:
+    request = data.join_requests[_require_one(codes, "join request")]
+    impact = f"Continue only if `ringrift join` on that machine shows the code {request.code}."
+    if role == "voter":
+        voters = len(data.status.voters) + 1
+        impact += f" With {plural(voters, 'voter')}, quorum is {count_quorum(voters)}."
+    noun = "voter" if role == "voter" else "worker"
+    return Plan(
+        [api.ApproveJoin(code=request.code, role=role)],
+        f"Admit {request.name} ({request.address}) as a {noun}?",
+        impact,
+    )
+
+
+def plan_denial(data: ClusterData, codes: Sequence[str]) -> Plan:
+    names = [f"{data.join_requests[code].name} ({code})" for code in codes]
+    return Plan(
+        [api.DenyJoin(code=code) for code in codes],
+        f"Deny the join request of {join_names(names)}?",
+        "A denied machine can ask again.",
     )
 
 

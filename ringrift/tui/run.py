@@ -14,6 +14,7 @@ from ringrift.present.problems import summarize_health
 from ringrift.tui import queries
 from ringrift.tui.connection import Connection
 from ringrift.tui.draw.lines import fit, to_plain
+from ringrift.tui.panels.join_requests import draw_join_banner
 from ringrift.tui.screen_names import ScreenName
 from ringrift.tui.screens import PAGES
 from ringrift.tui.session import Session
@@ -99,7 +100,9 @@ async def render_text(client: AsyncClient, screen: ScreenName, width: int) -> st
                 errors[query] = str(error)
     verdict = "  ".join(part.text for part in summarize_health(status))
     heading = f"{verdict}  ringrift {status.version} on {status.name}"
-    body = "\n".join(to_plain(fit(line, width)).rstrip() for line in lines)
+    body = "\n".join(
+        to_plain(fit(line, width)).rstrip() for line in [*draw_join_banner(data), *lines]
+    )
     return f"{heading[:width]}\n\n{body.rstrip()}\n"
 
 

@@ -6,11 +6,12 @@ from functools import partial
 from typing import Any, Final, Literal
 
 from ringrift.tui import chrome
-from ringrift.tui.actions import ACTIONS_BY_COMMAND, Action, is_available
+from ringrift.tui.actions import ACTIONS_BY_COMMAND, GLOBAL_ACTIONS, Action, is_available
 from ringrift.tui.draw.lines import Line, Link, fit, join, pad, warn
 from ringrift.tui.draw.table import TableState, TableView
 from ringrift.tui.page import Frame, Page, PageState, Route
 from ringrift.tui.panels.configs import CONFIG_TABLE
+from ringrift.tui.panels.join_requests import draw_join_banner
 from ringrift.tui.panels.problems import PROBLEM_TABLE, draw_problem_banner, find_cause
 from ringrift.tui.queries import MODELS, Query
 from ringrift.tui.screens import PAGES, SCREENS
@@ -107,6 +108,7 @@ class Session:
     def render(self, data: ClusterData, width: int, height: int) -> list[Line]:
         """Draw the whole terminal: header, page and footer."""
         header = chrome.draw_header(data, self._screen, width, spaced=height >= chrome.SPACED_LINES)
+        header += draw_join_banner(data)
         header += draw_problem_banner(data, self.route.problem, width, (height - 4) // 3)
         room = max(1, height - len(header) - 1)
         body = self.draw_page(data, width, room)[:room]
@@ -130,6 +132,8 @@ class Session:
             return self.draw_page(data, width, height, plain=plain)
         if self.route.problem:
             self.frame.subjects["problem"] = self.route.problem
+        if (code := data.next_join_request) is not None:
+            self.frame.subjects["request"] = code
         return lines
 
     # Navigation.
@@ -215,7 +219,7 @@ class Session:
         frame, bindings = self.frame, list[Binding]()
         if frame is not None:
             bindings += self._bind_navigation(frame)
-            bindings += _bind_actions(frame, ("fix", *self.page.actions))
+            bindings += _bind_actions(frame, (*GLOBAL_ACTIONS, *self.page.actions))
             bindings += [
                 Binding(key.keys, key.hint, key.label, partial(key.run, frame))
                 for key in self.page.keys

@@ -12,6 +12,7 @@ from ringrift.tui.queries import MODELS, WORK, Query, T
 from ringrift.wire.details import AccessView
 from ringrift.wire.views import (
     ConfigView,
+    JoinRequestView,
     NodeView,
     ProblemView,
     StatusView,
@@ -87,6 +88,16 @@ class ClusterData:
     def nodes(self) -> dict[str, NodeView]:
         """The nodes, by ID."""
         return {node.id: node for node in self.status.nodes}
+
+    @cached_property
+    def join_requests(self) -> dict[str, JoinRequestView]:
+        """The join requests by code, oldest first."""
+        return {request.code: request for request in self.status.join_requests or ()}
+
+    @property
+    def next_join_request(self) -> str | None:
+        """The code of the oldest request that is not approved yet."""
+        return next((code for code, it in self.join_requests.items() if it.role is None), None)
 
     @cached_property
     def configs(self) -> dict[str, ConfigView]:
