@@ -18,7 +18,7 @@ from ringrift.location.locate import locate_usable
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.sentinel import sentinel_command
-from ringrift.ops.startup import check_start
+from ringrift.ops.startup import check_start, describe_standalone
 
 
 def node(
@@ -66,6 +66,9 @@ def node(
             )
         load_settings(profile, os.environ)
         print_note(announcement)
+    with handle_interrupts(sys.exit):
+        if notice := describe_standalone(directory, profile, data):
+            print_note(notice)
     command = sentinel_command(profile, directory, port_offset)
     sys.stdout.flush()
     os.execv(command[0], command)  # Signals must go directly to the sentinel.

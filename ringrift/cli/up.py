@@ -23,7 +23,7 @@ from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.log_files import OUTPUT_LOG
 from ringrift.ops.join_token import TokenSource
 from ringrift.ops.sentinel import Sentinel, is_running
-from ringrift.ops.startup import check_start
+from ringrift.ops.startup import check_start, describe_standalone
 from ringrift.present.live_view import WATCHED_MODELS, LiveView
 
 if TYPE_CHECKING:
@@ -79,6 +79,8 @@ def up(
                     notes.append(announcement)
                 sentinel = Sentinel.start(profile, directory, port_offset)
                 _print_line(" ".join(notes))
+                if notice := describe_standalone(directory, profile, data):
+                    _print_line(notice)
                 sentinel.wait_for_startup(client)
             _watch_node(client, sentinel, profile)
     except KeyboardInterrupt:

@@ -7,14 +7,19 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from ringrift.base.errors import UserError
+from ringrift.base.format import join_names
 from ringrift.base.paths import list_data_roots
-from ringrift.connection import Warn
+from ringrift.connection import Warn, format_target_options
+from ringrift.location.contents import holds_standalone_node
 from ringrift.location.locate import list_other_directories
 from ringrift.location.roots import list_roots
 from ringrift.node.lifecycle import intent
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.startup_errors import is_temporary
 from ringrift.wire.join import PREFIX, TOKEN_VARIABLE
+
+STARTUP_SEARCH_S = 5.0
+"""The longest time by which the search for clusters delays a standalone server's start."""
 
 
 def check_start(directory: Path, warn: Warn, *, is_default: bool) -> str | None:
@@ -52,6 +57,30 @@ def check_start(directory: Path, warn: Warn, *, is_default: bool) -> str | None:
                 f"{name} holds a join token. Rename it to {TOKEN_VARIABLE}, or unset it"
             )
     return f"Creating a new cluster in {directory}, with this node as its only member."
+
+
+def describe_standalone(directory: Path, profile: str, data: Path | None) -> str | None:
+    """Return the notice for a server that starts alone, with the clusters that it can see."""
+    from ringrift.node.runtime.profile import load_settings
+
+    paths = NodePaths(directory)
+    if os.path.lexists(paths.identity) and not holds_standalone_node(paths):
+        return None
+    settings = load_settings(profile, os.environ)
+    if settings.pipeline.initial_configs != "all":  # A laptop is expected to be alone.
+        return None
+    from ringrift.ops.cluster_search import format_cluster, search_clusters
+
+    options = format_target_options(None, data)
+    clusters = search_clusters(settings, timeout_s=STARTUP_SEARCH_S).list_clusters()
+    alone = "This node is standalone: it runs alone, and accepts no connections from the network."
+    if clusters:
+        names = join_names([format_cluster(*each) for each in clusters])
+        return f"{alone}\nFound {names}. To join, run `ringrift join{options}` in another terminal."
+    return (
+        f"{alone}\nFound no cluster. To form one, keep the nodes running, run "
+        f"`ringrift init{options}` on one machine, and then `ringrift join` on the others."
+    )
 
 
 @contextmanager
