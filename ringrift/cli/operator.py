@@ -21,10 +21,10 @@ from ringrift.cli.shared.output import Console, print_json
 from ringrift.cli.shared.submit import (
     expand_display_name,
     submit,
-    submit_action,
     submit_with_warnings,
 )
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
+from ringrift.ops.action_checks import require_elected
 from ringrift.wire import actions
 from ringrift.wire.join import Role, Timing
 
@@ -64,8 +64,12 @@ def list_voters(*, target: Target = LOCAL_NODE, as_json: AsJson = False) -> None
 def transfer(
     to: MemberName | None = None, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
 ) -> None:
-    """Transfer leadership to the given voter, or to any eligible voter."""
-    submit_action(target, actions.TransferLeadership(to=to), as_json=as_json)
+    """Force an election: transfer leadership to the given voter, or to any eligible voter."""
+    with open_client(target) as client:
+        before = client.status()
+        to = to and expand_display_name(before, to)
+        submit(client, actions.TransferLeadership(to=to), as_json=as_json)
+        require_elected(client, before, to)
 
 
 @raft.command

@@ -18,6 +18,7 @@ from ringrift.cli.shared.options import AsJson, flag, parse_duration, parse_hash
 from ringrift.cli.shared.output import print_json
 from ringrift.cli.shared.submit import require_upgraded_node, submit_action
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
+from ringrift.ops.action_checks import require_possible
 from ringrift.wire.actions import CreateToken, RevokeToken
 from ringrift.wire.join import Role, read_token
 
@@ -60,6 +61,7 @@ def create(
     if request.reusable or request.ephemeral:
         require_upgraded_node(target)
     with open_client(target) as client:
+        require_possible(client, request)
         reply = client.act(request)
     if as_json:
         print_json(reply)

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from ringrift.base.format import plural
 from ringrift.present import text
+from ringrift.wire.impact import is_unreachable
 from ringrift.wire.views import JoinRequestView, MemberView, NodeView, StatusView
 
 _CALM_MEMORY_TIERS = (None, "NORMAL", "CAUTION")
@@ -33,11 +34,6 @@ def build_display_names(status: StatusView) -> dict[str, str]:
 def is_up(node: NodeView) -> bool:
     """Return whether a node is known to be running and responding."""
     return bool(node.alive) and not (node.silent or node.restarting)
-
-
-def is_unreachable(node: NodeView) -> bool:
-    """Return whether a node is down, other than for a planned restart."""
-    return (node.alive is False or node.silent) and not node.restarting
 
 
 def count_up(status: StatusView, *, voters: bool = False) -> int:

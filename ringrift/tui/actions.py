@@ -358,6 +358,11 @@ VOTER_ONLY: Final = frozenset(
 
 def explain_unavailable(action: Action, data: ClusterData) -> str:
     """Return why an action cannot be submitted on this connection, or an empty string."""
+    if data.failed_over and data.access.role in ("node", "voter"):
+        return (
+            f"the local node is not responding, and its certificate is read-only on "
+            f"{data.status.name}. Start the local node, or run `ringrift tui` on {data.status.name}"
+        )
     if not data.access.actions:
         return "this dashboard is read-only"
     if data.disconnected:
@@ -369,8 +374,6 @@ def explain_unavailable(action: Action, data: ClusterData) -> str:
     return ""
 
 
-def is_available(action: Action, data: ClusterData, subjects: Sequence[str]) -> bool:
-    """Return whether the user may run an action on at least one of `subjects` now."""
-    if explain_unavailable(action, data):
-        return False
+def is_applicable(action: Action, data: ClusterData, subjects: Sequence[str]) -> bool:
+    """Return whether an action applies to at least one of `subjects`, or needs none."""
     return action.optional_subject or any(action.applies(data, key) for key in subjects)

@@ -19,9 +19,9 @@ from ringrift.tui.connection import Connection
 from ringrift.tui.help import build_help
 from ringrift.tui.page import Route
 from ringrift.tui.poller import Poller
-from ringrift.tui.runner import ActionRunner
+from ringrift.tui.runner import ERROR_TIMEOUT_S, ActionRunner
 from ringrift.tui.screens import SCREENS
-from ringrift.tui.session import CopyText, Intent, RunAction, Session
+from ringrift.tui.session import CopyText, Intent, RunAction, Session, ShowObstacle
 from ringrift.tui.terminal import TerminalApp
 from ringrift.tui.widgets.canvas import Canvas
 from ringrift.tui.widgets.dialogs import ConfirmDialog, HelpDialog
@@ -200,6 +200,8 @@ class Dashboard(TerminalApp):
                 self.session.open(intent)
             case RunAction():
                 await self._runner.confirm(intent, partial(self.session.clear_marks, intent))
+            case ShowObstacle(message=message):
+                self.notify(message, severity="warning", markup=False, timeout=ERROR_TIMEOUT_S)
             case CopyText(text=text):
                 self.copy_to_clipboard(text)
                 self.notify("Sent to the terminal's clipboard.")

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ringrift.present import text
-from ringrift.present.nodes import count_up, get_games_per_s, is_unreachable
+from ringrift.present.nodes import count_up, get_games_per_s
 from ringrift.present.problems import summarize_health
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
@@ -28,6 +28,7 @@ from ringrift.tui.draw.lines import (
 from ringrift.tui.panels.nodes import describe_quorum, format_voter_symbol
 from ringrift.tui.screens import SCREENS
 from ringrift.tui.state import ClusterData
+from ringrift.wire.impact import is_unreachable
 
 SPACED_LINES: Final = 32
 """The terminal height from which a blank line follows the header."""

@@ -12,7 +12,7 @@ from ringrift.tui import queries
 from ringrift.tui.setting_values import format_value
 from ringrift.tui.state import ClusterData
 from ringrift.wire import actions as api
-from ringrift.wire.impact import action_warnings
+from ringrift.wire.impact import action_warnings, find_obstacle, is_unreachable
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import FEEDBACK_SETTING, ModelView, SettingView, StatusView
 
@@ -36,6 +36,13 @@ class Plan:
     question: str
     impact: str
     typed_answer: str = ""
+
+
+def require_possible(status: StatusView, requests: Iterable[api.ActionRequest]) -> None:
+    """Raise `NotApplicableError` if one of the requests cannot succeed now."""
+    for request in requests:
+        if obstacle := find_obstacle(status, request):
+            raise NotApplicableError(obstacle)
 
 
 def list_warnings(status: StatusView, requests: Iterable[api.ActionRequest]) -> list[str]:
@@ -68,14 +75,8 @@ def _name_members(data: ClusterData, members: Sequence[str]) -> str:
 
 
 def _describe_running_jobs(data: ClusterData, nodes: Sequence[str]) -> str:
-    unreachable = [node for node in nodes if data.nodes[node].alive is False]
-    jobs = sum(data.nodes[node].items for node in nodes if node not in unreachable)
+    jobs = sum(data.nodes[node].items for node in nodes if data.nodes[node].alive is not False)
     impact = f"{plural(jobs, 'running job')} will save partial results and stop."
-    if unreachable:
-        delay = (
-            f"The request takes effect on {_name_members(data, unreachable)} after reconnection."
-        )
-        return f"{impact} {delay}" if jobs else delay
     return impact if jobs else "No running jobs are affected."
 
 
@@ -209,7 +210,7 @@ def plan_circuit_reset(data: ClusterData, circuits: Sequence[str]) -> Plan:
 
 
 def plan_reset_everywhere(data: ClusterData, _: Sequence[str]) -> Plan:
-    nodes = [node.id for node in data.status.nodes]
+    nodes = [node.id for node in data.status.nodes if not is_unreachable(node)]
     return Plan(
         [api.ResetCircuits(node=node) for node in nodes],
         f"Reset all circuit breakers on {plural(len(nodes), 'node')}?",

@@ -9,13 +9,20 @@ from textual.screen import Screen
 
 from ringrift.client import ClientError, RefusedError
 from ringrift.tui.connection import Connection
-from ringrift.tui.plans import NotApplicableError, Plan, find_setting, list_warnings
+from ringrift.tui.plans import (
+    NotApplicableError,
+    Plan,
+    find_setting,
+    list_warnings,
+    require_possible,
+)
 from ringrift.tui.poller import Poller
 from ringrift.tui.session import RunAction
 from ringrift.tui.setting_values import format_value, parse_value
 from ringrift.tui.state import ClusterData
 from ringrift.tui.widgets.dialogs import ConfirmDialog, SettingDialog
 from ringrift.wire.actions import ActionRequest, SetChampion, ShareSettings
+from ringrift.wire.impact import find_obstacle
 from ringrift.wire.views import SettingView
 
 ERROR_TIMEOUT_S: Final = 12.0
@@ -41,11 +48,13 @@ class ActionRunner:
             if not subjects and not action.optional_subject:
                 raise NotApplicableError(f"{action.command} does not apply to the selection.")
             if action.plan is None:
+                require_possible(data.status, [ShareSettings(values=())])
                 await self._edit_setting(data, subjects, intent.value)
                 return
             plan = action.plan(data, subjects)
+            require_possible(data.status, plan.requests)
         except NotApplicableError as error:
-            self._app.notify(str(error), severity="warning", markup=False)
+            self._app.notify(str(error), severity="warning", markup=False, timeout=ERROR_TIMEOUT_S)
             return
 
         warnings = list_warnings(data.status, plan.requests)
@@ -54,7 +63,8 @@ class ActionRunner:
             if not confirmed:
                 return
             current = self._poller.data or data
-            if set(list_warnings(current.status, plan.requests)) - set(warnings):
+            is_blocked = any(find_obstacle(current.status, each) for each in plan.requests)
+            if is_blocked or set(list_warnings(current.status, plan.requests)) - set(warnings):
                 await self.confirm(intent, on_confirmed)  # The impact has changed meanwhile.
                 return
             on_confirmed()

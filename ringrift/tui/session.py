@@ -6,7 +6,13 @@ from functools import partial
 from typing import Any, Final, Literal
 
 from ringrift.tui import chrome
-from ringrift.tui.actions import ACTIONS_BY_COMMAND, GLOBAL_ACTIONS, Action, is_available
+from ringrift.tui.actions import (
+    ACTIONS_BY_COMMAND,
+    GLOBAL_ACTIONS,
+    Action,
+    explain_unavailable,
+    is_applicable,
+)
 from ringrift.tui.draw.lines import Line, Link, fit, join, pad, warn
 from ringrift.tui.draw.table import TableState, TableView
 from ringrift.tui.page import Frame, Page, PageState, Route
@@ -37,7 +43,14 @@ class CopyText:
     text: str
 
 
-Intent = RunAction | CopyText | Literal["filter", "palette", "help", "quit"]
+@dataclass(frozen=True, slots=True)
+class ShowObstacle:
+    """Explain why a key's action is unavailable."""
+
+    message: str
+
+
+Intent = RunAction | ShowObstacle | CopyText | Literal["filter", "palette", "help", "quit"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,7 +307,12 @@ def _bind_actions(frame: Frame, commands: Sequence[str]) -> list[Binding]:
     bindings: list[Binding] = []
     for action in (ACTIONS_BY_COMMAND[command] for command in commands):
         subjects = frame.list_subjects(action.subject)
-        if is_available(action, frame.data, subjects):
+        if not is_applicable(action, frame.data, subjects):
+            continue
+        if reason := explain_unavailable(action, frame.data):
+            explain = partial(ShowObstacle, f"Cannot run {action.command}: {reason}.")
+            bindings.append(Binding((action.key,), "", action.label, explain))
+        else:
             run = partial(RunAction, action, subjects)
             bindings.append(Binding((action.key,), action.key, action.label, run))
     return bindings

@@ -1,4 +1,4 @@
-"""Predict whether an operator action would cause a loss of quorum or stop work."""
+"""Predict whether an operator action would fail, lose the quorum or stop work."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -8,10 +8,14 @@ from ringrift.base.quorum import count_quorum
 from ringrift.wire.actions import (
     ActionRequest,
     ChangeRole,
+    DenyJoin,
+    DropGames,
+    ResetCircuits,
     RestartNode,
     RevokeMember,
     SetNodeMode,
     SetTiming,
+    TransferLeadership,
 )
 from ringrift.wire.views import NodeView, StatusView
 from ringrift.wire.work_kinds import WORK_KINDS
@@ -21,8 +25,53 @@ from ringrift.wire.work_kinds import WORK_KINDS
 class ActionWarning:
     """A consequence that the operator should see before an action is submitted."""
 
-    code: Literal["quorum", "last_worker"]
+    code: Literal["quorum", "last_worker", "unreachable"]
     message: str
+
+
+def find_obstacle(status: StatusView, action: ActionRequest) -> str | None:
+    """Return why `action` cannot succeed now, or None.
+
+    An unreachable node can still be drained, demoted and revoked, in order to remove it.
+    """
+    match action:
+        case DenyJoin() | DropGames(dry_run=True):
+            return None  # These commit nothing.
+        case _ if not status.voter_quorum_ok:
+            return _describe_missing_quorum(status)
+        case (
+            TransferLeadership(to=str(given)) | RestartNode(node=given) | ResetCircuits(node=given)
+        ):
+            node = _find_node(status, given)
+            if node is not None and is_unreachable(node):
+                return f"{node.name} is unreachable. Start it, or run `ringrift doctor` on it."
+        case _:
+            pass
+    return None
+
+
+def is_unreachable(node: NodeView) -> bool:
+    """Return whether a node is down, other than for a planned restart."""
+    return (node.alive is False or node.silent) and not node.restarting
+
+
+def _describe_missing_quorum(status: StatusView) -> str:
+    total = len(status.voters)
+    down = [node.name for node in _list_voters(status) if not _is_available(node)]
+    if not down or total - len(down) >= count_quorum(total):
+        return "The cluster has no leader. Try again shortly, or run `ringrift health`."
+    return (
+        f"The cluster has no quorum, which needs {count_quorum(total)} of {total} voters. "
+        f"Start or reconnect {', '.join(down)}."
+    )
+
+
+def _list_voters(status: StatusView) -> list[NodeView]:
+    return [node for node in status.nodes if node.id in status.voters]
+
+
+def _is_available(node: NodeView) -> bool:
+    return bool(node.alive) and not (node.restarting or node.silent)
 
 
 def action_warnings(status: StatusView, action: ActionRequest) -> tuple[ActionWarning, ...]:
@@ -30,7 +79,11 @@ def action_warnings(status: StatusView, action: ActionRequest) -> tuple[ActionWa
 
     An action on an unknown or ambiguous node has no warnings, because the node rejects it.
     """
-    return (*_check_quorum_loss(status, action), *_check_last_worker(status, action))
+    return (
+        *_check_quorum_loss(status, action),
+        *_check_last_worker(status, action),
+        *_check_delay(status, action),
+    )
 
 
 def stop_warnings(status: StatusView) -> tuple[ActionWarning, ...]:
@@ -55,8 +108,8 @@ def _check_quorum_loss(
 ) -> Iterator[ActionWarning]:
     if len(status.nodes) <= 1:
         return
-    voters = [node for node in status.nodes if node.id in status.voters]
-    available = [node for node in voters if node.alive and not (node.restarting or node.silent)]
+    voters = _list_voters(status)
+    available = list(filter(_is_available, voters))
     total = len(status.voters)
     match action:
         case RestartNode(node=given):
@@ -97,6 +150,17 @@ def _check_last_worker(status: StatusView, action: ActionRequest) -> Iterator[Ac
         yield ActionWarning(
             "last_worker", f"{node.name} is the last active {role}, so {work} will stop."
         )
+
+
+def _check_delay(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
+    match action:
+        case SetNodeMode(node=given) | ChangeRole(member=given, role="voter"):
+            node = _find_node(status, given)
+        case _:
+            return
+    if node is not None and is_unreachable(node):
+        message = f"{node.name} is unreachable, and applies the change only after it reconnects."
+        yield ActionWarning("unreachable", message)
 
 
 def _active_kinds(node: NodeView) -> tuple[str, ...]:

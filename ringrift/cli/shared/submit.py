@@ -9,6 +9,7 @@ from ringrift.base.errors import UserError
 from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.target import Target, open_client, open_registry
 from ringrift.location.locate import Need
+from ringrift.ops.action_checks import require_possible
 from ringrift.present.nodes import build_display_names
 from ringrift.wire import actions
 from ringrift.wire.impact import ActionWarning, action_warnings, stop_warnings
@@ -73,7 +74,7 @@ def submit_with_warnings(
     client: "Client", request: actions.ActionRequest, *, yes: bool = False, as_json: bool = False
 ) -> actions.ActionReply:
     """Submit an action after `confirm_warnings`, then print and return the reply."""
-    confirm_warnings(action_warnings(client.status(), request), yes=yes)
+    confirm_warnings(action_warnings(require_possible(client, request), request), yes=yes)
     return submit(client, request, as_json=as_json)
 
 
@@ -112,6 +113,7 @@ def submit_all(
 def _send(client: "Client", request: actions.ActionRequest) -> actions.ActionReply:
     from ringrift.client import RefusedError
 
+    require_possible(client, request)
     try:
         return client.act(request)
     except RefusedError as error:

@@ -6,7 +6,7 @@ from ringrift.base.format import plural
 from ringrift.base.quorum import count_quorum
 from ringrift.present import text
 from ringrift.present.fleet import describe_upgrade, format_price, get_upgrade_label
-from ringrift.present.nodes import count_up, is_unreachable, is_up, list_conditions
+from ringrift.present.nodes import count_up, is_up, list_conditions
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
     Line,
@@ -23,6 +23,7 @@ from ringrift.tui.draw.lines import (
 )
 from ringrift.tui.panels.problems import get_problem_style
 from ringrift.tui.state import ClusterData
+from ringrift.wire.impact import is_unreachable
 from ringrift.wire.views import NodeView
 
 # Failing loops and open circuit breakers are omitted, because they are shown as problems.
