@@ -136,6 +136,7 @@ def main() -> None:
             print(format_version(), flush=True)
         else:
             from ringrift.cli.shared.streams import filter_echoed_input
+            from ringrift.cli.shared.unknown_commands import reject_unknown_command
             from ringrift.cli.shared.unknown_options import reject_unknown_options
 
             filter_echoed_input()
@@ -147,6 +148,7 @@ def main() -> None:
                 if sys.argv[1] in PYTORCH_COMMANDS:
                     require_working_directory()
                 parser = build_parser()
+                reject_unknown_command(parser, sys.argv[1:])
                 reject_unknown_options(parser, sys.argv[1:])
                 parser(sys.argv[1:])
     except KeyboardInterrupt:

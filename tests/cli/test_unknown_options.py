@@ -7,6 +7,7 @@ import pytest
 from cyclopts import App
 
 from ringrift.cli.main import build_parser
+from ringrift.cli.shared.unknown_commands import SYNONYMS
 from ringrift.cli.shared.unknown_options import reject_unknown_options
 from tests.support.cli import ringrift
 
@@ -67,3 +68,28 @@ def test_error_suggests_a_fix(arguments, hint):
 )
 def test_values_and_help_are_not_unknown_options(arguments):
     reject_unknown_options(build_parser(), arguments)
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("stauts", "status"),
+        ("nodes", "members"),
+        ("elect", "operator raft transfer"),
+        ("models lsit", "models list"),
+        ("remote sett", "remote set"),
+        ("xyzzy", "--help"),
+    ],
+)
+def test_unknown_command_is_reported_before_its_options(typed, meant):
+    result = ringrift(*typed.split(), "--data", "a")
+    assert result.returncode == 2
+    assert result.stderr.startswith("Unknown command")
+    assert f"`ringrift {meant}`" in result.stderr
+
+
+def test_synonyms_lead_to_commands():
+    parser = build_parser()
+    for command in SYNONYMS.values():
+        _, _, rest = parser.parse_commands(command.split())
+        assert all(word.startswith("--") or word.isupper() for word in rest)
