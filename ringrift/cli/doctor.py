@@ -9,6 +9,7 @@ ringrift doctor clocks voters --url https://gpu-3:8775
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -16,7 +17,7 @@ from cyclopts import Parameter
 
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AsJson, DataDirectory, PortOffset, flag
-from ringrift.cli.shared.output import print_json, warn
+from ringrift.cli.shared.output import Console, print_json, warn
 from ringrift.cli.shared.paths import NameOrPath
 from ringrift.cli.shared.target import Target
 from ringrift.connection.addresses import is_user_directory
@@ -52,10 +53,12 @@ def doctor(
     """Diagnose a machine and its cluster, and suggest fixes.
 
     Exits 1 if a check or repair fails. Repairs nothing without --fix. The first run compiles the
-    game engine, which takes about two minutes.
+    game engine, which takes a few minutes.
     """
+    from ringrift.doctor.engine import has_missing_kernels
     from ringrift.doctor.report import format_report
     from ringrift.doctor.runner import all_passed, build_checks, run_and_repair, run_checks
+    from ringrift.ops.doctor_progress import DoctorProgress
 
     _require_known_checks(checks)
     if list_checks:
@@ -67,16 +70,19 @@ def doctor(
     if installation.url is not None and port_offset:
         raise UserError("--port-offset applies only to a local node; put the port in --url instead")
     _print_progress(f"Checking {installation.url or 'this machine'} …")
-    if fix:
-        results = run_and_repair(
-            installation, checks, lambda check: _print_progress(f"Repairing {check} …")
-        )
-    else:
-        results = run_checks(build_checks(installation, checks))
+    with Console() as console:
+        inspect_cache = partial(has_missing_kernels, installation.data)
+        progress = DoctorProgress(console, inspect_cache, prints_results=not (fix or as_json))
+        if fix:
+            results = run_and_repair(
+                installation, checks, lambda check: console.note(f"Repairing {check} …"), progress
+            )
+        else:
+            results = run_checks(build_checks(installation, checks), progress)
     if as_json:
         print_json(results)
     else:
-        sys.stdout.write(format_report(results))
+        sys.stdout.write(format_report(results, progress.printed))
         if fix and not any(result.repaired or result.repair_error for result in results):
             print("Nothing was changed: no finding has an automatic repair.")
     raise SystemExit(0 if all_passed(results) else 1)

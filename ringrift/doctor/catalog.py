@@ -52,7 +52,7 @@ def _check_kernel_cache(context: Context) -> Finding:
 
     fix = context.format_command("doctor", "--fix")
     return engine.check_kernel_cache(
-        context.data, context.probe_engine, needs_all=needs_all, fix=fix
+        context.data, context.probe_engine_last, needs_all=needs_all, fix=fix
     )
 
 

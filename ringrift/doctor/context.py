@@ -22,7 +22,7 @@ from ringrift.doctor.check import (
     once,
     skipped,
 )
-from ringrift.doctor.engine import probe_engine
+from ringrift.doctor.engine import COMPILING_CHECKS, EngineReport, probe_engine
 from ringrift.location.contents import holds_user_credentials, is_member, is_unserved
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.node.runtime.limits import PSUTIL_ERRORS
@@ -76,6 +76,15 @@ class Context:
         self.probe_engine = once(partial(probe_engine, self.data))
         self.checks: dict[str, Callable[[], Finding]] = {}
         self._port_offset = installation.port_offset
+
+    def probe_engine_last(self) -> EngineReport:
+        """Like `probe_engine`, but count the kernels that the other selected checks compile."""
+        report = self.probe_engine()
+        others = [self.checks[name] for name in COMPILING_CHECKS if name in self.checks]
+        for check in others:
+            check()
+        is_outdated = others and report.missing and not report.damaged
+        return probe_engine(self.data) if is_outdated else report
 
     def _fetch_report(self) -> NodeReport:
         if self.url is None and is_unserved(self.paths.socket):

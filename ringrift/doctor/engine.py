@@ -26,6 +26,9 @@ from ringrift.wire.decoding import convert
 GAMES_TIMEOUT_S = 420.0  # compiling every kernel takes about two minutes, more on a busy machine
 COMPILE_TIMEOUT_S = 1800.0
 
+COMPILING_CHECKS = ("answers", "gpu", "golden-games")
+"""The checks that compile the kernels that they need."""
+
 # Nine short games from the public corpus, covering all boards, 2-4 players, rare moves and endings.
 GOLDEN = Path(__file__).with_name("golden.jsonl")
 
@@ -46,6 +49,12 @@ if not result["damaged"]:
                         "differences": report.differences, "examples": report.examples[:1],
                         "seconds": time.monotonic() - started}
 print(json.dumps(result))
+"""
+
+MISSING_SCRIPT = """
+import json
+from ringrift.train.runner.kernel_status import list_missing_groups
+print(json.dumps({"missing": list_missing_groups()}))
 """
 
 # Unlike `compile_kernels`, `load_kernels` takes no group locks, so jobs never wait for this
@@ -98,6 +107,16 @@ def probe_engine(data: Path, games: Path = GOLDEN) -> EngineReport:
         PROBE_SCRIPT, str(games), timeout_s=GAMES_TIMEOUT_S, environment=environment
     )
     return convert(result, EngineReport)
+
+
+def has_missing_kernels(data: Path) -> bool:
+    """Return whether the cache is known to be incomplete, without compiling anything."""
+    try:
+        environment = build_cache_environment(os.environ, NodePaths(data).cache)
+        result = run_script(MISSING_SCRIPT, timeout_s=GAMES_TIMEOUT_S, environment=environment)
+    except (ScriptError, CacheError):
+        return False  # The checks report the cause.
+    return bool(result["missing"])
 
 
 def check_golden_games(probe: Callable[[], EngineReport]) -> Finding:

@@ -2,7 +2,7 @@
 
 import textwrap
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from ringrift.base.format import plural
@@ -25,17 +25,20 @@ MIN_FOLDED = 3
 FOLDED_WIDTH = 80
 
 
-def format_report(results: Sequence[CheckResult]) -> str:
-    """Format one line for each check, followed by the cause and fix of any problem."""
+def format_report(results: Sequence[CheckResult], printed: Collection[str] = ()) -> str:
+    """Format one line for each check, followed by the cause and fix of any problem.
+
+    The checks whose IDs are in `printed` appear only in the totals.
+    """
     omitted = defaultdict[str, list[str]](list)
     for result in results:
-        if result.state in ("skipped", "not applicable") and not _has_repair_outcome(result):
+        if is_omitted(result):
             omitted[result.value].append(result.id)
     folded = {reason: ids for reason, ids in omitted.items() if len(ids) >= MIN_FOLDED}
     shown = [result for result in results if result.id not in folded.get(result.value, ())]
 
-    width = max((len(result.id) for result in shown), default=0)
-    lines = [line for result in shown for line in _format_result(result, width)]
+    width = max((len(result.id) for result in results), default=0)
+    lines = [line for it in shown if it.id not in printed for line in format_result(it, width)]
     for reason, ids in folded.items():
         text = f"– {reason} ({', '.join(ids)})"
         lines += textwrap.wrap(text, FOLDED_WIDTH, subsequent_indent="  ", break_on_hyphens=False)
@@ -48,11 +51,17 @@ def format_report(results: Sequence[CheckResult]) -> str:
     return printable_lines("\n".join(lines)) + "\n"
 
 
+def is_omitted(result: CheckResult) -> bool:
+    """Return whether a check did not run, so that it may share a line with others."""
+    return result.state in ("skipped", "not applicable") and not _has_repair_outcome(result)
+
+
 def _has_repair_outcome(result: CheckResult) -> bool:
     return bool(result.repaired or result.repair_error)
 
 
-def _format_result(result: CheckResult, width: int) -> Iterator[str]:
+def format_result(result: CheckResult, width: int) -> Iterator[str]:
+    """Yield the lines for one check, with its ID padded to `width`."""
     yield f"{SYMBOLS[result.state]} {result.id:<{width}}  {result.value}"
     details = [
         *(("repaired:", change) for change in result.repaired),

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Collection, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -30,6 +30,9 @@ from ringrift.node.runtime.directory import (
     PathError,
     read_profile_name,
 )
+
+PROGRESS_INTERVAL_S = 1.0
+"""Results are reported in batches, so that the quick checks keep their order."""
 
 
 class CheckResult(msgspec.Struct, frozen=True):
@@ -93,10 +96,21 @@ def _evaluate(run: Callable[[], Finding]) -> Finding:
         )
 
 
-def run_checks(checks: Sequence[Check]) -> list[CheckResult]:
+OnProgress = Callable[[Sequence[CheckResult], Sequence[str]], None]
+"""Receives the results since its previous call, and the IDs of the unfinished checks."""
+
+
+def run_checks(checks: Sequence[Check], on_progress: OnProgress | None = None) -> list[CheckResult]:
     """Run checks concurrently and return their results in the same order."""
     with ThreadPoolExecutor(max_workers=max(1, len(checks))) as pool:
-        return list(pool.map(_run_check, checks))
+        futures = {pool.submit(_run_check, check): check.id for check in checks}
+        pending: list[Future[CheckResult]] = list(futures)
+        while pending and on_progress is not None:
+            done, _ = wait(pending, PROGRESS_INTERVAL_S)
+            results = [future.result() for future in pending if future in done]
+            pending = [future for future in pending if future not in done]
+            on_progress(results, [futures[future] for future in pending])
+        return [future.result() for future in futures]
 
 
 def _run_check(check: Check) -> CheckResult:
@@ -116,7 +130,10 @@ def _run_check(check: Check) -> CheckResult:
 
 
 def run_and_repair(
-    installation: Installation, ids: Collection[str], on_repair: Callable[[str], object]
+    installation: Installation,
+    ids: Collection[str],
+    on_repair: Callable[[str], object],
+    on_progress: OnProgress | None = None,
 ) -> list[CheckResult]:
     """Run checks and perform their repairs. If there were any, run the checks again.
 
@@ -124,9 +141,10 @@ def run_and_repair(
         installation: The node to check.
         ids: The checks to run. Empty means all.
         on_repair: Called with a check's ID before its repair starts.
+        on_progress: Called during the first run of the checks.
     """
     checks = build_checks(installation, ids)
-    results = run_checks(checks)
+    results = run_checks(checks, on_progress)
     outcomes: dict[str, tuple[tuple[str, ...], str]] = {}
     for check in checks:
         if (repair := check.run().repair) is not None:
