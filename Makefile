@@ -80,7 +80,7 @@ check: lint test test-extended  ## run all checks that a change must pass
 
 $(VENV)/bin/python:
 	@$(PYTHON) -m tools.select_software python || \
-	    { echo "Choose another Python: make PYTHON=/path/to/python3.12 $(MAKECMDGOALS)" >&2; exit 2; }
+	    { echo "Or choose an installed Python: make PYTHON=/path/to/python3.12 $(MAKECMDGOALS)" >&2; exit 2; }
 	$(PYTHON) -m venv $(VENV)
 
 # --no-compile saves about a minute; Python compiles each module on first import instead.

@@ -3,7 +3,7 @@
 #   docker build -f deploy/Dockerfile -t ringrift .
 #   docker build -f deploy/Dockerfile -t ringrift:cuda --build-arg TORCH=cu130 .
 
-# Any image with Python 3.11 to 3.14 and its venv module. PyTorch's CUDA builds bring their own
+# Any image with Python 3.11.1 to 3.14 and its venv module. PyTorch's CUDA builds bring their own
 # CUDA libraries, and the container runtime provides the driver.
 ARG BASE=docker.io/library/python:3.11-slim-bookworm
 FROM $BASE

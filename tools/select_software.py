@@ -5,6 +5,7 @@ python -m tools.select_software torch    # print the arguments that select the P
 """
 
 import os
+import platform
 import sys
 from pathlib import Path
 
@@ -19,9 +20,10 @@ def main(topic: str) -> int:
     # Without a GPU, `make` uses only PyPI. That build also serves a Slurm login node's GPU jobs.
     software = builds.choose_software(detect_machine(os.environ), cpu_index_reachable=False)
     if topic == "python":
-        if software.python.includes(sys.version_info[:2]):
+        if software.python.includes(sys.version_info[:3]):
             return 0
-        print(f"ringrift needs Python {software.python}.", file=sys.stderr)
+        problem = f"ringrift needs Python {software.python}, not {platform.python_version()}"
+        print(f"{problem}. To get one without root, {builds.PYTHON_FIX}", file=sys.stderr)
         return 2
     if software.obstacle is not None:
         print(f"Warning: {software.obstacle}.", file=sys.stderr)

@@ -118,11 +118,11 @@ def check_python(
     """Check that ringrift and PyTorch support this Python version."""
     version = running()
     text = ".".join(str(part) for part in version)
-    if not builds.PYTHON_RANGE.includes(version[:2]):
+    if not builds.PYTHON_RANGE.includes(version):
         return failed(
             text,
             cause=f"ringrift needs Python {builds.PYTHON_RANGE}",
-            fix="install such a version and recreate the environment: make clean up",
+            fix=builds.PYTHON_FIX,
         )
     return ok(text)
 

@@ -93,7 +93,7 @@ def host(tmp_path, monkeypatch):
 
 def test_host_without_a_gpu_gets_the_cpu_build_and_keeps_it(host):
     _, commands = host.install()
-    assert "--python >=3.11,<3.15" in commands and "--torch-backend=cpu" in commands
+    assert "--python >=3.11.1,<3.15" in commands and "--torch-backend=cpu" in commands
     assert json.loads((host.directory / "complete").read_text()) == {"torch": "cpu"}
     host.layout.install_env["UV_OFFLINE"] = "1"
     assert host.install() == ({"build": "cpu", "warning": None}, "")

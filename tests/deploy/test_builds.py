@@ -62,7 +62,7 @@ def test_tables_match_the_pinned_pytorch():
 
 def test_package_requires_the_same_python():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    assert project["requires-python"] == PYTHON_RANGE.specifier == ">=3.11,<3.15"
+    assert project["requires-python"] == PYTHON_RANGE.specifier == ">=3.11.1,<3.15"
 
 
 def test_image_searches_the_driver_directories_of_gke():

@@ -19,12 +19,12 @@ INDEX_URL: Final = "https://download.pytorch.org/whl"
 class PythonRange(NamedTuple):
     """The Python versions from `oldest` to `newest`, inclusive."""
 
-    oldest: tuple[int, int]
+    oldest: tuple[int, int, int]
     newest: tuple[int, int]
 
-    def includes(self, version: tuple[int, int]) -> bool:
-        """Return whether a major and minor version is in the range."""
-        return self.oldest <= version <= self.newest
+    def includes(self, version: tuple[int, ...]) -> bool:
+        """Return whether a version is in the range. Without a patch number, any patch counts."""
+        return self.oldest[: len(version)] <= version and version[:2] <= self.newest
 
     @property
     def specifier(self) -> str:
@@ -35,8 +35,15 @@ class PythonRange(NamedTuple):
         return f"{_format(self.oldest)} to {_format(self.newest)}"
 
 
-PYTHON_RANGE: Final = PythonRange((3, 11), (3, 14))
-"""PyTorch has no wheels for newer versions."""
+PYTHON_RANGE: Final = PythonRange((3, 11, 1), (3, 14))
+"""PyTorch has no wheels for newer versions, and its optimizers fail on Ubuntu 22.04's 3.11.0rc1.
+
+pip and uv treat that release candidate as 3.11.0, so only a patch number can exclude it.
+"""
+PYTHON_FIX: Final = (
+    "install uv (https://docs.astral.sh/uv/), and run: uv python install 3.12 && "
+    'make clean up PYTHON="$(uv python find --system 3.12)"'
+)
 
 
 class Machine(NamedTuple):
@@ -157,5 +164,5 @@ def _refuse(obstacle: str) -> Software:
     return Software(PYTHON_RANGE, DEFAULT, obstacle)
 
 
-def _format(version: tuple[int, int]) -> str:
-    return f"{version[0]}.{version[1]}"
+def _format(version: tuple[int, ...]) -> str:
+    return ".".join(map(str, version))
