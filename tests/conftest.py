@@ -32,6 +32,9 @@ hypothesis.settings.load_profile("suite")
 # Idle OpenMP threads would spin, and take CPU time from the other workers.
 os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")
 
+# Results must not depend on the machine's GPUs. Tests that need one select a simulated device.
+os.environ["CUDA_VISIBLE_DEVICES"] = ""
+
 # Tests replace HOME, and must not create data directories beside the developer's own.
 os.environ.pop("XDG_DATA_HOME", None)
 
