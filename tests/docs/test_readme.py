@@ -1,10 +1,10 @@
 """Run the commands in the README.
 
 `make` only prints its recipes, because they create the environment that this test runs in.
-test_tutorial.py runs `ringrift up`.
+test_tutorial.py runs `ringrift up`. The cluster commands need a network of their own, so
+tests/integration/test_first_day.py runs them.
 """
 
-import shlex
 import socket
 import subprocess
 import sys
@@ -14,21 +14,17 @@ import httpx
 import pytest
 
 from tests.support.cli import ringrift
-from tests.support.manual import ROOT, find_code_blocks
+from tests.support.manual import ROOT, read_readme_commands
 from tests.support.processes import open_process
 from tests.support.waiting import DEADLINE_S, wait_until
 
-COMMANDS = {
-    words[1]: words
-    for block in find_code_blocks(ROOT / "README.md", "sh")
-    for words in (shlex.split(line, comments=True) for line in block.splitlines())
-}
-"""The words of each command, by its make target or subcommand."""
+COMMANDS = read_readme_commands()
 PROGRAM = (sys.executable, "-c", "from ringrift.cli.main import main; main()")
 
 
 def test_every_command_is_run():
-    assert list(COMMANDS) == ["up", "test", "play", "models", "serve"]
+    first_day = ["doctor", "node", "init", "join", "tui"]
+    assert list(COMMANDS) == ["up", "test", *first_day, "play", "models", "serve"]
 
 
 @pytest.mark.parametrize(("target", "recipe"), [("up", "ringrift up"), ("test", "-m pytest")])

@@ -17,7 +17,7 @@ if ! command -v weed >/dev/null && [ ! -x build/seaweedfs/bin/weed ]; then
 fi
 
 missing=
-for entry in ip:iproute2 nft:nftables tinyproxy:tinyproxy-bin microsocks:microsocks \
+for entry in ip:iproute2 curl:curl nft:nftables tinyproxy:tinyproxy-bin microsocks:microsocks \
     debootstrap:debootstrap systemd-nspawn:systemd-container ssh:openssh-client \
     podman:podman buildah:buildah runc:runc catatonit:catatonit \
     slurmctld:slurmctld slurmd:slurmd sbatch:slurm-client munged:munge \

@@ -1,6 +1,7 @@
 """Find the manual's pages, their code blocks and the package's source code."""
 
 import re
+import shlex
 from functools import cache
 from pathlib import Path
 from textwrap import dedent
@@ -30,3 +31,12 @@ def read_reference(name: str) -> str:
 def read_source(directory: Path) -> str:
     """Return the concatenated Python files under a directory."""
     return "\n".join(path.read_text() for path in sorted(directory.rglob("*.py")))
+
+
+def read_readme_commands() -> dict[str, list[str]]:
+    """Return the words of each command in the README, by its make target or subcommand."""
+    return {
+        words[1]: words
+        for block in find_code_blocks(ROOT / "README.md", "sh")
+        for words in (shlex.split(line, comments=True) for line in block.splitlines())
+    }

@@ -69,11 +69,14 @@ class Terminal:
         deadline = time.monotonic() + TIMEOUT_S
         while (found := re.search(pattern, self.text)) is None:
             assert time.monotonic() < deadline, f"no match for {pattern!r} in\n{self.text}"
-            timeout_s = 1.0
-            while select.select([self._descriptor], [], [], timeout_s)[0]:
-                self._stream.feed(os.read(self._descriptor, 1 << 16))
-                timeout_s = 0.02
+            self.read_pending(1.0)
         return found
+
+    def read_pending(self, timeout_s: float = 0.0) -> None:
+        """Read the available output. A program blocks if its terminal is never read."""
+        while select.select([self._descriptor], [], [], timeout_s)[0]:
+            self._stream.feed(os.read(self._descriptor, 1 << 16))
+            timeout_s = 0.02
 
 
 @contextmanager
