@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from ringrift import builtin
 from ringrift.node.api.actions import ActionHandler
 from ringrift.node.context import NodeContext
 from ringrift.node.net.access import RequestError
@@ -9,13 +10,15 @@ from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_b
 from ringrift.node.pipeline.shared import effective_section
 from ringrift.node.runtime.loops import Loop, LoopReporter
 from ringrift.node.service import Service
+from ringrift.wire.actions import SetChampion
 
 POLL_INTERVAL_S: Final = 1.0
 """A new cluster's self-play waits for the import, so this delays its first game."""
+REASON: Final = "the configuration starts from its built-in model"
 
 
 class BuiltinImporter(Service):
-    """On the leader, imports the built-in models that `pipeline.initial_models` requests."""
+    """On the leader, promotes the built-in models that `pipeline.initial_models` requests."""
 
     def __init__(self, node: NodeContext, actions: ActionHandler) -> None:
         self._node = node
@@ -41,7 +44,7 @@ class BuiltinImporter(Service):
         settings = effective_section(state, self._node.settings.pipeline)
         for config in list_configs_awaiting_builtin(state, settings):
             try:
-                await self._actions.import_builtin(config)
+                await self._actions.act(SetChampion(config, builtin.NAME, REASON))
                 self._imported += 1
             except RequestError as error:
                 failure = f"{config} is waiting for its built-in model. {error}"

@@ -2,6 +2,7 @@
 
 import tempfile
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +12,8 @@ from msgspec.structs import replace
 from ringrift import builtin
 from ringrift.node.api.references import read_builtin_model
 from ringrift.node.net.access import RequestError
+from ringrift.node.pipeline.evaluation.candidates import CandidateLifecycle
+from ringrift.node.pipeline.evaluation.evaluators import Evaluators
 from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
 from ringrift.node.pipeline.models.parents import select_lineage
 from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
@@ -38,7 +41,7 @@ def new_cluster(state_format: int = NEWEST) -> Ledger:
     return ledger
 
 
-def import_model(ledger: Ledger, model: str) -> None:
+def import_model(ledger: Ledger, model: str, source: str = "test") -> None:
     ledger.do(
         c.ImportNetwork(
             config=CONFIG,
@@ -46,7 +49,7 @@ def import_model(ledger: Ledger, model: str) -> None:
             bytes=5000,
             parent=None,
             state=None,
-            source="test",
+            source=source,
             architecture=TRUNKS["scout"],
             by="n",
         )
@@ -83,6 +86,17 @@ def test_selfplay_waits_for_the_import():
     assert list_queued() == {CONFIG}
 
 
+def test_builtin_model_is_promoted_without_a_match_even_after_an_interruption():
+    ledger = new_cluster()
+    import_model(ledger, read_builtin_model(CONFIG).sha256, builtin.NAME)
+    evaluators = Evaluators(ledger.state, Settings("test", pipeline=SETTINGS))
+    assert CandidateLifecycle(Random(0)).observe(evaluators, 1, 0.0, 0).schedule_matches() == []
+    assert CONFIG in list_configs_awaiting_builtin(ledger.state, SETTINGS)
+    for action in (SetChampion(CONFIG, builtin.NAME), SetChampion(CONFIG)):  # Then a rollback.
+        perform(ledger, action)
+        assert CONFIG not in list_configs_awaiting_builtin(ledger.state, SETTINGS)
+
+
 def test_other_architecture_trains_from_scratch_on_its_games():
     ledger = new_cluster()
     import_model(ledger, sha(1))
@@ -97,11 +111,11 @@ def test_missing_file_is_reported_and_does_not_block_other_configurations(monkey
     ledger = new_cluster()
     imported: list[str] = []
 
-    async def import_builtin(config: str) -> None:
-        imported.append(read_builtin_model(config).config)
+    async def act(request: SetChampion) -> None:
+        imported.append(read_builtin_model(request.config).config)
 
     node = fake_context(state=lambda: ledger.state, settings=Settings("test", pipeline=SETTINGS))
-    importer = BuiltinImporter(node, SimpleNamespace(import_builtin=import_builtin))
+    importer = BuiltinImporter(node, SimpleNamespace(act=act))
     assert str(tmp_path / f"{CONFIG}.safetensors") in trio.run(importer.import_missing)
     assert imported == [OTHER]
 

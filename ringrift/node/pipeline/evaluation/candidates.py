@@ -27,6 +27,7 @@ from ringrift.node.pipeline.evaluation.matches import (
 from ringrift.node.pipeline.evaluation.panel_timers import PanelTimers
 from ringrift.node.pipeline.evaluation.panels import PanelSource
 from ringrift.node.pipeline.evaluation.uncertified import UncertifiedSource
+from ringrift.node.pipeline.models.initial_models import list_configs_awaiting_builtin
 from ringrift.node.state.commands import (
     AddWork,
     CancelWork,
@@ -149,7 +150,9 @@ class Candidates:
         return commands
 
     def _iter_active_tracks(self) -> Iterator[_Track]:
-        configs = self._evaluators.settings.pipeline.configs
+        pipeline = self._evaluators.settings.pipeline
+        unstarted = list_configs_awaiting_builtin(self._state, pipeline)
+        configs = (config for config in pipeline.configs if config not in unstarted)
         for config in filter(self._state.configs.is_active, configs):
             for *older, newest in group_candidates(self._state, config):
                 sources: list[EvidenceSource] = []

@@ -1,16 +1,17 @@
 """Decide which game configurations start from their built-in model.
 
-The model is imported like any other, so it generates games immediately and becomes champion after
-its baseline matches. A cluster that trains another architecture starts that one from random
-weights, on the built-in model's games.
+The model becomes champion without a match, so games start immediately, and a successor must beat
+it. A cluster that trains another architecture starts that one from random weights, on the built-in
+model's games.
 """
 
+from ringrift import builtin
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.state import ClusterState
 
 
 def list_configs_awaiting_builtin(state: ClusterState, settings: PipelineSettings) -> list[str]:
-    """Return the active configurations that have never had a model, and will get the built-in one.
+    """Return the active configurations whose first champion will be the built-in model.
 
     Nodes of earlier releases would damage the model in its first training jobs, so a cluster that
     includes one starts as that release does.
@@ -20,6 +21,15 @@ def list_configs_awaiting_builtin(state: ClusterState, settings: PipelineSetting
     unstarted = [
         config
         for config in settings.configs
-        if state.configs.is_active(config) and state.configs.rows[config].generation == 0
+        if state.configs.is_active(config) and _is_unstarted(state, config)
     ]
     return unstarted if state.expected_features.builtin_models else []
+
+
+def _is_unstarted(state: ClusterState, config: str) -> bool:
+    """Return whether there has been no model, or only a built-in one that is not promoted yet."""
+    generation = state.configs.rows[config].generation
+    if generation != 1:
+        return generation == 0
+    candidates = state.models.with_verdict(config, None)
+    return any(it.imported and it.imported.source == builtin.NAME for it in candidates)

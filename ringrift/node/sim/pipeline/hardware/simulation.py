@@ -135,17 +135,24 @@ class HardwareSimulation:
         assert not isinstance(result, Refused), result
 
     def _import_builtin(self, config: str) -> None:
+        model = self._jobs.create_model(BUILTIN_ELO)
+        by = self.cluster.leader.name
         self._propose(
             c.ImportNetwork(
                 config=config,
-                model=self._jobs.create_model(BUILTIN_ELO),
+                model=model,
                 bytes=4 * PARAMETERS["scout"],
                 parent=None,
                 state=None,
                 source="builtin",
                 outlook=True,
                 architecture=TRUNKS["scout"],
-                by=self.cluster.leader.name,
+                by=by,
+            )
+        )
+        self._propose(
+            c.SetChampion(
+                config=config, model=model, reason="built-in", restart_lineage=True, by=by
             )
         )
 
