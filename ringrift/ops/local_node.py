@@ -38,9 +38,15 @@ def await_starting_node(
         is_known = data is not None or holds_node(paths)
         return not is_node_expected(paths.data if is_known else None)
 
+    def stays_settled() -> bool:
+        # A process has no command line at the moment when `ringrift node` becomes the sentinel.
+        was_settled = is_settled()
+        time.sleep(POLL_INTERVAL_S)
+        return was_settled and is_settled()
+
     if not is_settled():
         reporter.note("Waiting for the node to start.")
-        _wait_until(is_settled, START_TIMEOUT_S)
+        _wait_until(stays_settled, START_TIMEOUT_S)
 
 
 def is_supervised(paths: NodePaths) -> bool:

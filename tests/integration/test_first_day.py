@@ -135,7 +135,7 @@ def test_three_servers_form_and_operate_a_cluster(network):
     for host in (first, second):
         wait_for_status(host, "standalone games", count_games)
         assert "`ringrift init`" in host.log.read_text()
-        listeners = [line.split()[3] for line in host.run("ss", "-Hltun").splitlines()]
+        listeners = [line.split()[4] for line in host.run("ss", "-Hltun").splitlines()]
         assert all(address.startswith("127.0.0.1:") for address in listeners)
 
     alone = read_status(first)

@@ -69,7 +69,11 @@ class Terminal:
         deadline = time.monotonic() + TIMEOUT_S
         while (found := re.search(pattern, self.text)) is None:
             assert time.monotonic() < deadline, f"no match for {pattern!r} in\n{self.text}"
-            self.read_pending(1.0)
+            try:
+                self.read_pending(1.0)
+            except OSError as error:
+                error.add_note(f"The program exited, showing:\n{self.text.rstrip()}")
+                raise
         return found
 
     def read_pending(self, timeout_s: float = 0.0) -> None:
