@@ -15,6 +15,7 @@ from ringrift.base.errors import UserError
 from ringrift.base.format import join_names, plural
 from ringrift.base.signals import defer_interrupts
 from ringrift.base.versions import explain_unreadable
+from ringrift.node.lifecycle.restore_target import REPLACED_PREFIX
 from ringrift.node.runtime.directory import NodePaths
 from ringrift.ops import Reporter
 from ringrift.ops.imports.counts import GameCounts
@@ -128,7 +129,9 @@ class ImportRun:
         own = set[Path]()
         if self._importer is not None:
             node = NodePaths(self._importer.directory.resolve())
-            own = {node.blobs.resolve(), node.work.resolve()}
+            # A join or a restore archives the previous node's files there.
+            is_archive = directory.resolve().name.startswith(REPLACED_PREFIX)
+            own = set[Path]() if is_archive else {node.blobs.resolve(), node.work.resolve()}
         foreign = [path for path in found if own.isdisjoint(path.parent.resolve().parents)]
         if not found and not others:
             self._report_error(
