@@ -14,7 +14,7 @@ from cyclopts import Parameter
 from ringrift.base.errors import UserError
 from ringrift.cli.shared.options import AsJson, NodeName, Yes, flag, number, parse_duration
 from ringrift.cli.shared.output import Console, json_result
-from ringrift.cli.shared.submit import confirm_warnings, select_node, submit, submit_with_warnings
+from ringrift.cli.shared.submit import confirm_warnings, select_node, submit
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
 from ringrift.wire import actions
 
@@ -60,7 +60,7 @@ def drain(
     with open_client(target) as client, json_result(as_json) as result:
         node_id = select_node(client, client.status(), target, node)
         request = actions.SetNodeMode(node=node_id, mode="draining", deadline_s=deadline_s)
-        reply = submit_with_warnings(client, request)
+        reply = submit(client, request)
         if not detach:
             await_drained(client, node_id, reply.index, timeout_s, Console())
         result.update(msgspec.structs.asdict(reply))
@@ -113,7 +113,7 @@ def restart(
         raise UserError("--parallel and --timeout require --all")
     with open_client(target) as client:
         node_id = select_node(client, client.status(), target, node)
-        submit_with_warnings(client, actions.RestartNode(node=node_id), yes=yes, as_json=as_json)
+        submit(client, actions.RestartNode(node=node_id), yes=yes, as_json=as_json)
 
 
 def _restart_all(

@@ -21,10 +21,8 @@ from ringrift.cli.shared.output import Console, print_json
 from ringrift.cli.shared.submit import (
     expand_display_name,
     submit,
-    submit_with_warnings,
 )
 from ringrift.cli.shared.target import LOCAL_NODE, Target, open_client
-from ringrift.ops.action_checks import require_elected
 from ringrift.wire import actions
 from ringrift.wire.join import Role, Timing
 
@@ -66,10 +64,9 @@ def transfer(
 ) -> None:
     """Force an election: transfer leadership to the given voter, or to any eligible voter."""
     with open_client(target) as client:
-        before = client.status()
-        to = to and expand_display_name(before, to)
-        submit(client, actions.TransferLeadership(to=to), as_json=as_json)
-        require_elected(client, before, to)
+        request = actions.TransferLeadership(to=to and expand_display_name(client.status(), to))
+        if submit(client, request, as_json=as_json).unfinished:
+            raise UserError("Check the leader with `ringrift operator raft list`", exit_code=1)
 
 
 @raft.command
@@ -101,7 +98,7 @@ def role(
     """Change a member's role."""
     with open_client(target) as client:
         request = actions.ChangeRole(member=expand_display_name(client.status(), member), role=role)
-        submit_with_warnings(client, request, yes=yes, as_json=as_json)
+        submit(client, request, yes=yes, as_json=as_json)
 
 
 @operator.command
@@ -136,7 +133,7 @@ def revoke(
             confirm = Console().ask(f"This permanently revokes {name}. Type {name} to continue: ")
         if confirm is not None and confirm.strip() not in (name, member, given):
             raise UserError(f"Nothing was changed: type {name}, or pass --confirm {name}")
-        submit(client, actions.RevokeMember(member=member), as_json=as_json)
+        submit(client, actions.RevokeMember(member=member), yes=True, as_json=as_json)
 
 
 @operator.command
@@ -160,4 +157,4 @@ def timing(
 ) -> None:
     """Change the cluster's timing profile. Every node restarts to apply it."""
     with open_client(target) as client:
-        submit_with_warnings(client, actions.SetTiming(timing=profile), yes=yes, as_json=as_json)
+        submit(client, actions.SetTiming(timing=profile), yes=yes, as_json=as_json)

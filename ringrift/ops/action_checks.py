@@ -1,4 +1,4 @@
-"""Check an operator action before it is submitted, and an election afterwards."""
+"""Check an operator action before it is submitted."""
 
 import time
 from typing import TYPE_CHECKING
@@ -13,7 +13,6 @@ if TYPE_CHECKING:
 
 OBSTACLE_TIMEOUT_S = 4.0
 """A script must not fail because of a routine election, or a node that has just returned."""
-ELECTION_TIMEOUT_S = 15.0
 POLL_INTERVAL_S = 0.2
 
 
@@ -25,19 +24,3 @@ def require_possible(client: "Client", action: ActionRequest) -> StatusView:
             raise UserError(f"{obstacle} Nothing was changed", exit_code=1)
         time.sleep(POLL_INTERVAL_S)
     return status
-
-
-def require_elected(client: "Client", before: StatusView, successor: str | None) -> None:
-    """Raise `UserError` unless the named voter, or any voter in a later term, becomes leader."""
-    deadline = time.monotonic() + ELECTION_TIMEOUT_S
-    while not _is_elected(client.status(), before, successor):
-        if time.monotonic() >= deadline:
-            message = "The leadership transfer has not finished. Run `ringrift health`"
-            raise UserError(message, exit_code=1)
-        time.sleep(POLL_INTERVAL_S)
-
-
-def _is_elected(status: StatusView, before: StatusView, successor: str | None) -> bool:
-    if successor is None:
-        return status.leader_id is not None and status.term > before.term
-    return any(it.id == status.leader_id and successor in (it.id, it.name) for it in status.nodes)

@@ -12,7 +12,7 @@ from ringrift.tui import queries
 from ringrift.tui.setting_values import format_value
 from ringrift.tui.state import ClusterData
 from ringrift.wire import actions as api
-from ringrift.wire.impact import action_warnings, find_obstacle, is_unreachable
+from ringrift.wire.impact import action_warnings, find_obstacle
 from ringrift.wire.setting_names import display_name
 from ringrift.wire.views import FEEDBACK_SETTING, ModelView, SettingView, StatusView
 
@@ -210,7 +210,7 @@ def plan_circuit_reset(data: ClusterData, circuits: Sequence[str]) -> Plan:
 
 
 def plan_reset_everywhere(data: ClusterData, _: Sequence[str]) -> Plan:
-    nodes = [node.id for node in data.status.nodes if not is_unreachable(node)]
+    nodes = [node.id for node in data.status.nodes]
     return Plan(
         [api.ResetCircuits(node=node) for node in nodes],
         f"Reset all circuit breakers on {plural(len(nodes), 'node')}?",

@@ -432,8 +432,10 @@ class ActionReply(msgspec.Struct, frozen=True):
         index: The Raft log index at which the action was committed.
         text: A description of the result, for display.
         token: The new join token, in the reply to `create_token`.
+        unfinished: Set if a leadership transfer was committed, but no election has ended yet.
     """
 
     index: int
     text: str
     token: str | None = None
+    unfinished: bool | msgspec.UnsetType = msgspec.UNSET

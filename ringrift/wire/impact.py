@@ -39,9 +39,7 @@ def find_obstacle(status: StatusView, action: ActionRequest) -> str | None:
             return None  # These commit nothing.
         case _ if not status.voter_quorum_ok:
             return _describe_missing_quorum(status)
-        case (
-            TransferLeadership(to=str(given)) | RestartNode(node=given) | ResetCircuits(node=given)
-        ):
+        case TransferLeadership(to=str(given)) | RestartNode(node=given):
             node = _find_node(status, given)
             if node is not None and is_unreachable(node):
                 return f"{node.name} is unreachable. Start it, or run `ringrift doctor` on it."
@@ -154,7 +152,11 @@ def _check_last_worker(status: StatusView, action: ActionRequest) -> Iterator[Ac
 
 def _check_delay(status: StatusView, action: ActionRequest) -> Iterator[ActionWarning]:
     match action:
-        case SetNodeMode(node=given) | ChangeRole(member=given, role="voter"):
+        case (
+            SetNodeMode(node=given)
+            | ResetCircuits(node=given)
+            | ChangeRole(member=given, role="voter")
+        ):
             node = _find_node(status, given)
         case _:
             return

@@ -33,9 +33,7 @@ def build_cluster(status):
     return cluster
 
 
-@pytest.mark.parametrize(
-    "kind", [actions.TransferLeadership, actions.RestartNode, actions.ResetCircuits]
-)
+@pytest.mark.parametrize("kind", [actions.TransferLeadership, actions.RestartNode])
 def test_unreachable_target_is_an_obstacle(kind):
     assert find_obstacle(HEALTHY, kind(FOLLOWER)) is None
     assert "unreachable" in find_obstacle(DEGRADED, kind(FOLLOWER))
@@ -60,7 +58,7 @@ def test_transfer_that_does_not_happen_exits_with_an_error(monkeypatch, status, 
     client = Mock(status=lambda: status)
     monkeypatch.setattr("ringrift.cli.operator.open_client", lambda _: nullcontext(client))
     monkeypatch.setattr(action_checks, "OBSTACLE_TIMEOUT_S", 0)
-    monkeypatch.setattr(action_checks, "ELECTION_TIMEOUT_S", 0)
+    client.act.return_value = actions.ActionReply(1, "requested", unfinished=True)
     assert ringrift("operator", "raft", "transfer", FOLLOWER).returncode == 1
     assert client.act.called == is_sent
 

@@ -70,19 +70,11 @@ def ask_to_continue() -> None:
         raise UserError("Cancelled; nothing was changed")
 
 
-def submit_with_warnings(
+def submit(
     client: "Client", request: actions.ActionRequest, *, yes: bool = False, as_json: bool = False
 ) -> actions.ActionReply:
-    """Submit an action after `confirm_warnings`, then print and return the reply."""
-    confirm_warnings(action_warnings(require_possible(client, request), request), yes=yes)
-    return submit(client, request, as_json=as_json)
-
-
-def submit(
-    client: "Client", request: actions.ActionRequest, *, as_json: bool = False
-) -> actions.ActionReply:
-    """Submit an action, then print and return the reply."""
-    reply = _send(client, request)
+    """Check an action, confirm its warnings and submit it. Print and return the reply."""
+    reply = _send(client, request, yes=yes)
     if as_json:
         print_json(reply)
     else:
@@ -110,10 +102,12 @@ def submit_all(
         print_json(replies)
 
 
-def _send(client: "Client", request: actions.ActionRequest) -> actions.ActionReply:
+def _send(
+    client: "Client", request: actions.ActionRequest, *, yes: bool = False
+) -> actions.ActionReply:
     from ringrift.client import RefusedError
 
-    require_possible(client, request)
+    confirm_warnings(action_warnings(require_possible(client, request), request), yes=yes)
     try:
         return client.act(request)
     except RefusedError as error:

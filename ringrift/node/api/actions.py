@@ -332,7 +332,9 @@ class ActionHandler:
         if reply is None:
             raise RequestError(503, NO_LEADER if former is None else OUTCOME_UNKNOWN)
         return msgspec.structs.replace(
-            reply, text="leadership transfer was requested, but has not finished: outcome unknown"
+            reply,
+            text="leadership transfer was requested, but has not finished: outcome unknown",
+            unfinished=True,
         )
 
     async def _wait_for_leader(self, term: int, target: str | None) -> str:
