@@ -88,7 +88,7 @@ def test_every_command_and_option_has_help() -> None:
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
-        (("nonsense",), 'Unknown command "nonsense"'),
+        (("nonsense",), "Unknown command 'nonsense'"),
         (("status", "--jsno"), "--jsno"),
         (("work", "add"), "requires an argument"),
         (("pause", "hex9_2p"), "'hex9_2p'"),
@@ -484,10 +484,7 @@ def test_init_repeats_the_profile_in_its_next_steps(
     monkeypatch.delenv("XDG_DATA_HOME", raising=False)
     output = ringrift("init", "--profile", "voter", "--root", data / "root.pem")
     assert (output.returncode, output.stderr) == (0, "")
-    here = "--profile voter"
-    assert (
-        f"Next: ringrift node {here}, then ringrift token create --role voter {here}"
-        in output.stdout
-    )
+    for command in ("node", "tui", "token create"):
+        assert f"`ringrift {command} --profile voter`" in output.stdout
     [made] = (data / ".local/share/ringrift").iterdir()
     assert made.name == "voter"

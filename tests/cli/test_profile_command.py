@@ -23,7 +23,7 @@ def test_show_reports_the_origin_of_each_setting(monkeypatch: pytest.MonkeyPatch
     assert shown["worker.slots"] == {"value": 3, "origin": "variable RINGRIFT_WORKER_SLOTS"}
     assert shown["http.port"]["origin"] is None
     assert "cuda.toml:" in shown["node.gpu"]["origin"]
-    assert "cpu.toml:" in shown["discovery.mdns"]["origin"]
+    assert "cpu.toml:" in shown["node.disk_floor_bytes"]["origin"]
     lines = ringrift("profile", "show", "h100", "--origin").stdout.splitlines()
     assert any(line.startswith("http.port ") and line.endswith("8770  (default)") for line in lines)
 

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from ringrift.tui import queries
-from ringrift.tui.actions import ACTIONS, ACTIONS_BY_COMMAND
+from ringrift.tui.actions import ACTIONS, ACTIONS_BY_COMMAND, GLOBAL_ACTIONS
 from ringrift.tui.commands import CommandError, parse_command, suggest_commands
 from ringrift.tui.draw.lines import Link
 from ringrift.tui.page import Route
@@ -62,7 +62,7 @@ def test_every_action_is_offered_on_some_page():
     offered = {
         command for page in PAGES.values() for command in (*page.actions, *page.rare_actions)
     }
-    assert offered | {"fix"} == ACTIONS_BY_COMMAND.keys()
+    assert offered | set(GLOBAL_ACTIONS) == ACTIONS_BY_COMMAND.keys()
 
 
 def test_every_action_is_in_the_manual():

@@ -26,9 +26,11 @@ from ringrift.wire.actions import (
     AddEvaluation,
     AddSelfplay,
     AddTraining,
+    ApproveJoin,
     CancelWork,
     ChangeRole,
     CreateToken,
+    DenyJoin,
     DropGames,
     ImportGames,
     ImportNetwork,
@@ -130,6 +132,8 @@ def test_action_maps_to_command(request_: ActionRequest, command: Command) -> No
 
 def test_every_action_is_mapped_or_has_a_custom_handler() -> None:
     custom = {
+        ApproveJoin,
+        DenyJoin,
         AddSelfplay,
         AddTraining,
         AddEvaluation,
