@@ -56,10 +56,11 @@ def sim(
         int | None, number("Simulated hours per seed in the pipeline tier. Default: 3.", 1, 720)
     ] = None,
     hardware: Annotated[
-        Literal["h100", "fleet"] | None,
+        str | None,
         Parameter(
-            help="In the pipeline tier, train all twelve configurations on modeled hosts, and "
-            "report their use: one H100, or a fleet of 19 GPUs."
+            help="In the pipeline tier, train on modeled hosts and report their use: "
+            "h100, fleet (19 GPUs), random (drawn from each seed), or a list such as "
+            "gpu:16,slow-gpu:8,2xcpu:32. Add game configurations to train only those."
         ),
     ] = None,
     age_days: Annotated[
@@ -79,8 +80,11 @@ def sim(
     """
     setup = _validate_setup(tier, nodes, hours)
     if hardware is not None:
+        from ringrift.node.sim.pipeline.hardware.fleets import parse_shape
         from ringrift.node.sim.runner import Hardware
 
+        hardware = hardware.replace(" ", "")
+        parse_shape(hardware, first)  # Report a mistake once, instead of for every seed.
         if tier != "pipeline" or nodes is not None:
             raise UserError("--hardware requires --tier pipeline, and cannot be used with --nodes.")
         setup = setup._replace(hardware=Hardware(hardware, age_days))

@@ -9,6 +9,10 @@ class HardwareReport(msgspec.Struct, frozen=True, kw_only=True):
     """The measurements of one seed. None means that the run had nothing to measure.
 
     Attributes:
+        shape: The hosts, and the configurations unless all are trained.
+        hourly_gpu_use: The fraction of each hour in which the GPUs were busy.
+        hourly_cpu_champion_gain: After each hour, the CPU champions' mean true Elo above the
+            built-in models.
         takeover_s: When a GPU model first played every configuration.
         gpu_use: The fraction of time that the GPUs were busy after that.
         trained_share: The fraction of the games after that which entered a GPU job's window.
@@ -25,6 +29,9 @@ class HardwareReport(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     seed: int
+    shape: str
+    hourly_gpu_use: list[float]
+    hourly_cpu_champion_gain: list[float]
     takeover_s: float | None
     gpu_use: float | None
     trained_share: float | None
@@ -44,7 +51,11 @@ class HardwareReport(msgspec.Struct, frozen=True, kw_only=True):
             for kind, size in self.min_free_bytes.items()
         )
         takeover_s = self.takeover_s
+        gains = (f"{elo:+.0f}" for elo in self.hourly_cpu_champion_gain)
         rows = {
+            "shape": self.shape,
+            "GPU use by hour": " ".join(f"{it:.0%}" for it in self.hourly_gpu_use) or "no GPU",
+            "CPU champion's Elo gain by hour": " ".join(gains) or "unknown",
             "GPU models play everywhere": "never"
             if takeover_s is None
             else f"after {format_duration(takeover_s)}",

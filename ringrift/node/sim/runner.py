@@ -27,7 +27,6 @@ from ringrift.base.processes import safe_spawning
 from ringrift.node.sim.checkers.history import unwrap_error_group
 from ringrift.node.sim.checkers.monitor import CoverageCounts, find_coverage_gaps, format_coverage
 from ringrift.node.sim.network import Action, EventQueue
-from ringrift.node.sim.pipeline.hardware.fleets import FleetName
 from ringrift.node.sim.pipeline.hardware.simulation import run_hardware
 from ringrift.node.sim.pipeline.plan import DEFAULT_HOURS, generate_plan
 from ringrift.node.sim.pipeline.simulation import run_plan
@@ -85,7 +84,7 @@ class TrioEventQueue(EventQueue):
 class Hardware(NamedTuple):
     """A modeled fleet for the pipeline tier, and the age of its cluster."""
 
-    fleet: FleetName
+    fleet: str
     age_days: int = 0
 
 

@@ -41,6 +41,7 @@ Rule = Literal[
     # Only the pipeline tier checks the remaining rules.
     "no command is refused forever",
     "controllers converge",
+    "every fleet makes progress",
     "honest reports are accepted",
     "snapshots reload",
     "views decode",

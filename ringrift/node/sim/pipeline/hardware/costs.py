@@ -9,6 +9,8 @@ from typing import Final, NamedTuple
 
 MEASURED_SIMULATIONS: Final = 12
 CORE_GFLOPS: Final = 80
+GPU_MODEL_CELL_S: Final = 1 / 196 / 61
+"""`v3` evaluates 196 positions of 61 cells per second on one core."""
 H100_GFLOPS: Final = 100_000
 GPU_STEP_S: Final = 0.018
 """The CPU time of launching the kernels of one training step."""

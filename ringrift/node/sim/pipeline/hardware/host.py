@@ -36,6 +36,7 @@ from ringrift.node.worker.kinds.training import MAX_TRAINING_S
 from ringrift.node.worker.sample_cache import list_training_configs
 from ringrift.train.base.boards import is_large_board
 from ringrift.wire.job import MAX_SHARD_CHOICES, MAX_SHARD_S
+from ringrift.wire.presets import TRAINING_FLOPS_FACTOR
 from ringrift.wire.work_kinds import WORK_KINDS
 
 SELFPLAY_POSITIONS: Final = 128
@@ -70,7 +71,7 @@ class Progress:
 
 
 class Host(Worker):
-    """A GPU host. Its jobs end when `advance` has done their work."""
+    """A host with at most one GPU. Its jobs end when `advance` has done their work."""
 
     def __init__(
         self,
@@ -87,11 +88,14 @@ class Host(Worker):
             slots=kind.cores,
             cores=kind.cores,
             memory_bytes=kind.memory_bytes,
-            gpu=kind.name,
+            gpu=None,
             core_gflops=costs.CORE_GFLOPS,
-            gpu_gflops=round(kind.gpu_speed * costs.H100_GFLOPS),
-            gpu_memory_bytes=24 * GB,
         )
+        if kind.gpu_speed:
+            gflops = round(kind.gpu_speed * costs.H100_GFLOPS)
+            abilities = replace(
+                abilities, gpu=kind.name, gpu_gflops=gflops, gpu_memory_bytes=24 * GB
+            )
         super().__init__(cluster, name, abilities, NEWEST, jobs)
         self.kind = kind
         self.disk = disk
@@ -139,10 +143,16 @@ class Host(Worker):
             remaining_s -= seconds
             for job, rate in zip(ready, rates, strict=True):
                 gpu_s += self._work(job, rate, seconds)
-        self._recorder.record_gpu(gpu_s, step_s)
+        if self.kind.gpu_speed:
+            self._recorder.record_gpu(gpu_s, step_s)
         for job in [job for job in self.running if job.item.kind == "selfplay"]:
             self._follow_model(job)
         self.disk_free_bytes = self.disk.free_bytes
+
+    @property
+    def has_gpu_job(self) -> bool:
+        """Whether a running job uses the GPU, or is preparing to."""
+        return any(self._progress[job.item.id].demand.gpu_s for job in self.running)
 
     def _is_ready(self, job: Job, remaining_s: float) -> bool:
         return -self._progress[job.item.id].wait_s >= remaining_s
@@ -178,6 +188,8 @@ class Host(Worker):
         game = costs.GAME_COSTS[config]
         if model is None or not self._is_gpu_model(model):
             return Demand(game.scout_us / 1e6)
+        if not self.kind.gpu_speed:
+            return Demand(_estimate_gpu_model_on_cpu_s(config))
         board = costs.get_board_cost(config)
         cpu_s = (game.lookahead_us + board.search_us) / 1e6
         return Demand(cpu_s, board.inference_us / 1e6 / self.kind.gpu_speed, positions, model)
@@ -241,7 +253,9 @@ class Host(Worker):
             self.propose(c.ReportFiles(node=self.name, has=batch))
         board = costs.get_board_cost(config)
         demand = Demand(board.scout_training_us / 1e6)
-        if item.needs.gflop:
+        if item.needs.gflop and not self.kind.gpu_speed:
+            demand = Demand(TRAINING_FLOPS_FACTOR * _estimate_gpu_model_on_cpu_s(config) / slots)
+        elif item.needs.gflop:
             gpu_s = board.training_us / 1e6 / self.kind.gpu_speed
             loader_s = game.loader_us / 1e6 / max(1, slots - 1)
             demand = Demand(max(costs.GPU_STEP_S / work.batch_size, gpu_s, loader_s), gpu_s)
@@ -250,7 +264,8 @@ class Host(Worker):
     def _follow_model(self, job: Job) -> None:
         """Write a self-play job's due shards, and switch it to the current model."""
         progress = self._progress[job.item.id]
-        wanted = self.cluster.state.configs.rows[job.item.config].get_selfplay_model(has_gpu=True)
+        row = self.cluster.state.configs.rows[job.item.config]
+        wanted = row.get_selfplay_model(has_gpu=bool(self.kind.gpu_speed))
         is_due = self.cluster.now - progress.saved_at >= MAX_SHARD_S
         self._write_shards(job, flush=is_due or wanted != progress.model)
         if self._is_gpu_model(wanted) != self._is_gpu_model(progress.model):
@@ -312,6 +327,10 @@ class Host(Worker):
         self.disk.store(outcome.state or "", costs.OPTIMIZER_STATE_FACTOR * outcome.bytes, now)
         self._recorder.record_training(seconds)
         return outcome
+
+
+def _estimate_gpu_model_on_cpu_s(config: str) -> float:
+    return costs.GPU_MODEL_CELL_S * Config.parse(config).board_spec.cells
 
 
 def _count_evaluations(config: str, simulations: int) -> float:

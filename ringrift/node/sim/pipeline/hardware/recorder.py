@@ -3,13 +3,15 @@
 import math
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from statistics import fmean
 from typing import Final
 
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
+from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
 from ringrift.node.sim.hardware_report import HardwareReport
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.hardware.disk import Disk
-from ringrift.node.sim.pipeline.hardware.learning import BREAKTHROUGH_ELO
+from ringrift.node.sim.pipeline.hardware.learning import BREAKTHROUGH_ELO, BUILTIN_ELO
 from ringrift.node.sim.pipeline.jobs import Jobs
 from ringrift.node.state.commands import Command
 from ringrift.node.state.results import Applied
@@ -27,7 +29,10 @@ SETTLING_S: Final = 1_200.0
 class Recorder:
     """Collects what happens from the virtual time `start_s` on."""
 
-    def __init__(self, cluster: Cluster, jobs: Jobs, start_s: float) -> None:
+    def __init__(self, cluster: Cluster, jobs: Jobs, start_s: float, shape: str) -> None:
+        self._shape = shape
+        self._hourly_gpu_use = defaultdict[int, list[float]](list)
+        self._cpu_champion_gains: list[float] = []
         self._cluster = cluster
         self._jobs = jobs
         self._start_s = start_s
@@ -57,6 +62,8 @@ class Recorder:
             self._totals[name] += amount
 
     def record_gpu(self, busy_s: float, total_s: float) -> None:
+        if self._elapsed_s > 0:
+            self._hourly_gpu_use[math.ceil(self._elapsed_s / HOUR_S)].append(busy_s / total_s)
         if self._takeover_at is not None:
             self._add("busy_s", busy_s)
             self._add("gpu_s", total_s)
@@ -88,10 +95,14 @@ class Recorder:
         self._cache_bytes = max(self._cache_bytes, disk.sample_bytes)
 
     def record_step(self, shares: Mapping[str, ShareView]) -> None:
-        """Record the target shares, and whether GPU models have taken over."""
+        """Record the target shares, the CPU champions, and whether GPU models have taken over."""
         state = self._cluster.state
         for config, share in shares.items():
             self._wanted[self._hour][config] += share.wanted
+        if self._hour > len(self._cpu_champion_gains):
+            holders = (find_cpu_champion(state, row) for row in state.configs.rows.values())
+            elos = [BUILTIN_ELO if it is None else self._jobs.get_elo(it.sha256) for it in holders]
+            self._cpu_champion_gains.append(fmean(elos) - BUILTIN_ELO)
         playing = [state.models.rows.get(it.generator or "") for it in state.configs.rows.values()]
         if self._takeover_at is None and all(it and is_gpu_model(state, it) for it in playing):
             self._takeover_at = self._cluster.now
@@ -123,6 +134,9 @@ class Recorder:
         days = self._elapsed_s / DAY_S
         return HardwareReport(
             seed=seed,
+            shape=self._shape,
+            hourly_gpu_use=[fmean(hour) for hour in self._hourly_gpu_use.values()],
+            hourly_cpu_champion_gain=self._cpu_champion_gains,
             takeover_s=None if takeover_at is None else max(0.0, takeover_at - self._start_s),
             gpu_use=_divide(totals["busy_s"], totals["gpu_s"]),
             trained_share=_divide(trained, sum(games.values())),
@@ -141,7 +155,7 @@ class Recorder:
         spent = self._spent[hour]
         wanted = self._wanted[hour]
         ratios = [
-            max(1, spent[config]) / spent.total() / (target / sum(wanted.values()))
+            max(1, spent[config]) / max(1, spent.total()) / (target / sum(wanted.values()))
             for config, target in wanted.items()
         ]
         return max(max(ratios), 1 / min(ratios))

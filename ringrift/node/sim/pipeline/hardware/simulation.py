@@ -1,4 +1,4 @@
-"""Run one seed on modeled hardware, with all twelve configurations and a server profile."""
+"""Run one seed on modeled hardware, with a server profile."""
 
 import itertools
 import random
@@ -12,8 +12,9 @@ from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.fleet import REPLACEMENT_DELAY_S, Fleet
 from ringrift.node.sim.pipeline.hardware.costs import GAME_COSTS, OPTIMIZER_STATE_FACTOR
 from ringrift.node.sim.pipeline.hardware.disk import Disk
-from ringrift.node.sim.pipeline.hardware.fleets import FLEETS, VOTER_DISK_BYTES, FleetName, HostType
+from ringrift.node.sim.pipeline.hardware.fleets import VOTER_DISK_BYTES, HostType, parse_shape
 from ringrift.node.sim.pipeline.hardware.host import Host
+from ringrift.node.sim.pipeline.hardware.invariants import FleetInvariants
 from ringrift.node.sim.pipeline.hardware.learning import BUILTIN_ELO, Learning
 from ringrift.node.sim.pipeline.hardware.recorder import HOUR_S, Recorder
 from ringrift.node.sim.pipeline.inspection import Inspector
@@ -47,7 +48,7 @@ MAX_HISTORY_SHARD_SAMPLES: Final = 10_000_000
 
 
 def run_hardware(
-    seed: int, fleet: FleetName, hours: int, age_days: int, detail: Detail = "none"
+    seed: int, fleet: str, hours: int, age_days: int, detail: Detail = "none"
 ) -> SeedResult:
     """Simulate a fleet, and return its measurements and the first violation, if any."""
     simulation = HardwareSimulation(seed, fleet, hours, age_days, detail)
@@ -56,10 +57,13 @@ def run_hardware(
     try:
         simulation.run()
         cluster.counts.hardware.append(simulation.recorder.build_report(seed))
+        if violations := simulation.invariants.violations:
+            text = "; ".join(f"{name}: {text}" for name, text in violations.items())
+            error = cluster.log.build_violation("every fleet makes progress", f"{text}.")
     except Exception as raised:  # noqa: BLE001 - any crash is a violation
         error = raised
     cluster.counts.simulated_s = cluster.now
-    size = VOTERS + len(FLEETS[fleet])
+    size = VOTERS + cluster.plan.workers
     return build_seed_result(seed, size, cluster.counts, cluster.trace, error, cluster.now)
 
 
@@ -67,25 +71,27 @@ class HardwareSimulation:
     """A fleet that loses one rented host, and has one breakthrough in training, every hour."""
 
     def __init__(
-        self, seed: int, fleet: FleetName, hours: int, age_days: int, detail: Detail = "none"
+        self, seed: int, fleet: str, hours: int, age_days: int, detail: Detail = "none"
     ) -> None:
         events = EventQueue()
         trace = Trace(lambda: events.now, detail)
         counts = PipelineCounts()
         warm_up_s = WARM_UP_S if age_days else 0.0
+        shape = parse_shape(fleet, seed)
         self.cluster = cluster = Cluster(
-            plan=_build_plan(len(FLEETS[fleet]), warm_up_s + hours * HOUR_S),
-            settings=load_settings("voter", {}),
+            plan=_build_plan(len(shape.hosts), warm_up_s + hours * HOUR_S),
+            settings=load_settings("voter", {"RINGRIFT_PIPELINE_CONFIGS": ",".join(shape.configs)}),
             events=events,
             trace=trace,
             counts=counts,
             log=Log(events, trace, counts),
             rng=random.Random(f"hardware {seed}"),
         )
-        self._kinds = FLEETS[fleet]
+        self._kinds = shape.hosts
         self._age_days = age_days
         self._jobs = Jobs(cluster)
-        self.recorder = Recorder(cluster, self._jobs, warm_up_s)
+        self.recorder = Recorder(cluster, self._jobs, warm_up_s, str(shape))
+        self.invariants = FleetInvariants(cluster, self._jobs)
         self._learning = Learning(cluster, self._jobs)
         self._fleet = Fleet(cluster, self._jobs)
         self._leader = Leader(cluster, shares_interval_s=0.0)
@@ -217,6 +223,7 @@ class HardwareSimulation:
         cluster.rng.shuffle(hosts)
         for host in hosts:
             self._claim_work(host, len(hosts))
+        self.invariants.check(hosts, STEP_S)
         self.recorder.record_step(self._leader.compute_shares().views)
         counts = cluster.counts
         counts.peak_state_bytes = max(counts.peak_state_bytes, cluster.state.size_bytes)
