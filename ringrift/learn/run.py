@@ -37,7 +37,7 @@ from ringrift.node.lifecycle.bootstrap import STARTUP_ERRORS, bootstrap, random_
 from ringrift.node.lifecycle.options import Options
 from ringrift.node.lifecycle.restarts import EXIT_STOPPED
 from ringrift.node.node import Node
-from ringrift.node.pipeline.training.training_jobs import count_required_slots
+from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.raft.replica import ReplicaStoppedError
 from ringrift.node.raft.voter import Voter
 from ringrift.node.runtime.clock import Clock

@@ -40,7 +40,8 @@ from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training.retirement import retire
-from ringrift.node.pipeline.training.training_jobs import count_required_slots, schedule_training
+from ringrift.node.pipeline.training.trainers import count_required_slots
+from ringrift.node.pipeline.training.training_jobs import schedule_training
 from ringrift.node.raft.autopilot import plan_format_upgrade
 from ringrift.node.runtime.settings import NodeSettings, PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c

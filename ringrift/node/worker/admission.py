@@ -133,9 +133,11 @@ def choose_kinds(
         for kind, state in circuits.items()
         if state == "half open" and kind not in recently_started
     )
-    for kind in closed + trials:
-        if HANDLERS[kind].multi_slot:
-            return (kind,), True
+    protected: list[Kind] = [kind for kind in closed + trials if not HANDLERS[kind].preemptible]
+    if any(HANDLERS[kind].multi_slot for kind in protected):
+        # Matches go first, because their budget limits them. If training went first, a node that
+        # is sent more samples than it can train on would never play its panel tasks.
+        return (min(protected, key=lambda kind: HANDLERS[kind].multi_slot),), True
     for kind in trials:
         if not HANDLERS[kind].preemptible:
             return (kind,), True

@@ -14,7 +14,7 @@ from msgspec import UNSET
 from ringrift.node.health.resilience import MemoryEmergency
 from ringrift.node.health.throughput import SelfplayRates
 from ringrift.node.pipeline.cluster.expiry import ClaimKey
-from ringrift.node.pipeline.training.training_jobs import count_required_slots
+from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.raft.replica import NotLeaderError, OutcomeUnknownError, Replica
 from ringrift.node.runtime.circuits import BackoffPolicy, CircuitBreakers, scoped_circuit_name
 from ringrift.node.runtime.clock import AwakeClock, BlockingRunner, Clock

@@ -18,7 +18,8 @@ from ringrift.node.pipeline.cluster.deadlines import (
     recent_shard_times_ms,
 )
 from ringrift.node.pipeline.training.fine_tuning import estimate_shortfall
-from ringrift.node.pipeline.training.training_jobs import count_new_samples, count_required_slots
+from ringrift.node.pipeline.training.trainers import count_required_slots
+from ringrift.node.pipeline.training.training_jobs import count_new_samples
 from ringrift.node.state.members import Member
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import Item, Kind
@@ -192,6 +193,7 @@ def _check_evaluation_overdue(scan: Scan, config: str) -> tuple[int, str] | None
     """
     state = scan.state
     waiting = state.models.with_verdict(config, None)[:1]
+    waiting = [model for model in waiting if model.sha256 not in scan.observed.over_budget]
     newest = next(state.shards.newest_first(config), None)
     if config not in scan.observed.shares.required_samples or not waiting or newest is None:
         return None

@@ -21,7 +21,7 @@ from ringrift.node.health.codes import BlockCode, BlockReason
 from ringrift.node.health.names import member_names
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
-from ringrift.node.pipeline.training.training_jobs import count_required_slots
+from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.runtime.circuits import scoped_circuit_name
 from ringrift.node.state.apply_claims import (
     EXCLUSIVE_KINDS,

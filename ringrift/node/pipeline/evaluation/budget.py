@@ -10,7 +10,7 @@ from ringrift.node.pipeline.cluster.deadlines import compute_evaluation_deadline
 from ringrift.node.pipeline.cluster.devices import has_gpu_node
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes, find_cpu_opponent
-from ringrift.node.pipeline.training.training_jobs import count_required_slots
+from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState

@@ -1,24 +1,37 @@
-"""Keep each configuration's training on one fast node, which then already holds its samples.
+"""Keep each configuration's training on the same nodes, which then already hold its samples.
 
 The choice is an affinity: other nodes may claim the job if its target does not.
 """
 
 import hashlib
-from collections import Counter
 from collections.abc import Container, Iterator
 from collections.abc import Set as AbstractSet
 from itertools import islice
 from typing import Final
 
+from msgspec import UNSET
+
 from ringrift.node.state.capacity import find_missing_capability
 from ringrift.node.state.commands import AddWork
 from ringrift.node.state.members import Abilities
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.work import Item, Needs
+from ringrift.train.stats.schedule import training_core_count
+from ringrift.wire.presets import LARGE_MODEL_BYTES
 
 MIN_SPEED_FRACTION: Final = 0.6
 """A node counts as fast from this fraction of the best speed. Equal hardware measures unequally."""
 RECENT_JOBS: Final = 4
 """A job that another node took over does not move a configuration, unless this many in a row do."""
+MAX_SMALL_MODEL_SLOTS: Final = 2
+"""A small model trains on one thread. The second slot speeds up the replay of new shards."""
+
+
+def count_required_slots(item: Item, slots: int) -> int:
+    """Return the slots that an item occupies: up to a quarter of a node for training, else 1."""
+    if item.kind != "training":
+        return 1
+    return _count_training_slots(slots, is_large=_is_large(item.needs))
 
 
 def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[str]) -> str | None:
@@ -36,25 +49,54 @@ def choose_trainer(state: ClusterState, job: AddWork, unavailable: AbstractSet[s
     }
     if len(capable) < 2 or not state.features.concurrent_tracks:
         return None
-    # All tracks share one sample cache, so the main track goes where the GPU track would.
-    has_gpus = any(boot.abilities.gpu for boot in capable.values())
-    speeds = {node: _get_speed(boot.abilities, has_gpus) for node, boot in capable.items()}
+    is_large = _is_large(job.needs)
+    on_gpu = is_large and any(boot.abilities.gpu for boot in capable.values())
+    speeds = {node: _get_speed(boot.abilities, on_gpu) for node, boot in capable.items()}
     min_speed = MIN_SPEED_FRACTION * max(speeds.values())
     fast = {node for node, speed in speeds.items() if speed >= min_speed}
+    eligible = fast if is_large else capable.keys()
     trainers = {
-        config: _find_trainer(state, config, fast)
+        (config, large): _find_trainer(state, config, large, eligible)
         for config in state.configs.rows
+        for large in (False, True)
         if config == job.config or state.configs.is_active(config)
     }
-    current = trainers.pop(job.config)
-    loads = Counter(trainers.values())
+    current = trainers.pop((job.config, is_large))
 
-    def rank(node: str) -> tuple[int, bool, bool, bytes]:
+    def measure_load(node: str) -> float:
+        """Return the node's number of large models or, for a small job, its share of slots."""
+        sizes = [large for (_, large), trainer in trainers.items() if trainer == node]
+        if is_large:
+            return sum(sizes)
+        slots = capable[node].abilities.slots
+        used = sum(_count_training_slots(slots, is_large=large) for large in (*sizes, False))
+        return max(0.5, used / slots)  # Nodes that keep half of their slots are equally good.
+
+    def rank(node: str) -> tuple[float, bool, bool, bool, bool, bytes]:
+        # A small model joins the large one, because they share a sample cache. It does so only
+        # while there is room, or one GPU host would train everything beside idle CPU hosts.
+        is_beside = not is_large and node == trainers[job.config, True]
         # The hash spreads the configurations that are placed in the same round.
         draw = hashlib.sha256(f"{job.config} {node}".encode()).digest()
-        return loads[node], node != current, bool(capable[node].ephemeral), draw
+        return (
+            measure_load(node),
+            not is_beside,
+            node not in fast,
+            node != current,
+            bool(capable[node].ephemeral),
+            draw,
+        )
 
-    return min(fast, key=rank)
+    return min(eligible, key=rank)
+
+
+def _is_large(needs: Needs) -> bool:
+    return needs.gpu or needs.gflop is not UNSET
+
+
+def _count_training_slots(slots: int, *, is_large: bool) -> int:
+    quarter = training_core_count(slots)
+    return quarter if is_large else min(quarter, MAX_SMALL_MODEL_SLOTS)
 
 
 def _get_speed(abilities: Abilities, on_gpu: bool) -> int:
@@ -63,14 +105,22 @@ def _get_speed(abilities: Abilities, on_gpu: bool) -> int:
     return abilities.core_gflops or 0
 
 
-def _find_trainer(state: ClusterState, config: str, fast: Container[str]) -> str | None:
-    """Return the fast node that most recently trained a configuration, or is about to."""
-    return next((node for node in _iter_trainers(state, config) if node and node in fast), None)
+def _find_trainer(
+    state: ClusterState, config: str, is_large: bool, eligible: Container[str]
+) -> str | None:
+    """Return the node that last trained a configuration's large or small model, or is about to."""
+    nodes = _iter_trainers(state, config, is_large)
+    return next((node for node in nodes if node and node in eligible), None)
 
 
-def _iter_trainers(state: ClusterState, config: str) -> Iterator[str | None]:
+def _iter_trainers(state: ClusterState, config: str, is_large: bool) -> Iterator[str | None]:
     for item in sorted(state.work.live(config, "training"), key=lambda item: -item.id):
-        yield item.target if item.claim is None else item.claim.node
-    for model in islice(state.models.newest_first(config), RECENT_JOBS):
-        if model.training is not None:
-            yield model.maker
+        if _is_large(item.needs) == is_large:
+            yield item.target if item.claim is None else item.claim.node
+    for track in sorted(state.models.list_tracks(config)):
+        for model in islice(state.models.newest_of_track(config, track), RECENT_JOBS):
+            if (
+                model.training is not None
+                and (model.training.bytes >= LARGE_MODEL_BYTES) == is_large
+            ):
+                yield model.maker

@@ -47,15 +47,12 @@ from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import (
     MAIN_TRACK,
     TRAINING_PRIORITY,
-    EvaluationWork,
-    Item,
     Needs,
     TrainingWork,
     training_track,
 )
 from ringrift.train.stats.schedule import (
     WARM_START_SAMPLES,
-    training_core_count,
     training_threshold,
     window_rows,
 )
@@ -68,8 +65,6 @@ MIN_GPU_STEPS = 1_000
 
 With few new samples, a GPU has time to spare, and a model learns more from many small steps.
 """
-MAX_SMALL_MODEL_SLOTS = 2
-"""A small model trains on one thread. The second slot speeds up the replay of new shards."""
 MAX_JOBS_PER_ROUND = 3
 """Each job lists its whole window of shards, so more would block the event loop."""
 MAX_SHARDS_PER_ROUND = 500
@@ -116,15 +111,6 @@ def schedule_training(
     return jobs
 
 
-def count_required_slots(item: Item, slots: int) -> int:
-    """Return the slots that an item occupies: up to a quarter of a node for training, else 1."""
-    if item.kind != "training":
-        return 1
-    quarter = training_core_count(slots)
-    is_small = not item.needs.gpu and item.needs.gflop is UNSET
-    return min(quarter, MAX_SMALL_MODEL_SLOTS) if is_small else quarter
-
-
 def count_new_samples(state: ClusterState, config: str) -> int:
     """Count the full-search samples added since the last training job, successful or not."""
     return state.shards.totals_for(config).full_rows - _find_attempted_coverage(state, config).rows
@@ -155,26 +141,7 @@ def _is_training_due(
     newest = next(iter_track(state, config, track), None)
     last_job = max(items[-1].id if items else 0, 0 if newest is None else newest.item)
     required = _compute_threshold(state, config, settings)
-    if _count_samples_since(state, config, last_job, required) < required:
-        return False
-    return newest is None or not _is_match_waiting(state, newest)
-
-
-def _is_match_waiting(state: ClusterState, newest: Model) -> bool:
-    """Return whether a track's match is pending, or is about to be requeued for its newest model.
-
-    Nodes claim training first, so on scarce hardware it would otherwise starve evaluation.
-    """
-    for item in reversed(list(state.work.matching(newest.config, "evaluation"))):
-        work = item.payload
-        assert isinstance(work, EvaluationWork)
-        candidate = state.models.rows.get(work.candidate)
-        if not work.rating and candidate is not None and candidate.track == newest.track:
-            is_superseded = item.state == "cancelled" and candidate.generation < newest.generation
-            return item.state == "pending" or (
-                is_superseded and newest.verdict is None and (item.ended_at_ms or 0) >= newest.at_ms
-            )
-    return False
+    return _count_samples_since(state, config, last_job, required) >= required
 
 
 def _count_samples_since(state: ClusterState, config: str, index: int, limit: int) -> int:

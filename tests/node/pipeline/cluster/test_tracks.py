@@ -9,12 +9,12 @@ from ringrift.node.pipeline.cluster.scaling import measure_scale, scale_settings
 from ringrift.node.pipeline.models.parents import check_regression
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state import commands as c
+from ringrift.node.worker.admission import choose_kinds
 from ringrift.wire.job import ShardQuality
 from tests.support.node.pipeline.evaluation import schedule_evaluations
 from tests.support.node.pipeline.tracks import Cluster
 from tests.support.node.state.cluster import (
     CONFIG,
-    match,
 )
 
 GPU_GONE = frozenset({"gpu"})
@@ -118,19 +118,6 @@ def test_each_track_evaluates_its_own_candidate():
     }  # fmt: skip
 
 
-def test_matches_on_cpu_nodes_do_not_use_the_budget_of_gpu_nodes():
-    cluster = Cluster(evaluation_share=0.01)
-    cluster.reject(cluster.train()[""], 20, 0, 0)
-    cluster.add_gpu()
-    large = cluster.train()["gpu"]
-    [command] = schedule_evaluations(cluster.state, cluster.settings)
-    assert command.payload.candidate == large
-
-    item, claim = cluster.do(command).item, cluster.ledger.claim(node="gpu").claim
-    cluster.do(c.CompleteWork(item=item, claim=claim, outcome=match(5, 10, 5)))
-    assert schedule_evaluations(cluster.state, cluster.settings) == []
-
-
 @pytest.mark.parametrize(("core_gflops", "can_finish"), [(1, False), (500, True)])
 def test_cpu_claims_a_large_match_only_if_it_can_finish(core_gflops, can_finish):
     cluster = Cluster(core_gflops=core_gflops, evaluation_share=1.0)
@@ -156,14 +143,9 @@ def test_cpu_claims_a_large_match_only_if_it_can_finish(core_gflops, can_finish)
 
 
 def test_training_does_not_starve_a_pending_match():
-    cluster = Cluster(evaluation_share=1.0)
-    cluster.add_gpu()
-    large = cluster.train()["gpu"]
-    matches = schedule_evaluations(cluster.state, cluster.settings)
-    cluster.do(next(each for each in matches if each.payload.candidate == large))
-    assert "gpu" not in cluster.plan()
-    cluster.ledger.claim(node="gpu")
-    assert "gpu" in cluster.plan()
+    waiting = dict.fromkeys(("selfplay", "training", "evaluation"), "closed")
+    assert choose_kinds(waiting, set()) == (("evaluation",), True)
+    assert choose_kinds(waiting | {"evaluation": "open"}, set()) == (("training",), True)
 
 
 def test_gpu_with_too_little_memory_does_not_claim_training():

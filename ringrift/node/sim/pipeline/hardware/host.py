@@ -10,7 +10,7 @@ from ringrift.engine.config import Config
 from ringrift.node.data.placement import MAX_HOLDERS
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.pipeline.training.retirement import batch_hashes
-from ringrift.node.pipeline.training.training_jobs import count_required_slots
+from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.sim.pipeline.cluster import Cluster
 from ringrift.node.sim.pipeline.hardware import costs
 from ringrift.node.sim.pipeline.hardware.disk import Disk
