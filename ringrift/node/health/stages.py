@@ -11,6 +11,7 @@ from ringrift.node.health.detectors.learning import PLATEAU_S
 from ringrift.node.health.observed import HistorySource, Observation
 from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.pipeline.cluster.deadlines import (
+    MAX_EVALUATION_DEADLINE_S,
     compute_evaluation_deadline_s,
     compute_selfplay_deadline_s,
     compute_training_deadline_s,
@@ -94,10 +95,13 @@ def _build_stage_ages(
     busy: set[tuple[str, str]],
     uptime_s: float,
 ) -> tuple[StageAgeView, ...]:
+    evaluation_s = compute_evaluation_deadline_s(state, config)
+    if any(it.sha256 in observed.over_budget for it in state.models.with_verdict(config, None)):
+        evaluation_s = MAX_EVALUATION_DEADLINE_S
     limits = {
         "SELFPLAY": compute_selfplay_deadline_s(state, config),
         **dict.fromkeys(TRAINING_STAGES, compute_training_deadline_s(state, config)),
-        "EVALUATION": compute_evaluation_deadline_s(state, config),
+        "EVALUATION": evaluation_s,
         "PROMOTION": PLATEAU_S,
     }
     return tuple(

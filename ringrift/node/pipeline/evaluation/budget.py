@@ -1,34 +1,27 @@
 """Limit evaluation to its share of each configuration's compute time."""
 
-from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.costs import estimate_simulation_cost_s
-from ringrift.node.pipeline.cluster.deadlines import compute_evaluation_deadline_s
-from ringrift.node.pipeline.cluster.devices import has_gpu_node
-from ringrift.node.pipeline.cluster.tracks import is_gpu_model
-from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes, find_cpu_opponent
+from ringrift.node.pipeline.evaluation.matches import count_evaluation_nodes, find_opponent
 from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings
 from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayOutcome, SelfplayWork
 from ringrift.train.stats import promotion as rules
-from ringrift.train.stats.promotion import HEURISTIC
+from ringrift.train.stats.promotion import HEURISTIC, RANDOM
 from ringrift.wire.work_kinds import WORK_KINDS
 
-DEADLINE_FRACTION = 0.5
-"""Fraction of the evaluation deadline after which a match starts regardless of the budget."""
 FIRST_CHAMPION_FACTOR = 4
-"""Multiple of the share that applies until the first promotion, which users are waiting for.
+"""Matches are this much cheaper until the cluster promotes a model, which users are waiting for.
 
-It also applies to an imported candidate, and while an imported champion generates the games,
-because only a match lets its successors take over.
+A larger share would have to be repaid afterwards, and stop all tests for three times as long.
 """
 CLEAR_LEAD_ELO = 50.0
-"""The lead at which an overdue test bypasses the budget. A smaller lead takes too long to prove."""
+"""A lead that a few hundred games prove. An equal candidate rarely keeps it for a hundred."""
 RATING_FRACTION = 0.25
 """The part of the share that rating matches may use. A long test would otherwise leave nothing."""
 
@@ -36,20 +29,29 @@ RATING_FRACTION = 0.25
 def may_start_match(state: ClusterState, model: Model, settings: PipelineSettings) -> bool:
     """Return whether the evaluation budget allows a candidate's next match.
 
-    The budget does not delay a first champion that was transferred or imported, because its
-    configuration has spent hardly any time on self-play. It also does not separate the two baseline
-    matches of a candidate.
+    There are two exceptions: a likely winner does not wait, and the first tests cost less. A
+    deadline that overrides the budget would let a small fleet spend most of its time on large
+    boards' matches.
     """
-    has_champion = state.configs.rows[model.config].champion is not None
-    is_imported = model.imported is not UNSET
-    if state.features.resumable_matches:
-        is_seed = is_imported and not has_champion
-        if is_seed or HEURISTIC in model.matches:
-            return True
-    is_urgent = not has_champion or is_imported or _is_seed_playing(state, model.config)
-    share = settings.evaluation_share * (FIRST_CHAMPION_FACTOR if is_urgent else 1)
-    affordable = _is_within_budget(state, model, share) and not _is_rating(state, model.config)
-    return affordable or _is_near_deadline(state, model.config) or _is_overdue_winner(state, model)
+    if is_likely_winner(state, model):
+        return True
+    spent = measure_core_time(state, model.config)
+    is_due = rules.evaluation_is_due(spent.match_s, spent.total_s, settings.evaluation_share)
+    return is_due and not _is_rating(state, model.config)
+
+
+def is_likely_winner(state: ClusterState, model: Model) -> bool:
+    """Return whether a candidate leads clearly, or is between its matches for a vacant title.
+
+    An imported model is assumed to lead until it has played, because an operator chose it.
+    """
+    opponent = find_opponent(state, model)
+    if opponent is None and HEURISTIC in model.matches:
+        return True
+    played = model.matches.get(opponent or "")
+    if played is None:
+        return model.imported is not UNSET
+    return rules.leads_by(played.histogram, CLEAR_LEAD_ELO)
 
 
 def can_afford_rating_match(
@@ -60,37 +62,14 @@ def can_afford_rating_match(
     return spent.rating_s + cost_s <= RATING_FRACTION * settings.evaluation_share * spent.total_s
 
 
-def _is_seed_playing(state: ClusterState, config: str) -> bool:
-    """Return whether the self-play model is an imported or transferred champion."""
-    row = state.configs.rows[config]
-    champion = state.models.rows.get(row.champion or "")
-    return champion is not None and champion.imported is not UNSET and row.generator == row.champion
-
-
 def _is_rating(state: ClusterState, config: str) -> bool:
     """Return whether the only evaluator plays a rating match, which a queued match would cancel."""
     running = (item for item in state.work.live(config, "evaluation") if item.state == "claimed")
     return any(map(is_automatic_rating_match, running)) and count_evaluation_nodes(state) == 1
 
 
-def _is_within_budget(state: ClusterState, model: Model, share: float) -> bool:
-    """Return whether evaluation has used less than its share of a configuration's core time.
-
-    For a GPU model, it is enough that this holds on the GPU nodes, so slow matches on CPU nodes do
-    not delay it.
-    """
-    spent = measure_core_time(state, model.config)
-    if rules.evaluation_is_due(spent.match_s, spent.total_s, share):
-        return True
-    if not is_gpu_model(state, model) or not has_gpu_node(state, "evaluation", frozenset()):
-        return False
-    gpu_nodes = {row.id for row in state.members.nodes() if row.has_gpu}
-    spent = measure_core_time(state, model.config, gpu_nodes)
-    return rules.evaluation_is_due(spent.match_s, spent.total_s, share)
-
-
 class CoreTime(NamedTuple):
-    """Core-seconds spent on automatic rating matches, on promotion matches, and on all work."""
+    """Core-seconds charged to automatic rating matches, to promotion matches, and in total."""
 
     rating_s: float
     evaluation_s: float
@@ -101,33 +80,45 @@ class CoreTime(NamedTuple):
         return self.rating_s + self.evaluation_s
 
 
-def measure_core_time(
-    state: ClusterState, config: str, nodes: AbstractSet[str] | None = None
-) -> CoreTime:
+def measure_core_time(state: ClusterState, config: str) -> CoreTime:
     """Sum the core time of a configuration's completed items that are still in the state.
 
-    If `nodes` is given, only the items that ran on those nodes count. Self-play counts with the
-    cost of its games if that is higher: a large board fills a GPU with few cores, and would
-    otherwise get the smallest budget for the most expensive matches.
+    Self-play counts with the cost of its games if that is higher: a large board fills a GPU with
+    few cores, and would otherwise get the smallest budget for the most expensive matches.
     """
     simulation_s = estimate_simulation_cost_s(state, config)
     rating_s = evaluation_s = other_s = 0.0
     for kind in WORK_KINDS:
         for item in state.work.select("completed", kind, config):
-            if item.claim is None or item.ended_at_ms is None:
-                continue
-            if nodes is None or item.claim.node in nodes:
+            if item.claim is not None and item.ended_at_ms is not None:
                 seconds = max(0, item.ended_at_ms - item.claim.at_ms) / 1000
                 seconds = max(seconds, simulation_s * _count_simulations(item))
                 core_s = seconds * _count_cores(state, item.claim.node, item)
                 if is_automatic_rating_match(item):
                     rating_s += core_s
                 elif _is_promotion_match(item):
-                    evaluation_s += core_s
+                    charged_s = core_s / (FIRST_CHAMPION_FACTOR if _is_initial(state, item) else 1)
+                    evaluation_s += charged_s
+                    other_s += core_s - charged_s
                 else:
                     other_s += core_s
     # A separate running total could round to less than its parts, which exceeds even a share of 1.
     return CoreTime(rating_s, evaluation_s, rating_s + evaluation_s + other_s)
+
+
+def _is_initial(state: ClusterState, item: Item) -> bool:
+    """Return whether a promotion match was for a title that no model of this cluster held."""
+    work = item.payload
+    assert isinstance(work, EvaluationWork)
+    rows = state.models.rows
+    candidate = rows.get(work.candidate)
+    if work.opponent not in (HEURISTIC, RANDOM):
+        holder = work.opponent
+    elif candidate is not None and candidate.verdict is not None:
+        holder = candidate.verdict.against
+    else:
+        holder = state.configs.rows[item.config].champion
+    return holder is None or (holder in rows and rows[holder].imported is not UNSET)
 
 
 def _count_simulations(item: Item) -> int:
@@ -145,38 +136,6 @@ def is_automatic_rating_match(item: Item) -> bool:
 def _is_promotion_match(item: Item) -> bool:
     """Exclude the matches that members request, which could otherwise use up the budget forever."""
     return isinstance(item.payload, EvaluationWork) and not item.payload.rating
-
-
-def _is_overdue_winner(state: ClusterState, model: Model) -> bool:
-    """Return whether a candidate leads clearly, in a test that has lasted for too long.
-
-    A small cluster that is always over its budget plays one chunk per deadline, so the test would
-    take hours. A large gain needs few more games, which later tests make up for.
-    """
-    opponent = find_cpu_opponent(state, model) or state.configs.rows[model.config].champion
-    played = model.matches.get(opponent or "")
-    newest = next(state.shards.newest_first(model.config), None)
-    if played is None or newest is None:
-        return False
-    is_leading = rules.leads_by(played.histogram, CLEAR_LEAD_ELO)
-    deadline_s = compute_evaluation_deadline_s(state, model.config)
-    return is_leading and newest.at_ms - model.at_ms >= 1000 * deadline_s
-
-
-def _is_near_deadline(state: ClusterState, config: str) -> bool:
-    """Return whether a match must start despite the budget to meet the evaluation deadline.
-
-    The wait runs from the last completed match, or else the first model, to the newest shard.
-    """
-    ended = [
-        item.ended_at_ms or 0
-        for item in state.work.matching(config, "evaluation")
-        if item.state == "completed" and _is_promotion_match(item)
-    ]
-    last_ms = max(ended, default=state.models.for_config(config)[0].at_ms)
-    newest = next(state.shards.newest_first(config), None)
-    waited_ms = 0 if newest is None else newest.at_ms - last_ms
-    return waited_ms >= 1000 * DEADLINE_FRACTION * compute_evaluation_deadline_s(state, config)
 
 
 def _count_cores(state: ClusterState, node: str, item: Item) -> float:

@@ -4,10 +4,8 @@
         └───────────┴──────> undecided: superseded, or its test could not finish
 
 Each track tests one candidate at a time, or two while the test of a GPU model is long. The evidence
-comes from a panel (`panels`) or from ordinary matches (`uncertified`). A newer candidate supersedes
-one that is waiting. It ends a track's first test only if training has advanced substantially since,
-and the test has started weakly, is long or waits for the evaluation budget, because small gains
-show only in long tests and every new test uses part of the error budget.
+comes from a panel (`panels`) or from ordinary matches (`uncertified`). `_check_superseded` has the
+two rules by which a newer candidate replaces an older one.
 """
 
 import random
@@ -17,11 +15,12 @@ from typing import NamedTuple, Protocol
 from msgspec import UNSET
 
 from ringrift.node.pipeline.cluster.tracks import find_track, is_gpu_model
-from ringrift.node.pipeline.evaluation.budget import may_start_match
+from ringrift.node.pipeline.evaluation.budget import is_likely_winner
 from ringrift.node.pipeline.evaluation.evaluators import EvaluatorHistory, Evaluators
 from ringrift.node.pipeline.evaluation.matches import (
     build_undecided_verdict,
     find_cpu_opponent,
+    find_opponent,
     list_promotion_matches,
 )
 from ringrift.node.pipeline.evaluation.panel_timers import PanelTimers
@@ -38,18 +37,15 @@ from ringrift.node.state.commands import (
 )
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.state import ClusterState
-from ringrift.node.state.work import MAX_PENDING, EvaluationWork
+from ringrift.node.state.work import MAX_PENDING
 from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.wire.panels import MIN_PANEL_SIZE
 
 NAME = "evaluation"
-SUPERSEDING_GROWTH = 1.25
-"""The factor in training samples by which a test is outdated. It is worth about 25 Elo."""
-OVERTAKING_GROWTH = 1.5
+SUPERSEDING_GROWTH = 1.5
+"""The factor in training samples by which a test is outdated. It is worth about 50 Elo."""
 LONG_TEST_GAMES = 800
-"""A test that is undecided after this many games has found less than that growth is worth."""
-STALE_GROWTH = 2.0
-"""The factor in training samples by which a test that waits for the budget is outdated."""
+"""A test that is undecided after this many games has found less than 50 Elo."""
 
 
 class EvidenceSource(Protocol):
@@ -59,10 +55,6 @@ class EvidenceSource(Protocol):
 
     def count_undecided_games(self) -> int:
         """Return the games of the test against the champion, or 0 unless it needs more."""
-        ...
-
-    def describe_weak_start(self) -> str | None:
-        """Describe the games so far if they are against the candidate, or else return None."""
         ...
 
     def plan(self) -> list[Command]:
@@ -158,8 +150,7 @@ class Candidates:
                 sources: list[EvidenceSource] = []
                 superseded: list[tuple[Model, str]] = []
                 for model in older:
-                    is_second = bool(sources) and _allows_second_test(self._state, sources[0])
-                    if (when := self._check_superseded(model, newest, is_second)) is not None:
+                    if (when := self._check_superseded(model, newest)) is not None:
                         reason = f"superseded by generation {newest.generation} {when}"
                         superseded.append((model, reason))
                     else:
@@ -169,34 +160,24 @@ class Candidates:
                 if waiting and _allows_second_test(self._state, first):
                     yield _Track(waiting[0], [])
 
-    def _check_superseded(self, model: Model, newest: Model, is_second: bool) -> str | None:
-        """Return the point at which a newer candidate ends a test, or None if it continues."""
-        if not self._has_started(model):
-            # Training keeps producing candidates, but an imported model gets only one chance.
-            return "before evaluation" if model.imported is UNSET else None
-        if model.imported is UNSET and self._must_restart(model):
-            return "after the champion changed"
-        source = self._choose_source(model)
-        games = source.count_undecided_games()
-        is_long = games >= LONG_TEST_GAMES
-        if is_long and _is_outdated(self._state, model, newest, OVERTAKING_GROWTH):
-            return f"after {games} games"
-        if games and self._is_stale(model, newest):
-            return f"after {games} games"
-        if (is_long and is_second) or _is_outdated(self._state, model, newest, SUPERSEDING_GROWTH):
-            return source.describe_weak_start()
-        return None
+    def _check_superseded(self, model: Model, newest: Model) -> str | None:
+        """Return the point at which a newer candidate ends a test, or None if it continues.
 
-    def _is_stale(self, model: Model, newest: Model) -> bool:
-        """Return whether a test is outdated and waiting for the evaluation budget."""
-        state = self._state
-        live = (item.payload for item in state.work.live(model.config, "evaluation"))
-        return (
-            model.imported is UNSET
-            and _is_outdated(state, model, newest, STALE_GROWTH)
-            and not any(isinstance(it, EvaluationWork) and not it.rating for it in live)
-            and not may_start_match(state, model, self._evaluators.settings.pipeline)
-        )
+        1. A trained candidate has not begun to play the current title holder.
+        2. Its test is undecided, without a clear lead, and the newest candidate is far ahead in
+           training.
+
+        A limit on games would be simpler, but small gains show only in long tests, and every new
+        test uses part of the error budget.
+        """
+        has_started = self._has_started(model)
+        # Training keeps producing candidates, but an imported model gets only one chance.
+        if model.imported is UNSET and (not has_started or self._must_restart(model)):
+            return "after the champion changed" if has_started else "before evaluation"
+        if _is_outdated(self._state, model, newest) and not is_likely_winner(self._state, model):
+            games = self._choose_source(model).count_undecided_games()
+            return f"after {games} games" if games else None
+        return None
 
     def _must_restart(self, model: Model) -> bool:
         """Return whether a candidate has played only champions that have since been replaced."""
@@ -207,7 +188,7 @@ class Candidates:
         }
         if (panel := state.panels.rows.get(model.sha256)) is not None:
             opponents.add(panel.terms.champion or "")
-        current = find_cpu_opponent(state, model) or state.configs.rows[model.config].champion
+        current = find_opponent(state, model)
         return current not in opponents and any(name in state.models.rows for name in opponents)
 
     def _has_started(self, model: Model) -> bool:
@@ -297,8 +278,8 @@ def _allows_second_test(state: ClusterState, first: EvidenceSource) -> bool:
     return is_gpu_model(state, first.model) and first.count_undecided_games() >= LONG_TEST_GAMES
 
 
-def _is_outdated(state: ClusterState, model: Model, newest: Model, growth: float) -> bool:
-    """Return whether the newest candidate is imported, or has `growth` times as many samples."""
+def _is_outdated(state: ClusterState, model: Model, newest: Model) -> bool:
+    """Return whether the newest candidate is imported, or has trained on many more samples."""
     if newest.imported is not UNSET:
         return True
     # An imported model has no sample count, so it ages like the model that was trained before it.
@@ -306,4 +287,4 @@ def _is_outdated(state: ClusterState, model: Model, newest: Model, growth: float
         m for m in state.models.newest_first(model.config) if m.generation <= model.generation
     )
     samples = next((m.rows_seen for m in earlier if m.imported is UNSET), 0)
-    return newest.rows_seen >= growth * samples
+    return newest.rows_seen >= SUPERSEDING_GROWTH * samples

@@ -51,6 +51,11 @@ def find_cpu_opponent(state: ClusterState, model: Model) -> str | None:
     return None if has_played_champion else row.cpu_champion
 
 
+def find_opponent(state: ClusterState, model: Model) -> str | None:
+    """Return the title holder that a candidate must beat next, if there is one."""
+    return find_cpu_opponent(state, model) or state.configs.rows[model.config].champion
+
+
 def choose_test(state: ClusterState) -> SequentialTest:
     """Return the most sensitive promotion test that every node supports."""
     is_supported = state.features.small_gains

@@ -32,7 +32,6 @@ from ringrift.train.stats.panel.evidence import collect_evidence
 from ringrift.train.stats.panel.plan import MIN_CHAMPION_OPENINGS, list_active_members, plan_stage
 from ringrift.train.stats.panel.verdict import (
     assess_evidence,
-    favours_candidate,
     find_next_opponent,
 )
 from ringrift.train.stats.promotion import HEURISTIC
@@ -97,12 +96,6 @@ class PanelSource:
         if find_next_opponent(evidence, self._test) != self._champion:
             return 0
         return panel.terms.seats * sum(sum(totals.histogram) for totals in evidence.matches)
-
-    def describe_weak_start(self) -> str | None:
-        games = self.count_undecided_games()
-        if not games or favours_candidate(self._evidence, self._test):
-            return None
-        return f"after {games} games"
 
     def plan(self) -> list[c.Command]:
         panel = self._panel

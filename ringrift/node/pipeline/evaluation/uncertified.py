@@ -69,19 +69,6 @@ class UncertifiedSource:
         result = self._pooled_result
         return result.games if result is not None and result.verdict == "continue" else 0
 
-    def describe_weak_start(self) -> str | None:
-        result = self._pooled_result
-        if result is None or not rules.can_be_superseded(result):
-            return None
-        if self._is_assigned:
-            # Some chunk is always running, so wait only for the first analysis.
-            is_early = result.games < self._test.first_look * self._seats
-        else:
-            is_early = any(item.state == "claimed" for item, _ in self._live)
-        if is_early:
-            return None
-        return f"after {result.games} games (log-likelihood ratio {result.ratio:.2f})"
-
     def plan(self) -> list[Command]:
         if self._describe_failure() is not None:
             return []

@@ -444,9 +444,8 @@ class PipelineSettings(Section, frozen=True):
         Share,
         Meta(
             description="maximum fraction of a configuration's compute time spent on promotion "
-            "and rating matches, and four times this until the first promotion and for imported "
-            "candidates; a GPU model can also use this fraction of the time on GPU nodes, and an "
-            "overdue evaluation starts regardless"
+            "and rating matches; it is four times as large until the cluster promotes a model of "
+            "its own, and a candidate with a clear lead does not wait"
         ),
     ] = 0.07
     priorities: Annotated[

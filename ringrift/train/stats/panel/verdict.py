@@ -123,13 +123,6 @@ def _run_robust_test(evidence: Evidence, elo: float) -> tuple[float, float]:
     )
 
 
-def favours_candidate(evidence: Evidence, test: SequentialTest = LARGE_GAIN_TEST) -> bool:
-    """Return whether the median member's games against the champion point to a promotion."""
-    seats, counted = evidence.terms.seats, list_counted(evidence, evidence.terms.champion)
-    midpoint = (1 / seats + rules.expected_win_rate(min(test.alternatives), seats)) / 2
-    return not counted or median(map(compute_win_rate, counted)) > midpoint
-
-
 def compute_win_rate(totals: MatchTotals) -> float:
     return Score(totals.histogram).score or 0.0
 

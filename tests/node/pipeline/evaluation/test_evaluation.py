@@ -168,7 +168,7 @@ def test_started_test_is_superseded_only_after_substantially_more_training() -> 
     ledger = Ledger.bootstrap(NEWEST)
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6, games=1_000)
-    for number, samples in ((7, 1_100), (8, 1_240), (9, 1_250)):
+    for number, samples in ((7, 1_100), (8, 1_490), (9, 1_500)):
         queue_chunks(ledger)
         assert ledger.state.models.rows[sha(6)].verdict is None
         play(ledger, *EVEN)
@@ -177,17 +177,15 @@ def test_started_test_is_superseded_only_after_substantially_more_training() -> 
     assert verdicts(ledger) == ["promoted", *["undecided"] * 3]
 
 
-@pytest.mark.parametrize(
-    ("samples", "share", "is_kept"), [(1_900, 0.0, True), (2_000, 1.0, True), (2_000, 0.0, False)]
-)
-def test_promising_test_without_budget_yields_to_twice_the_training(samples, share, is_kept):
+@pytest.mark.parametrize(("histogram", "is_kept"), [((4, 10, 6), False), ((3, 10, 7), True)])
+def test_outdated_test_continues_only_with_a_clear_lead(histogram, is_kept):
     ledger = Ledger.bootstrap(NEWEST)
     win_promotion(ledger, ledger.publish(5))
     model = ledger.publish(6, games=1_000)
     queue_chunks(ledger)
-    play(ledger, 4, 10, 6)
-    ledger.publish(7, games=samples)
-    queue_chunks(ledger, replace(PIPELINE, evaluation_share=share))
+    play(ledger, *histogram)
+    ledger.publish(7, games=2_000)
+    queue_chunks(ledger)
     assert (ledger.state.models.rows[model].verdict is None) == is_kept
 
 
@@ -301,6 +299,8 @@ def test_first_champion_gets_a_larger_share_of_the_time() -> None:
     settings = msgspec.structs.replace(PIPELINE, evaluation_share=0.2)
     assert schedule_evaluations(ledger.state, settings) != []
     ledger.do(c.SetChampion(config=CONFIG, model=first, reason="first", by="n"))
+    assert schedule_evaluations(ledger.state, settings) != []  # Nothing has to be repaid.
+    ledger.record(sha(6), first, *EVEN)
     assert schedule_evaluations(ledger.state, settings) == []
 
 
@@ -339,23 +339,7 @@ def test_candidate_waits_while_evaluation_is_over_budget() -> None:
     assert schedule_evaluations(ledger.state, no_budget) == []
 
 
-def test_approaching_deadline_overrides_the_budget() -> None:
-    ledger = Ledger.bootstrap()
-    win_promotion(ledger, ledger.publish(5))
-    ledger.publish(6)
-    no_budget = msgspec.structs.replace(PIPELINE, evaluation_share=0.0)
-    for waited_s, queued in ((1_700, 0), (1_800, 1)):  # The deadline is one hour.
-        ledger.clock_offset_ms = 1000 * waited_s
-        ledger.register(waited_s)
-        assert len(schedule_evaluations(ledger.state, no_budget)) == queued
-    # A match that never ran does not reset the deadline.
-    apply_all(ledger, schedule_evaluations(ledger.state, no_budget))
-    ledger.publish(7)
-    apply_all(ledger, schedule_evaluations(ledger.state, no_budget))
-    assert len(ledger.state.work.live(CONFIG, "evaluation")) == 1
-
-
-@pytest.mark.parametrize(("slots", "share"), [(4, 1 / 3), (32, 2 / 10)])
+@pytest.mark.parametrize(("slots", "share"), [(4, 1 / 3 / 4), (32, 2 / 10 / 4)])
 def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float) -> None:
     ledger = Ledger()
     ledger.submit(0, 0, c.OpenSession(owner="n", boot=1))
@@ -363,7 +347,7 @@ def test_evaluation_budget_is_measured_in_cpu_core_time(slots: int, share: float
     ledger.do(msgspec.structs.replace(join_command("n"), boot_record=make_boot(abilities=machine)))
     ledger.do(c.RaiseFormat(format=NEWEST, by="n"))
     ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
-    # Two training jobs (on 1 of 4 or 2 of 32 slots) and one match, all equally long.
+    # Two training jobs (on 1 of 4 or 2 of 32 slots) and one discounted match, all equally long.
     win_promotion(ledger, ledger.publish(5))
     ledger.publish(6)
     for allowed, queued in ((share - 0.01, 0), (share + 0.01, 1)):
@@ -675,4 +659,4 @@ def test_long_test_of_a_gpu_model_does_not_hold_up_its_successors():
     assert list_tested() == set(candidates)
     record(candidates[1], 97, 200, 103)
     candidates.append(train())
-    assert list_tested() == {candidates[0], candidates[2]}
+    assert list_tested() == set(candidates[:2])

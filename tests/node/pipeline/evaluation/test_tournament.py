@@ -120,9 +120,9 @@ def test_requested_matches_do_not_use_up_the_budget():
 
 @pytest.mark.parametrize(
     ("histogram", "waited_s", "continues"),
-    [((2, 8, 10), 4_000, True), ((2, 8, 10), 60, False), ((5, 10, 5), 4_000, False)],
+    [((2, 8, 10), 4_000, True), ((2, 8, 10), 60, True), ((5, 10, 5), 4_000, False)],
 )
-def test_only_an_overdue_leader_exceeds_the_budget(histogram, waited_s, continues):
+def test_only_a_clear_leader_exceeds_the_budget(histogram, waited_s, continues):
     ledger = ledger_with_champions(selfplay_s=10)
     candidate = ledger.publish(20)
     ledger.add(EvaluationWork(candidate, sha(11), sum(histogram), 8))

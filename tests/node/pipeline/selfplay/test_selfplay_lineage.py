@@ -4,7 +4,9 @@ import pytest
 
 from ringrift.node.pipeline.evaluation import budget
 from ringrift.node.runtime.settings import PipelineSettings
+from tests.support.node.pipeline.evaluation import schedule_evaluations
 from tests.support.node.pipeline.seeding import SeedLedger
+from tests.support.node.state.cluster import CONFIG
 
 WORSE, UNCLEAR = (12, 6, 2), (6, 10, 4)
 LONG_EVEN, LONG_UNCLEAR = (12, 26, 12), (14, 26, 10)
@@ -72,20 +74,32 @@ def test_promoted_successor_restores_the_regular_rule():
     assert ledger.choose_player() == newest
 
 
-def test_matches_get_a_larger_share_until_a_successor_plays(monkeypatch):
-    monkeypatch.setattr(budget, "measure_core_time", lambda *_: budget.CoreTime(0, 15, 100))
+def test_matches_against_an_imported_champion_are_discounted():
     ledger = SeedLedger()
-    champion = ledger.promote(ledger.import_model())
-    first = train(ledger, champion)
-    assert ledger.choose_player() == champion
-    assert budget.may_start_match(ledger.state, ledger.state.models.rows[first], PipelineSettings())
-    ledger.record(first, champion, *LONG_EVEN)
-    assert ledger.choose_player() == first
-    model = ledger.state.models.rows[first]
-    assert not budget.may_start_match(ledger.state, model, PipelineSettings())
+
+    def charge_match(champion):
+        before_s = budget.measure_core_time(ledger.state, CONFIG).match_s
+        ledger.record(train(ledger, champion), champion, *LONG_EVEN)
+        return budget.measure_core_time(ledger.state, CONFIG).match_s - before_s
+
+    imported = ledger.promote(ledger.import_model())
+    discounted_s = charge_match(imported)
+    assert charge_match(ledger.promote(train(ledger, imported))) > 3.9 * discounted_s > 0
 
 
-def test_imported_candidate_gets_a_larger_share(monkeypatch):
+def test_imported_candidate_outlasts_a_change_of_champion():
+    ledger = SeedLedger()
+    first = ledger.promote(train(ledger, ledger.promote(ledger.import_model())))
+    imported = ledger.import_model()
+    ledger.record(imported, first, 5, 10, 5)
+    second = ledger.promote(train(ledger, first))
+    train(ledger, second)
+    for command in schedule_evaluations(ledger.state, PipelineSettings()):
+        ledger.do(command)
+    assert ledger.state.models.rows[imported].verdict is None
+
+
+def test_imported_candidate_starts_without_the_budget(monkeypatch):
     monkeypatch.setattr(budget, "measure_core_time", lambda *_: budget.CoreTime(0, 15, 100))
     ledger = SeedLedger()
     champion = ledger.promote(train(ledger, ledger.promote(ledger.import_model())))
