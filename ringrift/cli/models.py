@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Annotated
 
 from cyclopts import App, Parameter
+from msgspec import UNSET
 
 from ringrift import builtin
 from ringrift.base.errors import UserError, as_user_error
@@ -217,38 +218,55 @@ def transfer(
 app.command(verify)
 
 
+Title = Annotated[
+    actions.TitleName,
+    Parameter(help="Title to change. A champion that needs no GPU is also the CPU champion."),
+]
+
+
 def promote(
     config: ConfigName,
     model: Model,
     /,
     *,
+    title: Title = "champion",
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
     """Promote a model without evaluating it.
 
-    Self-play and training continue from it. `ringrift rollback` undoes this.
+    Self-play and training continue from a new champion. `ringrift rollback` undoes this.
     """
     from ringrift.registry import parse_reference
 
     name = parse_config_name(config)
     is_builtin = parse_reference(model, name).kind == "builtin"
     selected = builtin.NAME if is_builtin else resolve_hash_prefix(target, model, name)
-    _change_champion(target, actions.SetChampion(config=name, model=selected), as_json)
+    _change_champion(target, name, selected, title, as_json)
 
 
 def rollback(
-    config: ConfigName, /, *, target: Target = LOCAL_NODE, as_json: AsJson = False
+    config: ConfigName,
+    /,
+    *,
+    title: Title = "champion",
+    target: Target = LOCAL_NODE,
+    as_json: AsJson = False,
 ) -> None:
     """Undo the latest promotion.
 
     Rejects the champion and its descendants, and cancels jobs that use them. Self-play and training
     continue from the previous champion. To undo a rollback, promote the model again.
+    Rolling back the CPU champion keeps a champion that needs a GPU.
     """
-    _change_champion(target, actions.SetChampion(config=parse_config_name(config)), as_json)
+    _change_champion(target, parse_config_name(config), None, title, as_json)
 
 
-def _change_champion(target: Target, request: actions.SetChampion, as_json: bool) -> None:
+def _change_champion(
+    target: Target, config: str, model: str | None, title: actions.TitleName, as_json: bool
+) -> None:
+    # Earlier releases reject the field, so the default is not sent.
+    request = actions.SetChampion(config, model, title=UNSET if title == "champion" else title)
     with open_client(target) as client:
         outdated = client.status().active_format is None
         submit(client, request, as_json=as_json)

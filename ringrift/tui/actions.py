@@ -88,6 +88,18 @@ def _is_promotable(data: ClusterData, sha256: str) -> bool:
     return model is not None and model.config in data.configs and model.status != "champion"
 
 
+def _has_cpu_title(data: ClusterData, name: str) -> bool:
+    config = data.configs.get(name)
+    return config is not None and config.cpu_champion not in (None, config.champion)
+
+
+def _can_take_cpu_title(data: ClusterData, sha256: str) -> bool:
+    if not _is_promotable(data, sha256):
+        return False
+    model = data.models.by_hash[sha256]
+    return _has_cpu_title(data, model.config) and not model.is_cpu_champion
+
+
 def _was_changed(data: ClusterData, name: str) -> bool:
     setting = plans.find_setting(data, name)
     return setting is not None and setting.before is not None
@@ -314,6 +326,26 @@ ACTIONS: Final = (
         dangerous=True,
     ),
     Action(
+        "promote-cpu",
+        "C",
+        "promote CPU",
+        "Make a model the CPU champion without evaluating it.",
+        "model",
+        _can_take_cpu_title,
+        plans.plan_cpu_promotion,
+        dangerous=True,
+    ),
+    Action(
+        "rollback-cpu",
+        "b",
+        "roll back CPU",
+        "Restore a game configuration's previous CPU champion.",
+        "config",
+        _has_cpu_title,
+        plans.plan_cpu_rollback,
+        dangerous=True,
+    ),
+    Action(
         "set",
         "e",
         "edit",
@@ -349,6 +381,8 @@ VOTER_ONLY: Final = frozenset(
         "toggle",
         "promote",
         "rollback",
+        "promote-cpu",
+        "rollback-cpu",
         "set",
         "undo",
     }

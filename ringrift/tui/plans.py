@@ -339,6 +339,29 @@ def plan_rollback(data: ClusterData, configs: Sequence[str]) -> Plan:
     )
 
 
+def plan_cpu_promotion(data: ClusterData, hashes: Sequence[str]) -> Plan:
+    model = data.models.by_hash[_require_one(hashes, "model")]
+    describe = data.models.describe
+    return Plan(
+        [api.SetChampion(config=model.config, model=model.sha256, title="cpu-champion")],
+        f"Make {describe(model.sha256)} the CPU champion of {model.config} without a test?",
+        f"It replaces {describe(data.configs[model.config].cpu_champion)}. The champion stays.",
+    )
+
+
+def plan_cpu_rollback(data: ClusterData, configs: Sequence[str]) -> Plan:
+    config = data.configs[_require_one(configs, "configuration")]
+    if config.cpu_champion_before is None:
+        raise NotApplicableError(f"{config.name} has no earlier CPU champion. Promote a model.")
+    describe = data.models.describe
+    return Plan(
+        [api.SetChampion(config=config.name, title="cpu-champion")],
+        f"Roll back the CPU champion of {config.name}, {describe(config.cpu_champion)}?",
+        "This rejects it and every model trained from it, and restores "
+        f"{describe(config.cpu_champion_before)}. The champion stays.",
+    )
+
+
 def plan_feedback_toggle(data: ClusterData, loops: Sequence[str]) -> Plan:
     enabled = {view.name for view in data.status.feedback or () if view.on}
     changes = [f"{'disable' if loop in enabled else 'enable'} {loop} feedback" for loop in loops]

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from operator import attrgetter
 from typing import Any, Final
 
 from textual.app import App
@@ -109,8 +110,9 @@ class ActionRunner:
         """Refuse a rollback if the champion has changed since the user saw the confirmation."""
         if isinstance(request, SetChampion) and request.model is None:
             status = await self._connection.client.status()
-            champions = {config.name: config.champion for config in status.configs}
-            if champions.get(request.config) != confirmed.configs[request.config].champion:
+            get_holder = attrgetter("cpu_champion" if request.title else "champion")
+            holders = {config.name: get_holder(config) for config in status.configs}
+            if holders.get(request.config) != get_holder(confirmed.configs[request.config]):
                 raise NotApplicableError("The champion has changed, so nothing was rolled back.")
 
     async def _edit_setting(self, data: ClusterData, names: Sequence[str], value: str) -> None:

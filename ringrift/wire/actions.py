@@ -17,6 +17,7 @@ MAX_RECORD_CHARS = 250
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 HashPrefix = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{4,64}$")]
 ModelName = Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{4,64}|builtin)$")]
+TitleName = Literal["champion", "cpu-champion"]
 Seconds = Annotated[int, msgspec.Meta(ge=1, le=30 * 86_400)]
 
 
@@ -82,11 +83,14 @@ class SetChampion(_Action, frozen=True, tag="set_champion"):
         model: A prefix of the model's hash, or `builtin`, which the node imports if necessary. If
             omitted, the latest promotion is rolled back.
         reason: The explanation to record.
+        title: The title to change. Defaults to `champion`. While the champion needs no GPU, it
+            holds both.
     """
 
     config: ConfigName
     model: ModelName | None = None
     reason: Annotated[str, msgspec.Meta(min_length=1, max_length=200)] = "requested by an operator"
+    title: TitleName | msgspec.UnsetType = msgspec.UNSET
 
 
 class CancelWork(_Action, frozen=True, tag="cancel_work"):

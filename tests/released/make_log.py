@@ -35,6 +35,7 @@ from tests.support.node.state.cluster import (
 )
 from tests.support.released.scenarios import (
     cpu_champions,
+    cpu_title_history,
     dropped_games,
     endorsements_and_evidence_files,
     known_answer_checks,
@@ -286,6 +287,14 @@ def build_format_16() -> list[Entry]:
     return log.entries
 
 
+def build_format_17_titles() -> list[Entry]:
+    """Format 17: a CPU champion that was promoted, rolled back and promoted again."""
+    log = Transcript(17)
+    log.set_voters("n")
+    cpu_title_history(log)
+    return log.entries
+
+
 def build_format_17() -> list[Entry]:
     """Format 17: an imported model with version 2 of the lookahead features."""
     log = Transcript(17)
@@ -352,5 +361,6 @@ if __name__ == "__main__":
         "format-16": build_format_16,
         "format-16-cpu": build_format_16_cpu,
         "format-17": build_format_17,
+        "format-17-titles": build_format_17_titles,
     }
     write_entries(made, later[made.name]()) if made.name in later else main(made)

@@ -305,6 +305,16 @@ def test_format_16_log_keeps_checks_and_withdrawn_results(tmp_path: Path) -> Non
     assert state.digest() == "bac70d0ba8270357733b59abedfb5c03479a89e6130e58f894eb92c547dac15d"
 
 
+def test_format_17_log_keeps_the_history_of_the_cpu_champion(tmp_path: Path) -> None:
+    recovered = recover_fixture("format-17-titles", tmp_path)
+    state = recovered.state
+    for entry in recovered.entries:
+        state.apply(entry)
+    state.check()
+    assert state.configs.cpu_histories[CONFIG].former == ("a" * 64,)
+    assert state.digest() == "1370212dcd2e309f783a146c1f12418ba1f7ad6bc14a607f9591ac199a5b1d1b"
+
+
 def test_format_17_log_keeps_a_model_with_newer_lookahead_features(tmp_path: Path) -> None:
     recovered = recover_fixture("format-17", tmp_path)
     state = recovered.state
@@ -312,7 +322,7 @@ def test_format_17_log_keeps_a_model_with_newer_lookahead_features(tmp_path: Pat
         state.apply(entry)
     state.check()
     assert list(state.models.rows) == ["a" * 64]
-    assert state.digest() == "b234670e043a47cca280a3e2847806675e87ba1940f92b9090d51916a43aa0cb"
+    assert state.digest() == "4a7be912c5dc89802e1ff2df71f9ee56dfb1dff02533d0cf80a7b66f958b71c6"
 
 
 def test_voter_directory_recovers_its_snapshot_and_log_tail(tmp_path: Path) -> None:
@@ -335,7 +345,7 @@ def test_saved_snapshot_loads_with_the_same_contents() -> None:
         "charter": 1, "members": 5, "tokens": 6, "sessions": 3, "models": 8, "totals": 1,
         "shards": 25, "configs": 1, "work": 46, "audit": 37, "retired": 0,
         "settings": 0, "panels": 0, "abandonments": 0, "tallies": 0, "failures": 0,
-        "evidence_files": 0, "passed_checks": 0, "decided_tallies": 0,
+        "evidence_files": 0, "passed_checks": 0, "decided_tallies": 0, "cpu_histories": 0,
     }  # fmt: skip
     assert state.shards.totals_for(CONFIG).games == 483
     assert sum(len(model.matches) for model in state.models.rows.values()) == 5

@@ -14,6 +14,7 @@ import msgspec
 
 from ringrift import builtin
 from ringrift.base.format import plural
+from ringrift.node.api.cpu_title import build_cpu_title_change
 from ringrift.node.api.game_selection import build_drop_commands, describe_selection, select_shards
 from ringrift.node.api.join_requests import SendQuery, query_join_request
 from ringrift.node.api.manual_transfer import build_manual_transfer
@@ -251,6 +252,10 @@ class ActionHandler:
         """Promote the requested model, or roll back the champion if no model was specified."""
         if request.model == builtin.NAME:
             await self.import_builtin(resolve_config(self.state(), request.config).name, by)
+        if change := build_cpu_title_change(self.state(), request, by):
+            command, holder = change
+            await self._require_file(holder, "Use `ringrift promote` to choose another model")
+            return await self._submit(command)
         state, config, reason = self.state(), request.config, request.reason
         row = resolve_config(state, config)
         supported = state.features.rollback

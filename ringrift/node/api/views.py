@@ -32,7 +32,10 @@ from ringrift.node.health.stages import (
 from ringrift.node.health.throughput import measure_throughput
 from ringrift.node.health.upgrade import build_upgrade_view
 from ringrift.node.pipeline.cluster.idle_gpus import explain_idle_gpu
-from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
+from ringrift.node.pipeline.models.cpu_champions import (
+    find_cpu_champion,
+    find_previous_cpu_champion,
+)
 from ringrift.node.pipeline.models.seeding import find_waiting_configs
 from ringrift.node.pipeline.training.fine_tuning import estimate_shortfall
 from ringrift.node.pipeline.training.training_jobs import count_new_samples
@@ -564,6 +567,7 @@ def _build_config_view(
     totals = state.shards.totals_for(row.name)
     before = state.models.champion_before(row)
     cpu_champion = find_cpu_champion(state, row)
+    cpu_before = find_previous_cpu_champion(state, row)
     settings = observed.shares.settings
     shortfall = None if settings is None else estimate_shortfall(state, row.name, settings)
     return ConfigView(
@@ -589,4 +593,5 @@ def _build_config_view(
         fine_tuning_games_due=None if shortfall is None else shortfall.games,
         candidates=build_candidate_views(state, observed, row.name),
         cpu_champion=None if cpu_champion is None else cpu_champion.sha256,
+        cpu_champion_before=None if cpu_before is None else cpu_before.sha256,
     )

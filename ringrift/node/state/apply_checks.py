@@ -14,12 +14,14 @@ from msgspec.structs import replace
 
 from ringrift.node.state import apply_files, apply_models, apply_quarantine
 from ringrift.node.state import commands as c
+from ringrift.node.state.apply_panels import is_title_holder, spend_tests
 from ringrift.node.state.members import Conduct, FailedCheck, Member
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.passed_checks import PassedCheck
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
+from ringrift.node.state.titles import list_titles
 from ringrift.wire.events import AnyEvent, CandidateReopened, CheckFailed, NodeReleased
 
 
@@ -54,7 +56,7 @@ def fail_check(tables: Tables, command: c.FailCheck, position: LogPosition) -> E
     events: list[AnyEvent] = [CheckFailed(node=row.id, error=command.error)]
     for candidate, test in sorted(tables.tallies.rows.items()):
         if any(row.id in tally.nodes for tally in test.tallies):
-            tables.panels.spend_test(tables.models.rows[candidate].config, test.champion)
+            spend_tests(tables, tables.models.rows[candidate].config, test.champion, 1)
     # A pass lifts the quarantine for a failed check, so that must not replace one for an offence.
     if not row.is_quarantined or row.failed_check is not None:
         earlier = row.conduct or Conduct(at_ms=position.at_ms, model=None)
@@ -90,7 +92,8 @@ def _reject_models(
 ) -> tuple[AnyEvent, ...]:
     """Reject the models that a node trained and their descendants, unless they were promoted."""
     row = tables.configs.rows[config]
-    champions = {row.champion, row.cpu_champion, *(row.former_champions or ())}
+    titles = list_titles(tables.configs, config)
+    champions = {it for title in titles for it in (title.holder, *title.former)}
     recent = takewhile(lambda model: model.index > since, tables.models.newest_first(config))
     rejected: set[str] = set()
     for model in reversed(list(recent)):
@@ -123,7 +126,10 @@ def _reopen_rejections(
         model = tables.models.rows.get(candidate)
         if model is not None and _can_reopen(tables, model):
             tables.models.reopen(candidate)
-            tables.panels.spend_test(model.config, tables.configs.rows[model.config].champion)
+            holder = tables.configs.rows[model.config].champion
+            if model.verdict and is_title_holder(tables, model.config, model.verdict.against):
+                holder = model.verdict.against
+            spend_tests(tables, model.config, holder, 1)
             apply_quarantine.evict_cancelled_matches(tables, {candidate})
             if candidate in decided:
                 del decided[candidate]

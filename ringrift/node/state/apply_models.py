@@ -5,17 +5,20 @@ from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state.apply_panels import (
+    end_abandonments,
     keep_tallies,
     remove_obsolete_tests,
     validate_certificate,
 )
 from ringrift.node.state.files import FORMER_CHAMPIONS
-from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS, SMALL_GAINS
+from ringrift.node.state.formats import LEARNING_CONTROLS, SAFE_OPERATIONS, SMALL_GAINS, TITLES
 from ringrift.node.state.messages import Message
 from ringrift.node.state.models import Model, Verdict
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model, validate_usable_model
+from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION, Title, get_title, set_title
 from ringrift.node.state.work import EvaluationWork, Item, SelfplayWork, TrainingWork, TransferWork
+from ringrift.wire.actions import TitleName
 from ringrift.wire.events import (
     AnyEvent,
     CandidateSkipped,
@@ -28,7 +31,7 @@ from ringrift.wire.events import (
     PromotionRejected,
 )
 
-MAX_FORMER_CHAMPIONS = 32
+_HISTORY_SINCE: dict[TitleName, int] = {CHAMPION: SAFE_OPERATIONS, CPU_CHAMPION: TITLES}
 
 
 def set_generator(tables: Tables, command: c.SetGenerator, position: LogPosition) -> Effect:
@@ -60,12 +63,22 @@ def set_cpu_champion(tables: Tables, command: c.SetCpuChampion, position: LogPos
         return Effect(Refused.of("cpu_champion_outdated", config=config))
     if model is not None and (refused := validate_usable_model(tables, config, model)):
         return Effect(refused)
-    tables.configs.rows[config] = replace(row, cpu_champion=model or UNSET)
+    if model is not None and (verdict := command.verdict):
+        if refused := validate_certificate(tables, model, verdict):
+            return Effect(refused)
+        end_abandonments(tables, config)
+    return _change_cpu_champion(tables, config, model, command.reason, position)
+
+
+def _change_cpu_champion(
+    tables: Tables, config: str, model: str | None, reason: str, position: LogPosition
+) -> Effect:
+    _replace_holder(tables, config, CPU_CHAMPION, model)
     cancelled = remove_obsolete_tests(tables, config, position)
     done = Done.of("cpu_champion_changed", config=config)
     if model is None:
         return Effect(done, cancelled)
-    event = CpuChampionChanged(config=config, model=model, reason=command.reason)
+    event = CpuChampionChanged(config=config, model=model, reason=reason)
     return Effect(done, (event, *cancelled))
 
 
@@ -81,7 +94,7 @@ def promote(tables: Tables, command: c.Promote, position: LogPosition) -> Effect
         return Effect(refused)
     model = tables.models.set_verdict(command.model, verdict)
     keep_tallies(tables, command.model, verdict, position)
-    _replace_champion(tables, command.config, command.model)
+    _replace_holder(tables, command.config, CHAMPION, command.model)
     cancelled = remove_obsolete_tests(tables, command.config, position)
     restarts = _needs_lineage_restart(tables, model)
     restarted = _restart_lineage(tables, model, position) if restarts else ()
@@ -150,12 +163,16 @@ def set_champion(tables: Tables, command: c.SetChampion, position: LogPosition) 
     refused = None if model is None else validate_model(tables, config, model)
     if refused is not None:
         return Effect(refused)
+    if command.title:
+        if model is not None and tables.models.rows[model].rolled_back:
+            tables.models.set_verdict(model, Verdict("undecided", row.champion, (), reason))
+        return _change_cpu_champion(tables, config, model, reason, position)
     if row.champion == model:
         if model is not None and command.restart_lineage:
             restarted = _restart_lineage(tables, tables.models.rows[model], position)
             return Effect(Done.of("lineage_restarted", config=config, model=model[:12]), restarted)
         return Effect(Done.of("champion_unchanged", config=config))
-    _replace_champion(tables, config, model)
+    _replace_holder(tables, config, CHAMPION, model)
     if model is None:
         return Effect(
             Done.of("champion_cleared", config=config),
@@ -177,24 +194,31 @@ def set_champion(tables: Tables, command: c.SetChampion, position: LogPosition) 
 def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Effect:
     config, champion = command.config, command.champion
     row = tables.configs.rows.get(config)
-    if row is None or row.champion != champion:
+    name = command.title or CHAMPION
+    if row is None or get_title(tables.configs, config, name).holder != champion:
         return Effect(Refused.of("champion_replaced", model=champion[:12], config=config))
     previous = tables.models.champion_before(row)
+    if name == CPU_CHAMPION:
+        if refused := validate_usable_model(tables, config, command.restored or ""):
+            return Effect(refused)
+        previous = tables.models.rows[command.restored or ""]
     restored = None if previous is None else previous.sha256
     stored = tables.parameters.store(
         Message.of("rollback_reason", model=champion[:12], reason=command.reason)
     )
     stored, reason = c.truncate_reason(stored) if isinstance(stored, str) else stored, str(stored)
     rejected = _find_models_to_reject(tables, tables.models.rows[champion], previous)
-    former = [sha256 for sha256 in row.former_champions or () if sha256 not in rejected]
+    if name == CPU_CHAMPION:
+        rejected -= {row.champion}
+        # A later rollback of the champion must not restore a model that this one rejects.
+        other = _without_former(get_title(tables.configs, config, CHAMPION), rejected)
+        set_title(tables.configs, config, CHAMPION, other)
+    title = _without_former(get_title(tables.configs, config, name), rejected)
+    former = list(title.former)
     while former and former.pop() != restored:
         pass
-    tables.configs.rows[config] = replace(
-        row,
-        champion=restored,
-        former_champions=tuple(former),
-        rolled_back=(*(row.rolled_back or ()), champion)[-FORMER_CHAMPIONS:],
-    )
+    rolled_back = (*title.rolled_back, champion)[-FORMER_CHAMPIONS:]
+    set_title(tables.configs, config, name, Title(restored, tuple(former), rolled_back))
     verdict = Verdict("rejected", restored, (), stored, rolled_back=True)
     events: list[AnyEvent] = [
         ChampionRolledBack(config=config, model=champion, rejected=len(rejected)),
@@ -204,6 +228,9 @@ def roll_back(tables: Tables, command: c.RollBack, position: LogPosition) -> Eff
     if previous is None:
         done = Done.of("first_promotion_rolled_back", **details)
         events.append(ChampionLost(config=config, reason=reason))
+    elif name == CPU_CHAMPION:
+        done = Done.of("cpu_champion_rolled_back", restored=previous.sha256[:12], **details)
+        events.append(CpuChampionChanged(config=config, model=previous.sha256, reason=reason))
     else:
         done = Done.of("rolled_back", restored=previous.sha256[:12], **details)
         events.append(ModelPromoted(config=config, model=previous.sha256, reason=reason))
@@ -260,13 +287,18 @@ def _uses_any_model(item: Item, models: set[str]) -> bool:
             return candidate in models or opponent in models
 
 
-def _replace_champion(tables: Tables, config: str, model: str | None) -> None:
-    """Set the champion, and remember the previous champion for a rollback."""
-    row = tables.configs.rows[config]
-    former = row.former_champions
-    if row.champion is not None and tables.parameters.current.format >= SAFE_OPERATIONS:
-        former = (*(former or ()), row.champion)[-MAX_FORMER_CHAMPIONS:]
-    tables.configs.rows[config] = replace(row, champion=model, former_champions=former)
+def _without_former(title: Title, models: set[str]) -> Title:
+    return title._replace(former=tuple(it for it in title.former if it not in models))
+
+
+def _replace_holder(tables: Tables, config: str, name: TitleName, model: str | None) -> None:
+    """Set a title's holder, and remember the previous holder for a rollback."""
+    holder, former, rolled_back = get_title(tables.configs, config, name)
+    if holder is not None and tables.parameters.current.format >= _HISTORY_SINCE[name]:
+        former = (*former, holder)
+    if name == CPU_CHAMPION and model is None:
+        former = ()  # The champion holds this title again, and its history is the newer one.
+    set_title(tables.configs, config, name, Title(model, former, rolled_back))
 
 
 def _restart_lineage(

@@ -16,6 +16,7 @@ from ringrift.node.state.panels import Abandonments, OpenStage, Panel
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables, validate_model
 from ringrift.node.state.tallies import DecidedTest, Tally, UncertifiedTest
+from ringrift.node.state.titles import list_titles
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, EvaluationWork, Item
 from ringrift.train.stats.panel.evidence import collect_evidence, list_counted
 from ringrift.train.stats.scores import build_histogram
@@ -70,7 +71,7 @@ def _validate_terms(tables: Tables, terms: Terms) -> Refused | None:
         return Refused.of("verdict_exists", model=model)
     if tables.panels.find_open(terms.candidate) is not None:
         return Refused.of("panel_in_progress", model=model)
-    if terms.champion != tables.configs.rows[terms.config].champion:
+    if not is_title_holder(tables, terms.config, terms.champion):
         return Refused.of("verdict_outdated", model=model)
     keys = [member.key for member in terms.members]
     for member in terms.members:
@@ -325,16 +326,41 @@ def abandon_panel(tables: Tables, command: c.AbandonPanel, position: LogPosition
 def _record_abandonment(
     tables: Tables, terms: Terms, command: c.AbandonPanel, position: LogPosition
 ) -> None:
-    before = tables.panels.abandonments.get(terms.config)
-    spent_tests = tables.panels.count_spent_tests(terms.config, terms.champion)
-    tables.panels.abandonments[terms.config] = Abandonments(
-        count=1 if before is None else before.count + 1,
+    spend_tests(tables, terms.config, terms.champion, terms.attempt if command.fall_back else 0)
+    row = tables.panels.abandonments[terms.config]
+    tables.panels.abandonments[terms.config] = replace(
+        row,
+        count=row.count + 1,
         at_ms=position.at_ms,
         reason=command.reason,
         nodes=command.nodes or (),
-        champion=terms.champion,
-        spent_tests=spent_tests + (terms.attempt if command.fall_back else 0),
     )
+
+
+def spend_tests(tables: Tables, config: str, holder: str | None, tests: int) -> None:
+    """Charge a title holder's error budget for tests that no verdict records."""
+    panels = tables.panels
+    row = panels.abandonments.get(config) or Abandonments(
+        count=0, at_ms=0, reason="", nodes=(), champion=holder, spent_tests=0
+    )
+    others: dict[str, int] = {}
+    if tables.parameters.current.format >= formats.TITLES:
+        for other in (title.holder for title in list_titles(tables.configs, config)):
+            if other and other != holder and (spent := panels.count_spent_tests(config, other)):
+                others[other] = spent
+    panels.abandonments[config] = replace(
+        row,
+        champion=holder,
+        spent_tests=panels.count_spent_tests(config, holder) + tests,
+        other_spent_tests=others or UNSET,
+    )
+
+
+def is_title_holder(tables: Tables, config: str, model: str | None) -> bool:
+    """Return whether a panel may test against `model`, which is None before the first champion."""
+    row = tables.configs.rows[config]
+    has_cpu_panels = tables.parameters.current.format >= formats.TITLES
+    return model == row.champion or (has_cpu_panels and model == row.cpu_champion)
 
 
 def _fall_back(tables: Tables, panel: Panel) -> None:
@@ -403,10 +429,18 @@ def remove_obsolete_tests(
     champion = row.champion
     for candidate, panel in sorted(tables.panels.rows.items()):
         is_decided = tables.models.rows[candidate].verdict is not None
-        if panel.terms.config == config and (is_decided or panel.terms.champion != champion):
+        is_current = is_title_holder(tables, config, panel.terms.champion)
+        if panel.terms.config == config and (is_decided or not is_current):
             events += _cancel_tasks(tables, panel, position)
             del tables.panels.rows[candidate]
-            _end_abandonments(tables, panel)
+            verdict = tables.models.rows[candidate].verdict
+            if (
+                panel.is_open
+                and verdict
+                and verdict.decision != "undecided"
+                and verdict.evidence is not UNSET
+            ):
+                end_abandonments(tables, config)
     for candidate, test in sorted(tables.tallies.rows.items()):
         model = tables.models.rows[candidate]
         is_current = test.champion in (champion, row.cpu_champion)
@@ -415,14 +449,9 @@ def remove_obsolete_tests(
     return tuple(events)
 
 
-def _end_abandonments(tables: Tables, panel: Panel) -> None:
-    """Restart a configuration's count of abandoned panels if this panel reached a verdict."""
-    config = panel.terms.config
-    row = tables.panels.abandonments.get(config)
-    verdict = tables.models.rows[panel.terms.candidate].verdict
-    if row is None or verdict is None or not panel.is_open:
-        return
-    if verdict.decision != "undecided" and verdict.evidence is not UNSET:
+def end_abandonments(tables: Tables, config: str) -> None:
+    """Restart a configuration's count of abandoned panels, because one has reached a verdict."""
+    if (row := tables.panels.abandonments.get(config)) is not None:
         tables.panels.abandonments[config] = replace(row, count=0)
 
 

@@ -225,13 +225,15 @@ class SetChampion(Operation, frozen=True, tag="set_champion"):
     """Set the champion without evaluation, or clear it if `model` is None.
 
     Used for manual promotion and to replace a champion whose file is lost. With `restart_lineage`,
-    self-play and training also continue from the new champion.
+    self-play and training also continue from the new champion. `title` selects the CPU champion
+    instead (format 17).
     """
 
     config: ConfigName
     model: Sha256 | None
     reason: Reason
     restart_lineage: bool | UnsetType = UNSET
+    title: Literal["cpu-champion"] | UnsetType = UNSET
 
 
 class RollBack(Operation, frozen=True, tag="roll_back"):
@@ -239,11 +241,16 @@ class RollBack(Operation, frozen=True, tag="roll_back"):
 
     The previous champion becomes the champion, self-play model and training parent. Refused if
     `champion` has been replaced in the meantime.
+
+    `title` selects the CPU champion instead (format 17). The proposer then names the model to be
+    `restored`, because the state machine does not know which former champions need a GPU.
     """
 
     config: ConfigName
     champion: Sha256
     reason: Reason
+    title: Literal["cpu-champion"] | UnsetType = UNSET
+    restored: Sha256 | UnsetType = UNSET
 
 
 MAX_SHARDS_PER_COMMAND = 512
@@ -552,12 +559,17 @@ class SetGenerator(CommandBase, frozen=True, tag="set_generator"):
 
 
 class SetCpuChampion(CommandBase, frozen=True, tag="set_cpu_champion"):
-    """Replace the CPU champion, which must still be `previous`. None clears it (format 16)."""
+    """Replace the CPU champion, which must still be `previous`. None clears it (format 16).
+
+    If a panel tested the model, `verdict` has its certificate (format 17). The verdict is not
+    stored, because the model remains a candidate for champion.
+    """
 
     config: ConfigName
     model: Sha256 | None
     previous: Sha256 | None
     reason: Reason
+    verdict: Verdict | UnsetType = UNSET
 
 
 class Promote(CommandBase, frozen=True, tag="promote"):

@@ -13,6 +13,7 @@ import msgspec
 from ringrift.node.state.formats import GPU_MODELS, LEARNING_CONTROLS
 from ringrift.node.state.models import ConfigRow, Model, is_trusted
 from ringrift.node.state.tables import Tables
+from ringrift.node.state.titles import list_titles
 from ringrift.node.state.work import EvaluationWork, TrainingWork, TransferWork
 
 FileKind = Literal["shard", "network", "optimiser", "evidence"]
@@ -55,15 +56,15 @@ def find_models_in_use(tables: Tables) -> tuple[list[Model], list[Model]]:
         spare = _list_spare_parents(tables, row) or tables.models.for_config(name)[-SPARE_PARENTS:]
         kept = [*undecided, *spare, *champions[-1:]]
         resumable |= dict.fromkeys(model.sha256 for model in kept)
-        resumable |= {} if row.champion is None else {row.champion: None}
-        resumable |= {row.cpu_champion: None} if row.cpu_champion else {}
+        titles = list_titles(tables.configs, name)
+        resumable |= dict.fromkeys(title.holder for title in titles if title.holder)
         weights |= dict.fromkeys(filter(None, (row.generator, row.cpu_generator or None)))
         weights |= dict.fromkeys(model.sha256 for model in champions[-1 - FORMER_CHAMPIONS :])
         if tables.parameters.current.format >= LEARNING_CONTROLS:
             opponents = champions[-1 - RATING_OPPONENTS :]
             weights |= dict.fromkeys(model.sha256 for model in opponents if model.holders)
         # Keep the models needed to undo the latest promotions and rollbacks.
-        for undoable in (row.former_champions or (), row.rolled_back or ()):
+        for undoable in (it for title in titles for it in (title.former, title.rolled_back)):
             weights |= dict.fromkeys(undoable[-FORMER_CHAMPIONS:])
             resumable |= dict.fromkeys(undoable[-1:])
     for item in [*tables.work.pending(), *tables.work.claimed_without_selfplay()]:

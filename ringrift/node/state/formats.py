@@ -165,6 +165,9 @@ UNDECIDED_OPENINGS = 17
 LOOKAHEAD_VERSION_2 = 17
 """All nodes can load models with version 2 of the lookahead features."""
 
+TITLES = 17
+"""The CPU champion has the champion's history, panels, manual promotion and rollback."""
+
 NEWEST = 17
 """The newest format that this version supports."""
 
@@ -266,6 +269,11 @@ SINCE: dict[str, int] = {
     "decided_tallies": DECIDED_TALLIES,
     "ReleaseWork.excused": EXCUSED_ABSENCES,
     "SetCpuChampion": CPU_CHAMPIONS,
+    "SetCpuChampion.verdict": TITLES,
+    "SetChampion.title": TITLES,
+    "cpu_histories": TITLES,
+    "RollBack.title": TITLES,
+    "RollBack.restored": TITLES,
     "ShardFacts.cost_ms": SHARD_COSTS,
     "ImportNetwork.lookahead_version": LOOKAHEAD_VERSION_2,
 }

@@ -52,6 +52,10 @@ TEMPLATES: Final[dict[str, str]] = {
     "config_mode_changed": "{config} is now {mode}",
     "config_mode_unchanged": "{config} is already {mode}",
     "cpu_champion_changed": "the CPU champion of {config} has changed",
+    "cpu_champion_rolled_back": (
+        "rolled back {model} (models rejected: {rejected}); {restored} is now the CPU champion of "
+        "{config}"
+    ),
     "cpu_champion_outdated": "The CPU champion of {config} has already been replaced.",
     "dependency_cancelled": "dependency #{item} was cancelled",
     "dependency_failed": "dependency #{item} failed",

@@ -481,6 +481,9 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     Added in format 16:
         cpu_champion: The best model that runs on a CPU, if `champion` needs a GPU.
+
+    Do not add a field. With 16 fields, msgspec encodes every row with a longer header, which
+    changes the digest of released formats.
     """
 
     name: ConfigName
@@ -508,11 +511,19 @@ class ConfigRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         return model.generation <= (self.superseded_through or 0) and model.sha256 != self.champion
 
 
+class TitleHistory(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """The CPU title's counterpart of `former_champions` and `rolled_back` (format 17)."""
+
+    former: tuple[Sha256, ...] = ()
+    rolled_back: tuple[Sha256, ...] = ()
+
+
 class Configs:
     """The table of game configurations, keyed by name."""
 
     def __init__(self) -> None:
         self.rows: Table[str, ConfigRow] = Table("configs")
+        self.cpu_histories: Table[str, TitleHistory] = Table("cpu_histories")
 
     def is_active(self, config: str) -> bool:
         """Whether new work for this configuration may be started."""

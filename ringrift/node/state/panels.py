@@ -84,6 +84,7 @@ class Abandonments(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_li
         champion: The champion that the latest was testing against.
         spent_tests: The tests against `champion` that ended in a fallback, or were withdrawn
             (format 16). They count towards the error budget, but no verdict records them.
+        other_spent_tests: The same for the other title's holder, by its hash (format 17).
     """
 
     count: int
@@ -92,6 +93,7 @@ class Abandonments(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_li
     nodes: tuple[str, ...]
     champion: str | None
     spent_tests: int
+    other_spent_tests: dict[str, int] | UnsetType = UNSET
 
 
 class Panels:
@@ -104,15 +106,11 @@ class Panels:
     def count_spent_tests(self, config: str, champion: str | None) -> int:
         """Return the number of tests against a champion that no verdict records."""
         row = self.abandonments.get(config)
-        return row.spent_tests if row is not None and row.champion == champion else 0
-
-    def spend_test(self, config: str, champion: str | None) -> None:
-        """Count a test that starts again because its results were withdrawn (format 16)."""
-        row = self.abandonments.get(config) or Abandonments(
-            count=0, at_ms=0, reason="", nodes=(), champion=champion, spent_tests=0
-        )
-        spent_tests = self.count_spent_tests(config, champion) + 1
-        self.abandonments[config] = replace(row, champion=champion, spent_tests=spent_tests)
+        if row is None:
+            return 0
+        if row.champion == champion:
+            return row.spent_tests
+        return (row.other_spent_tests or {}).get(champion or "", 0)
 
     def find_open(self, candidate: str) -> Panel | None:
         panel = self.rows.get(candidate)

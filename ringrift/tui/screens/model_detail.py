@@ -107,5 +107,10 @@ def _build_match_table(models: ModelIndex, model: ModelView) -> Table[_MatchRow]
 
 
 PAGE: Final = Page(
-    "model", "Model", draw, actions=("promote", "rollback", "evaluate"), parent="models"
+    "model",
+    "Model",
+    draw,
+    actions=("promote", "rollback", "evaluate"),
+    rare_actions=("promote-cpu", "rollback-cpu"),
+    parent="models",
 )

@@ -180,6 +180,7 @@ PAGE: Final = Page(
     "Models",
     draw,
     actions=("promote", "rollback", "evaluate"),
+    rare_actions=("promote-cpu", "rollback-cpu"),
     keys=(
         PageKey(
             ("right",), "← →", "configuration", partial(_select_config, 1), _has_several_configs

@@ -123,6 +123,7 @@ class ConfigView(View, frozen=True):
             transferred model is trained, or None if training does not wait for that.
         candidates: The models that have no verdict yet.
         cpu_champion: The hash of the champion or, if that needs a GPU, of the best small model.
+        cpu_champion_before: The model that a rollback of a separate CPU champion would restore.
     """
 
     name: str
@@ -147,6 +148,7 @@ class ConfigView(View, frozen=True):
     fine_tuning_games_due: int | None = None
     candidates: tuple[PromotionTestView, ...] = ()
     cpu_champion: str | None = None
+    cpu_champion_before: str | None = None
 
     @property
     def current_games_per_s(self) -> float | None:

@@ -49,7 +49,7 @@ def test_random_log_covers_every_table_with_successes_and_refusals(ledger: Ledge
     state = ledger.state
     # These need signed commands, or are emptied again. `tests/released` pins their digests instead.
     exempt = {"panels", "abandonments", "evidence_files", "tallies"}
-    exempt |= {"passed_checks", "decided_tallies"}
+    exempt |= {"passed_checks", "decided_tallies", "cpu_histories"}
     assert {name for name, table in state.tables().items() if not table} <= exempt
     assert len(state.models.rows) >= 5
     kept = [kept.result for kept in state.sessions.rows[1].kept]

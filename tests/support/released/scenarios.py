@@ -800,6 +800,22 @@ def cpu_champions(log: Transcript) -> None:
     log.claim(slots=2)
 
 
+@since(17)
+def cpu_title_history(log: Transcript) -> None:
+    common = {"config": CONFIG, "title": "cpu-champion", "reason": "R", "by": "n"}
+    publish(log, A)
+    publish(log, B)
+    publish(log, C, parent=A)
+    log.do(promote(B, against=None))
+    log.do(c.SetChampion(model=A, **common))
+    verdict = promote(C, against=A).verdict
+    log.do(c.SetCpuChampion(config=CONFIG, model=C, previous=A, reason="R", verdict=verdict))
+    log.do(c.RollBack(champion=A, restored=C, **common))
+    log.do(c.RollBack(champion=C, **common))
+    log.do(c.RollBack(champion=C, restored=A, **common))
+    log.do(c.SetChampion(model=C, **common))
+
+
 @since(16)
 def known_answer_checks(log: Transcript) -> None:
     def play(node: str, work: EvaluationWork) -> None:

@@ -201,8 +201,6 @@ class Candidates:
         )
 
     def _choose_source(self, model: Model) -> EvidenceSource:
-        if (cpu_champion := find_cpu_opponent(self._state, model)) is not None:
-            return UncertifiedSource(self._evaluators, model, cpu_champion)
         if self._needs_panel(model):
             return PanelSource(self._evaluators, model, self._timers, self._rng, self._now_ms)
         return UncertifiedSource(self._evaluators, model)
@@ -243,6 +241,7 @@ class Candidates:
             model=winner.sha256,
             previous=loser.sha256,
             reason=str(verdict.reason),
+            verdict=verdict if verdict.evidence else UNSET,
         )
         if loser.verdict is not None:
             return [change]

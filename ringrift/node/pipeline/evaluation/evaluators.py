@@ -13,6 +13,7 @@ from ringrift.node.pipeline.evaluation.matches import (
     build_evaluation_item,
     choose_match_simulations,
     find_cpu_opponent,
+    find_opponent,
 )
 from ringrift.node.runtime.circuits import BackoffPolicy
 from ringrift.node.runtime.settings import Settings
@@ -76,8 +77,7 @@ class Evaluators:
         """
         state = self.state
         pipeline = self.settings.pipeline
-        champion = state.configs.rows[model.config].champion
-        opponent = find_cpu_opponent(state, model) or champion or HEURISTIC
+        opponent = find_opponent(state, model) or HEURISTIC
         simulations = choose_match_simulations(state, model.config, pipeline)
         work = EvaluationWork(model.sha256, opponent, pipeline.evaluation_openings, simulations)
         item = build_evaluation_item(model.config, work, pipeline, pipeline.timeout_factor)
@@ -119,6 +119,8 @@ class Evaluators:
         A failing node can prove itself in an uncertified test. If consensus is required there is no
         such test, so it is seated when it is due another attempt.
         """
+        if not self.state.features.titles and find_cpu_opponent(self.state, model):
+            return []
         is_required = self.settings.promotion.consensus == "required"
         return [
             row

@@ -39,10 +39,11 @@ def find_cpu_opponent(state: ClusterState, model: Model) -> str | None:
     row = state.configs.rows[model.config]
     if not row.cpu_champion or row.cpu_champion == model.sha256 or is_gpu_model(state, model):
         return None
+    panel = state.panels.rows.get(model.sha256)
     # A test that started before there was a CPU champion runs to its end.
     has_played_champion = (
         row.champion in model.matches
-        or model.sha256 in state.panels.rows
+        or (panel is not None and panel.terms.champion == row.champion)
         or any(
             item.live and work.opponent == row.champion
             for item, work in list_promotion_matches(state, model)

@@ -83,7 +83,7 @@ class PanelSource:
         self._rng = rng
         self._now_ms = now_ms
         self._panel = self._state.panels.find_open(model.sha256)
-        self._champion = self._state.configs.rows[model.config].champion
+        self._champion = matches.find_opponent(self._state, model)
         self._is_required = self._settings.promotion.consensus == "required"
         self._can_refill = self._state.features.panel_refills
         self._test = matches.choose_test(self._state)

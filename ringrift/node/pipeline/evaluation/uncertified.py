@@ -44,23 +44,16 @@ MAX_CHUNK_OPENINGS: Final = 200
 
 
 class UncertifiedSource:
-    """The evidence of a candidate's ordinary matches. Valid until the state changes.
+    """The evidence of a candidate's ordinary matches. Valid until the state changes."""
 
-    If `cpu_champion` is given, the candidate competes for that model's title instead.
-    """
-
-    def __init__(
-        self, evaluators: Evaluators, model: Model, cpu_champion: str | None = None
-    ) -> None:
+    def __init__(self, evaluators: Evaluators, model: Model) -> None:
         self.model = model
         self._evaluators = evaluators
         self._state = evaluators.state
         self._pipeline = evaluators.settings.pipeline
         self._features = self._state.features
-        self._champion = cpu_champion or self._state.configs.rows[model.config].champion
-        # No panel tests for the CPU title, so a second node confirms it in either mode.
-        mode = evaluators.settings.promotion.consensus
-        self._wants_confirmation = mode == "auto" or (mode == "required" and bool(cpu_champion))
+        self._champion = matches.find_opponent(self._state, model)
+        self._wants_confirmation = evaluators.settings.promotion.consensus == "auto"
         self._seats = Config.parse(model.config).players
         self._matches = list_promotion_matches(self._state, model)
         self._live = [(item, work) for item, work in self._matches if item.live]

@@ -4,13 +4,15 @@ A small candidate then plays the CPU champion instead of the champion. Only if i
 to the champion, so that it can still take that title.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
+from itertools import chain
 
 from ringrift.node.pipeline.cluster.tracks import is_gpu_model
 from ringrift.node.state.commands import Command, SetCpuChampion
 from ringrift.node.state.models import ConfigRow, Model
 from ringrift.node.state.state import ClusterState
+from ringrift.node.state.titles import CHAMPION, CPU_CHAMPION, get_title
 
 NAME = "cpu-champion"
 
@@ -24,6 +26,14 @@ def find_cpu_champion(state: ClusterState, row: ConfigRow) -> Model | None:
         return state.models.rows[row.cpu_champion]
     stored = state.available_models(frozenset())
     return next((it for it in _iter_fallbacks(state, row) if it.sha256 in stored), None)
+
+
+def find_previous_cpu_champion(state: ClusterState, row: ConfigRow) -> Model | None:
+    """Return the model that a rollback of a separate CPU champion restores, if there is one."""
+    if not row.cpu_champion:
+        return None
+    former = _iter_small_models(state, _iter_former_holders(state, row))
+    return next((it for it in former if it.sha256 != row.cpu_champion), None)
 
 
 def appoint_cpu_champions(state: ClusterState, unreachable: AbstractSet[str]) -> list[Command]:
@@ -51,10 +61,18 @@ def appoint_cpu_champions(state: ClusterState, unreachable: AbstractSet[str]) ->
 
 
 def _iter_fallbacks(state: ClusterState, row: ConfigRow) -> Iterator[Model]:
-    """Yield the small former champions, newest first, and then the CPUs' self-play model."""
-    former = reversed(row.former_champions or ())
-    promoted = (it.sha256 for it in state.models.newest_with_verdict(row.name, "promoted"))
-    for sha256 in (*former, *promoted, row.cpu_generator or row.generator):
-        model = state.models.rows.get(sha256 or "")
+    """Yield the small former holders, and then the CPUs' self-play model."""
+    playing = row.cpu_generator or row.generator or ""
+    return _iter_small_models(state, chain(_iter_former_holders(state, row), [playing]))
+
+
+def _iter_former_holders(state: ClusterState, row: ConfigRow) -> Iterator[str]:
+    for name in (CPU_CHAMPION, CHAMPION):
+        yield from reversed(get_title(state.configs, row.name, name).former)
+    yield from (it.sha256 for it in state.models.newest_with_verdict(row.name, "promoted"))
+
+
+def _iter_small_models(state: ClusterState, hashes: Iterable[str]) -> Iterator[Model]:
+    for model in map(state.models.rows.get, hashes):
         if model is not None and not model.rolled_back and not is_gpu_model(state, model):
             yield model

@@ -6,7 +6,9 @@ from msgspec.structs import replace
 from ringrift.consensus import verify_certificate
 from ringrift.node.pipeline.evaluation import evaluators, panels
 from ringrift.node.state import commands as c
+from ringrift.node.state.apply_panels import spend_tests
 from ringrift.node.state.formats import NEWEST, PANELS
+from ringrift.node.state.models import Verdict
 from ringrift.train.stats.promotion import error_budget
 from tests.support.node.pipeline.panels import PanelCluster
 from tests.support.node.state.cluster import (
@@ -328,3 +330,41 @@ def test_weak_uncertified_test_is_superseded_while_chunks_run() -> None:
     assert {item.payload.candidate for item in cluster.state.work.live(CONFIG, "evaluation")} == {
         newer
     }
+
+
+def separate_titles(cluster: PanelCluster) -> str:
+    """Make a GPU model the champion, and return the CPU champion."""
+    small = cluster.crown()
+    large = train_on_gpu(cluster, 0.5)
+    cluster.do(c.SetChampion(config=CONFIG, model=large, reason="test", by="n"))
+    cluster.do(c.SetCpuChampion(config=CONFIG, model=small, previous=None, reason="test"))
+    return small
+
+
+@pytest.mark.parametrize("cpu_nodes", [1, 3])
+def test_required_consensus_covers_the_cpu_champion(cpu_nodes: int) -> None:
+    cluster = PanelCluster(cpu_nodes, consensus="required")
+    holder = separate_titles(cluster)
+    model = cluster.publish(STRONG)
+    cluster.run(model)
+    assert cluster.state.configs.rows[CONFIG].cpu_champion == (holder if cpu_nodes == 1 else model)
+
+
+def test_cpu_title_needs_the_certificate_of_its_panel() -> None:
+    cluster = PanelCluster(3)
+    holder = separate_titles(cluster)
+    model = cluster.publish(STRONG)
+    cluster.lead()
+    verdict = Verdict("promoted", holder, (), "")
+    change = c.SetCpuChampion(
+        config=CONFIG, model=model, previous=holder, reason="", verdict=verdict
+    )
+    assert cluster.ledger.do(change).code == "certificate_invalid"
+
+
+def test_each_title_has_its_own_error_budget() -> None:
+    cluster = PanelCluster(3)
+    holders = [separate_titles(cluster), cluster.state.configs.rows[CONFIG].champion]
+    for holder in (*holders, holders[0]):
+        spend_tests(cluster.state._tables, CONFIG, holder, 1)
+    assert [cluster.state.panels.count_spent_tests(CONFIG, it) for it in holders] == [2, 1]

@@ -3,10 +3,13 @@
 import pytest
 from msgspec import UNSET
 
+from ringrift.node.net.access import RequestError
 from ringrift.node.pipeline.models.cpu_champions import appoint_cpu_champions, find_cpu_champion
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.results import Refused
+from ringrift.wire.actions import SetChampion
+from tests.support.node.api.operator_actions import perform
 from tests.support.node.pipeline.evaluation import decide_promotions, schedule_evaluations
 from tests.support.node.pipeline.tracks import Cluster
 from tests.support.node.state.cluster import CONFIG, match
@@ -110,3 +113,56 @@ def test_outdated_change_is_refused(cluster):
     change = c.SetCpuChampion(config=CONFIG, model=None, previous=None, reason="late")
     assert isinstance(cluster.do(change), Refused)
     assert cluster.row.cpu_champion == cluster.first
+
+
+def change_title(cluster, model=None):
+    perform(cluster.ledger, SetChampion(config=CONFIG, model=model, title="cpu-champion"))
+    appoint(cluster)
+    cluster.state.check()
+
+
+def test_rollback_restores_the_cpu_champion_and_keeps_the_champion(cluster):
+    champion = cluster.row.champion
+    evaluate(cluster, beaten={cluster.first})
+    good = get_cpu_champion(cluster)
+    bad = cluster.train(GPU_GONE)[""]
+    evaluate(cluster, beaten={good})
+    descendants = [cluster.train(GPU_GONE)[""] for _ in range(3)]
+    assert good in {file.sha256 for file in cluster.state.needed_files()}
+
+    change_title(cluster)
+    assert (cluster.row.champion, get_cpu_champion(cluster)) == (champion, good)
+    assert all(cluster.state.models.rows[it].rolled_back for it in (bad, *descendants))
+    assert cluster.claim_selfplay("n") == cluster.plan()[""].payload.parent == good
+
+    change_title(cluster, bad)
+    assert (cluster.row.champion, get_cpu_champion(cluster)) == (champion, bad)
+    assert not cluster.state.models.rows[bad].rolled_back
+
+
+def test_impossible_changes_keep_both_titles(cluster):
+    before = cluster.row
+    for model in (None, before.champion):
+        with pytest.raises(RequestError):
+            change_title(cluster, model)
+    assert cluster.row == before
+
+
+def test_rolled_back_cpu_champion_does_not_return_as_champion():
+    cluster = Cluster()
+    good = cluster.row.champion
+    cluster.promote(cluster.train()[""])
+    cluster.add_gpu()
+    cluster.promote(cluster.train()["gpu"])
+    appoint(cluster)
+    change_title(cluster)
+    perform(cluster.ledger, SetChampion(config=CONFIG))
+    assert cluster.row.champion == good
+
+
+def test_small_champion_is_rolled_back_under_either_title():
+    cluster = Cluster()
+    good = cluster.row.champion
+    cluster.promote(cluster.train()[""])
+    change_title(cluster)
+    assert cluster.row.champion == good
