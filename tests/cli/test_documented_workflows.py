@@ -25,6 +25,7 @@ from ringrift.train.network.weights import WeightsInfo, save_weights
 from tests.support.cli import ringrift as run_in_process
 from tests.support.node.process import free_offset
 from tests.support.paths import FAKE_JOB, ROOT
+from tests.support.tui.terminal import run_in_terminal
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.extended
@@ -117,19 +118,23 @@ def machines() -> Iterator[list[Machine]]:
 
 def test_documented_cluster_setup_works(machines: list[Machine]) -> None:
     page = (ROOT / "docs/guides/cluster.md").read_text()
-    lines = page.partition("```sh\n")[2].partition("```")[0].splitlines()
-    here, token = machines[0], ""
-    for line in lines:
-        if line.startswith("# on each other machine"):
-            here = machines[1]
-        elif line.startswith("ringrift node"):
-            here.start(line)
-            here.get_json("localhost:8770/status")
-        elif line.startswith("ringrift token"):
-            token = here.run(line).strip()
-        elif line.startswith("ringrift"):
-            here.run(line.replace("rr1.…", token))
+    node, init, tui, join = re.findall(r"^ringrift [^#\n]+", page, re.MULTILINE)[:4]
     first, second = machines
+    for machine in machines:
+        machine.start(node)
+    for machine in machines:
+        machine.get_json("localhost:8770/status")
+    first.run(init)
+    seeds = {"RINGRIFT_DISCOVERY_SEEDS": f"127.0.0.1:{8775 + first.offset}"}
+    with (
+        patch.dict(os.environ, second.environment | seeds),
+        run_in_terminal(build_command(join), 120, 40) as terminal,
+    ):
+        code = terminal.wait_for(r"(?s)Code: (\S+).*\[y/N\]")[1]
+        wait_until(lambda: code in first.run(f"{tui} --once"))
+        first.run(re.search("`(ringrift admit .*?)`", page)[1].replace("CODE", code))
+        terminal.type("y\n")
+        assert terminal.wait_for_exit() == 0, terminal.text
     monitoring = (ROOT / "docs/guides/monitoring.md").read_text()
     queries = re.findall(r"^curl -s (\S+) \| jq '\{(.*)\}'", monitoring, re.MULTILINE)
     assert len(queries) == 2
@@ -141,7 +146,7 @@ def test_documented_cluster_setup_works(machines: list[Machine]) -> None:
     assert all(str(m.get_json("localhost:8770/status")["node_id"]) in members for m in machines)
     assert "selfplay" in first.run("ringrift work list")
     # Not in its home, where the rules would have to be compiled once more.
-    data = first.home / ".local" / "share" / "ringrift" / "laptop"
+    data = first.home / ".local" / "share" / "ringrift" / "h100"
     doctor = ringrift(f"ringrift doctor --json --data {data} --port-offset {first.offset}")
     assert doctor.returncode in (0, 1) and doctor.stdout, doctor
     found = {check["name"]: check["state"] for check in json.loads(doctor.stdout)}
