@@ -19,6 +19,7 @@ from ringrift.node.pipeline.selfplay.allocation import ShareAllocator
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler, count_active_slots
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training import training_jobs
+from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.sim.network import EventQueue
 from ringrift.node.state import commands as c
@@ -170,7 +171,7 @@ class Fleet:
                 self.begin(node, state.work.rows[number], result.claim)
 
     def slots_used(self, node: str, item: Item) -> int:
-        return training_jobs.count_required_slots(item, self.slots[node])
+        return count_required_slots(item, self.slots[node])
 
     def begin(self, node: str, item: Item, claim: int) -> None:
         now, seconds = self.events.now, {"selfplay": 600.0, "evaluation": 120.0}.get(item.kind)

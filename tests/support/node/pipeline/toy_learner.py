@@ -43,6 +43,7 @@ from ringrift.node.pipeline.selfplay.allocation import ShareAllocator, Shares
 from ringrift.node.pipeline.selfplay.selfplay_jobs import SelfplayScheduler
 from ringrift.node.pipeline.selfplay.selfplay_models import choose_selfplay_models
 from ringrift.node.pipeline.training import training_jobs
+from ringrift.node.pipeline.training.trainers import count_required_slots
 from ringrift.node.runtime.settings import PipelineSettings, PromotionSettings
 from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
@@ -218,8 +219,7 @@ class ToyLearner:
 
     def claim(self) -> None:
         free = SLOTS - sum(
-            training_jobs.count_required_slots(it, SLOTS)
-            for it in self.ledger.state.work.claimed_by("n")
+            count_required_slots(it, SLOTS) for it in self.ledger.state.work.claimed_by("n")
         )
         kinds = ("training", "evaluation", "selfplay")
         if free <= 0 or not self.ledger.state.filter_claimable_kinds("n", kinds):
