@@ -45,6 +45,8 @@ It holds the largest training window of all twelve configurations, and takes abo
 """
 MAX_KEPT_MODELS = 3_600
 """Model limit, shared by all configurations, above which the older half is thinned out."""
+MAX_REPAIR_S = 14 * 86_400
+"""How long withdrawn games are kept while their node stays quarantined."""
 
 
 def retire(
@@ -58,7 +60,7 @@ def retire(
     expired = [
         shard.facts.sha256
         for shard in state.shards.dropped(config)
-        if (shard.dropped_at_ms or 0) <= cutoff_ms
+        if (shard.dropped_at_ms or 0) <= cutoff_ms and not _awaits_repair(state, shard, now_ms)
     ]
     return [
         *(
@@ -86,6 +88,14 @@ def batch_hashes(
     """Split hashes into groups that fit into one command."""
     for start in range(0, len(hashes), size):
         yield tuple(hashes[start : start + size])
+
+
+def _awaits_repair(state: ClusterState, shard: Shard, now_ms: int) -> bool:
+    maker = state.members.rows.get(shard.maker)
+    if maker is None or (failed := maker.failed_check) is None:
+        return False
+    # Games that an operator has dropped since then get only the usual grace period.
+    return now_ms - 1000 * MAX_REPAIR_S < (shard.dropped_at_ms or 0) <= failed.at_ms
 
 
 def _retire_shards(
