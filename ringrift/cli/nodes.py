@@ -63,7 +63,7 @@ def drain(
         reply = submit(client, request)
         if not detach:
             await_drained(client, node_id, reply.index, timeout_s, Console())
-        result.update(msgspec.structs.asdict(reply))
+        result.update(msgspec.to_builtins(reply))
 
 
 def undrain(
