@@ -1,7 +1,6 @@
 """Copy validated files into a local node's blob store and register them with the cluster."""
 
 import os
-import shutil
 import tempfile
 import time
 from collections.abc import Collection, Generator
@@ -19,6 +18,7 @@ from ringrift.node.data.blobs import BlobError, BlobStore
 from ringrift.node.lifecycle import backup
 from ringrift.node.lifecycle.recovery import RecoveryError
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.node.runtime.disk_space import get_free_disk_bytes
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import read_shard_facts
 from ringrift.ops.imports.deduplication import Deduplicator, ShardContents, UnverifiableError
@@ -234,7 +234,7 @@ class Importer:
         )
 
     def _check_space(self, size: int) -> None:
-        free = shutil.disk_usage(self.store.directory).free
+        free = get_free_disk_bytes(self.store.directory)
         if free - size < self._floor_bytes:
             raise NotImportedError(
                 f"The node's disk has {format_size(free, precise=True)} free and must keep "
