@@ -1,9 +1,9 @@
 """Apply the results of a node's known-answer check (format 16).
 
-A node that fails is quarantined, and its results since its last pass are withdrawn. Nothing is
-deleted: `games undrop` restores its games, a manual promotion restores a model, and matches are
-played again. A repeated test uses part of the error budget, or a node could get a weak candidate
-promoted by failing on purpose.
+A node that fails is quarantined, and its results since its last pass are withdrawn. This can be
+undone: `games undrop` restores its games until they expire, a manual promotion restores a model,
+and matches are played again. A repeated test uses part of the error budget, or a node could get a
+weak candidate promoted by failing on purpose.
 """
 
 from collections.abc import Iterator
