@@ -17,6 +17,7 @@ import ringrift
 from ringrift.cli.main import build_parser
 from ringrift.node.net import access
 from ringrift.node.runtime.directory import NodePaths
+from ringrift.wire import pairing
 from tests.support.cli import ringrift as run_cli
 from tests.support.manual import PACKAGE, read_reference, read_source
 from tools.docgen import RENDERERS
@@ -68,10 +69,11 @@ def test_every_command_has_an_example_and_describes_its_flags():
 @pytest.mark.extended
 def test_every_route_is_documented():
     source = read_source(PACKAGE / "node")
-    declared = re.findall(r'\bApiRoute\(\s*"(\w+)",\s*("[^"]+"|\w+)', source)
+    declared = re.findall(r'\bApiRoute\(\s*"(\w+)",\s*(?:\w+\.)?("[^"]+"|\w+)', source)
     assert len(declared) == len(re.findall(r"(?<!class )\bApiRoute\(", source))
+    constants = vars(access) | vars(pairing)
     routes = {
-        (method, getattr(access, path, path).strip('"').replace(":path", ""))
+        (method, constants.get(path, path).strip('"').replace(":path", ""))
         for method, path in declared
     } | {("PUT", "/blobs/{sha256}")}  # Uploads bypass the router.
     titles = (title for title in read_sections("http-api.md") if " /" in title)
