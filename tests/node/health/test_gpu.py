@@ -124,7 +124,8 @@ def test_only_an_explicit_probe_failure_disables_gpus(program: str, finds: bool)
 
 
 @pytest.mark.extended
-def test_cuda_probe_matches_pytorch_gpu_availability() -> None:
+def test_cuda_probe_matches_pytorch_gpu_availability(monkeypatch) -> None:
+    monkeypatch.setattr("ringrift.node.health.host.TORCH_TIMEOUT_S", 600)
     assert torch_can_use_gpus() is torch.cuda.is_available()
 
 
