@@ -46,9 +46,9 @@ LEVELS: Final = {
     5: Level(1, 0.25),
     6: Level(4, 0.5),
     7: Level(28, 0.5),
-    8: Level(192, 0.5, large_board_simulations=112),
-    9: Level(1152, 0.5, large_board_simulations=512),
-    10: Level(10240, 0.5, large_board_simulations=2048),
+    8: Level(176, 0.5, large_board_simulations=104),
+    9: Level(1024, 0.5, large_board_simulations=448),
+    10: Level(10240, 0.5, large_board_simulations=1792),
 }
 MIN_LEVEL: Final = min(LEVELS)
 MAX_LEVEL: Final = max(LEVELS)
