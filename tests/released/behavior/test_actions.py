@@ -4,7 +4,7 @@ import pytest
 
 from ringrift.node.net.access import RequestError
 from ringrift.node.state import commands as c
-from ringrift.node.state.formats import IMPORTS, LOOKAHEAD_MODELS
+from ringrift.node.state.formats import IMPORTS, LOOKAHEAD_MODELS, LOOKAHEAD_VERSION_2
 from ringrift.wire.actions import (
     AddTraining,
     ImportNetwork,
@@ -34,6 +34,15 @@ async def test_lookahead_model_import_requires_supporting_state_format() -> None
     with pytest.raises(RequestError, match="format"):
         await make_handler(Ledger.bootstrap(state_format=LOOKAHEAD_MODELS - 1)).act(scout)
     ledger = Ledger.bootstrap(LOOKAHEAD_MODELS)
+    await make_handler(ledger).act(scout)
+    assert sha(8) in ledger.state.models.rows
+
+
+async def test_lookahead_version_2_import_requires_supporting_state_format() -> None:
+    scout = ImportNetwork("hex8_2p", sha(8), "laptop", outlook=True, lookahead_version=2)
+    with pytest.raises(RequestError, match="format"):
+        await make_handler(Ledger.bootstrap(LOOKAHEAD_VERSION_2 - 1)).act(scout)
+    ledger = Ledger.bootstrap()
     await make_handler(ledger).act(scout)
     assert sha(8) in ledger.state.models.rows
 
