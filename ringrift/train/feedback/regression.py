@@ -121,12 +121,21 @@ def rollback_reason(
     )
     newest, consecutive = regressions[0] if regressions else None, len(regressions)
     level = escalate_severity(newest or Severity.NONE, consecutive).severity
+    if level == Severity.CRITICAL:
+        # The daily limit lets training cross a shallow dip. It must not keep a much weaker parent.
+        rolled_back_at = tuple(sorted(rolled_back_at)[-1:])
     if rollback_blockers(level, consecutive, games, rolled_back_at, now):
         return None
     return (
         f"{consecutive} consecutive models are worse than the champion "
         f"(latest regression: {level.name.lower()})"
     )
+
+
+def flag_regressions(matches: Sequence[Histogram]) -> list[bool]:
+    """Return whether each match against the champion shows a significant drop."""
+    games = sum(Score(histogram).games for histogram in matches)
+    return [bool(_classify_match(histogram, games)) for histogram in matches]
 
 
 def grade_regression(matches: Sequence[Histogram]) -> Severity:
