@@ -6,6 +6,7 @@ from typing import Final
 from ringrift.base.format import join_names
 from ringrift.deploy.fleet import Fleet, FleetError
 from ringrift.deploy.host import HostState, find_cluster_status
+from ringrift.wire.problems import kinds
 from ringrift.wire.views import StatusView
 
 FINALIZE_TIMEOUT_S: Final = 60.0
@@ -25,6 +26,12 @@ def finalize_format(fleet: Fleet) -> int:
     usable = {host: states[host] for host in fleet.usable(states) if states[host].node_id}
     if obstacle := find_obstacle(usable, status):
         raise FleetError(f"{obstacle}. Nothing was changed")
+    for problem in status.problems or ():
+        if problem.kind == kinds.REGRESSING.code:
+            fleet.runtime.log(
+                f"Warning: {problem.what}: {problem.because}. If the upgrade is the cause, a "
+                "downgrade cannot fix it once the state format is raised."
+            )
     # Any voter's hold keeps the format, so a failure before the last voter has no effect.
     held = sorted((host for host in usable if usable[host].held), key=lambda h: usable[h].votes)
     try:

@@ -3,6 +3,7 @@
 import itertools
 from contextlib import nullcontext
 
+import msgspec
 import pytest
 
 from ringrift.deploy.finalize import finalize_format
@@ -15,6 +16,8 @@ from ringrift.deploy.release import Release
 from ringrift.deploy.restart import restart_fleet
 from ringrift.deploy.rollout_plan import Pace, Restart, plan_step
 from ringrift.deploy.upgrade import describe_hold, upgrade_fleet
+from ringrift.wire.problems import kinds
+from tests.support.deploy import fake_fleet
 from tests.support.deploy.fake_fleet import (
     NEW,
     OLD,
@@ -158,6 +161,16 @@ def test_format_is_held_until_finalize() -> None:
     world.changes.clear()
     upgrade(world, OLD, raises=RefusedRequestError)
     assert world.changes == []
+
+
+def test_finalize_warns_of_regressions(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World.deployed()
+    upgrade(world)
+    problems = (kinds.REGRESSING.build("3 candidates are weaker", "hex8_2p"),)
+    status = msgspec.structs.replace(fake_fleet.EMPTY_STATUS, problems=problems)
+    monkeypatch.setattr(fake_fleet, "EMPTY_STATUS", status)
+    finalize_format(world.open_fleet())
+    assert any("Warning: new models of hex8_2p are getting worse" in line for line in world.log)
 
 
 def test_incomplete_upgrade_cannot_be_finalized() -> None:

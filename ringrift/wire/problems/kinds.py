@@ -615,6 +615,14 @@ NO_STRONGER = _config(
     "{name} has stopped improving",
     "At least five candidates failed to beat the champion over a day.",
 )
+REGRESSING = _config(
+    "regressing",
+    "problem",
+    "new models of {name} are getting worse",
+    "At least three of the last five tested candidates are significantly weaker than the champion, "
+    "and together the five trail it by 50 Elo or more.",
+    effect="the champion is kept, but training makes no progress",
+)
 QUALITY_LOW = _config(
     "quality_low",
     "warning",
