@@ -30,6 +30,8 @@ MIN_MICRO_BATCH: Final = 16
 ACTIVATION_BYTES_PER_CELL: Final = 1 / 90
 """Training activations per sample, cell and parameter, as estimated for `v3`."""
 _BYTES_PER_PARAMETER: Final = 4
+MAX_TIMED_ITEMS: Final = 500
+"""Finished items per configuration from which the time per game is estimated."""
 PRICED_SHARDS: Final = 20
 """The newest shards from which the cost of a game is estimated."""
 
@@ -137,3 +139,30 @@ def estimate_simulation_cost_s(state: ClusterState, config: str) -> float:
             cost_ms += shard.facts.cost_ms
             simulations += shard.facts.games * item.payload.full_simulations
     return cost_ms / 1000 / simulations if simulations else 0.0
+
+
+def estimate_seconds_per_game(state: ClusterState, configs: Iterable[str]) -> dict[str, float]:
+    """Estimate the slot time per game from the completed self-play items in the state.
+
+    Only recent items with the latest search budget count.
+    """
+    estimates: dict[str, float] = {}
+    for config in configs:
+        finished = islice(state.work.finished("selfplay", config), MAX_TIMED_ITEMS)
+        completed = [item for item in finished if item.state == "completed"]
+        milliseconds = games = 0
+        newest = None
+        for item in sorted(completed, key=lambda item: item.id):
+            if item.outcome is not None and item.claim is not None and item.ended_at_ms is not None:
+                work = item.payload
+                assert isinstance(work, SelfplayWork), work
+                search = work.full_simulations, work.cheap_simulations, work.full_fraction
+                if search != newest:
+                    newest = search
+                    milliseconds = 0
+                    games = 0
+                milliseconds += max(0, item.ended_at_ms - item.claim.at_ms)
+                games += item.outcome.games
+        if games and milliseconds:
+            estimates[config] = milliseconds / games / 1000
+    return estimates

@@ -7,10 +7,10 @@ more. This module collects the inputs for the formula in `train.feedback.shares`
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from itertools import islice
 from typing import Final
 
 from ringrift.engine.config import Config
+from ringrift.node.pipeline.cluster.costs import estimate_seconds_per_game
 from ringrift.node.pipeline.feedback.feedback_loops import (
     EffectTracker,
     FeedbackInputs,
@@ -43,8 +43,6 @@ STALE_RATINGS_S: Final = 90.0
 """Ratings that are in use are replaced sooner. Shares from older ones are not worth keeping."""
 MAX_FRESH_MODELS: Final = 1_000
 """With more models, architectures are summarized one call after the shares are refreshed."""
-MAX_TIMED_ITEMS: Final = 500
-"""Finished items per configuration from which the time per game is estimated."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +143,7 @@ class ShareAllocator:
     ) -> Shares:
         models = rated.models if rated else ()
         ratings = _index_ratings(rated)
-        seconds = _estimate_seconds_per_game(state, active)
+        seconds = estimate_seconds_per_game(state, active)
         required = {
             config: compute_required_new_samples(state, config, settings) for config in active
         }
@@ -241,33 +239,6 @@ def _count_failed_games(
         )
         for config in configs
     }
-
-
-def _estimate_seconds_per_game(state: ClusterState, configs: Iterable[str]) -> dict[str, float]:
-    """Estimate the slot time per game from the completed self-play items in the state.
-
-    Only recent items with the latest search budget count.
-    """
-    estimates: dict[str, float] = {}
-    for config in configs:
-        finished = islice(state.work.finished("selfplay", config), MAX_TIMED_ITEMS)
-        completed = [item for item in finished if item.state == "completed"]
-        milliseconds = games = 0
-        newest = None
-        for item in sorted(completed, key=lambda item: item.id):
-            if item.outcome is not None and item.claim is not None and item.ended_at_ms is not None:
-                work = item.payload
-                assert isinstance(work, SelfplayWork), work
-                search = work.full_simulations, work.cheap_simulations, work.full_fraction
-                if search != newest:
-                    newest = search
-                    milliseconds = 0
-                    games = 0
-                milliseconds += max(0, item.ended_at_ms - item.claim.at_ms)
-                games += item.outcome.games
-        if games and milliseconds:
-            estimates[config] = milliseconds / games / 1000
-    return estimates
 
 
 def _build_share_views(
