@@ -124,6 +124,62 @@ class Difference:
 
 
 @dataclass(frozen=True, slots=True)
+class _Covariance:
+    """The inverse information in nats², factored because it can have thousands of rows.
+
+    A player's error is an independent part with variance `own`, plus a weighted sum of the errors
+    of hubs (see `_NewtonSolver`). `player`, `hub` and `weight` list the terms of those sums.
+    """
+
+    among_hubs: Vector
+    own: Vector
+    player: NDArray[np.intp]
+    hub: NDArray[np.intp]
+    weight: Vector
+
+    def select(self, players: Sequence[int]) -> Vector:
+        chosen = np.array(players, dtype=np.intp)
+        rows, terms = np.nonzero(chosen[:, None] == self.player)
+        hubs, columns = np.unique(self.hub[terms], return_inverse=True)
+        weights = np.zeros((len(chosen), len(hubs)))
+        np.add.at(weights, (rows, columns), self.weight[terms])
+        shared = weights @ self.among_hubs[np.ix_(hubs, hubs)] @ weights.T
+        return shared + (chosen[:, None] == chosen) * self.own[chosen]
+
+
+@dataclass(frozen=True, eq=False)
+class RatingFit:
+    """Ratings with their joint errors.
+
+    Attributes:
+        ratings: The rating of each player.
+        places: The index of each fitted player in `factors`.
+        factors: The covariance of the fit, or None if every rated player is fixed.
+        inherited: How far each rating moves with one standard error of the fixed ratings.
+    """
+
+    ratings: dict[str, Rating]
+    places: Mapping[str, int]
+    factors: _Covariance | None
+    inherited: Mapping[str, float]
+
+    def compute_covariance(self, players: Sequence[str]) -> Vector:
+        """Return the covariance matrix of rated players, in Elo²."""
+        inherited = np.array([self.inherited.get(name, 0.0) for name in players])
+        covariance = inherited[:, None] * inherited
+        if self.factors is not None:
+            places = [self.places.get(name, 0) for name in players]
+            covariance += ELO_PER_NAT**2 * self.factors.select(places)
+        return covariance
+
+    def compute_gap_errors(self, player: str, others: Sequence[str]) -> list[float]:
+        """Return the standard error of a rated player's lead over each of `others`."""
+        covariance = self.compute_covariance([player, *others])
+        variances = covariance[0, 0] + np.diag(covariance) - 2 * covariance[0]
+        return np.sqrt(np.maximum(0.0, variances[1:])).tolist()
+
+
+@dataclass(frozen=True, slots=True)
 class _Likelihood:
     """Weighted binomial log-likelihood, with one term per pairing of `a[i]` and `b[i]`.
 
@@ -178,6 +234,18 @@ def fit_ratings(
         anchor and come from the inverse Fisher information. Players not connected to the anchor
         have `elo=None`.
     """
+    return fit_jointly(matches, anchor, anchor_elo, fixed, virtual_games=virtual_games).ratings
+
+
+def fit_jointly(
+    matches: Sequence[Match],
+    anchor: str,
+    anchor_elo: float,
+    fixed: Mapping[str, float] | None,
+    *,
+    virtual_games: bool,
+) -> RatingFit:
+    """Fit ratings as `fit_ratings` does, and keep their covariance."""
     games: dict[str, int] = defaultdict(int)
     for match in matches:
         games[match.a] += match.games
@@ -186,18 +254,19 @@ def fit_ratings(
     fixed = {**(fixed or {}), anchor: anchor_elo}
     names = sorted(find_connected_players(played, fixed) - fixed.keys())
     rated = {name: Rating(elo, 0.0, games[name]) for name, elo in fixed.items()}
+    order = {name: place for place, name in enumerate([anchor, *names])}
+    factors = None
     if names:
-        order = {name: place for place, name in enumerate([anchor, *names])}
         offsets = {name: (elo - anchor_elo) / ELO_PER_NAT for name, elo in fixed.items()}
         likelihood = _build_likelihood(played, order, offsets, virtual_games)
-        strength, error = _maximize_likelihood(likelihood)
+        strength, error, factors = _maximize_likelihood(likelihood)
         for name in names:
             place = order[name]
             elo = anchor_elo + ELO_PER_NAT * float(strength[place])
             rated[name] = Rating(elo, ELO_PER_NAT * float(error[place]), games[name])
     for name in games:
         rated.setdefault(name, Rating(None, None, games[name]))
-    return rated
+    return RatingFit(rated, order, factors, {})
 
 
 def head_to_head_difference(matches: Sequence[Match], a: str, b: str) -> Difference | None:
@@ -269,8 +338,8 @@ def _build_likelihood(
     )
 
 
-def _maximize_likelihood(likelihood: _Likelihood) -> tuple[Vector, Vector]:
-    """Return strengths in nats and their standard errors, with player 0 fixed at 0.
+def _maximize_likelihood(likelihood: _Likelihood) -> tuple[Vector, Vector, _Covariance]:
+    """Return strengths in nats, their standard errors and covariance, with player 0 fixed at 0.
 
     The log-likelihood is strictly concave, so Newton's method with step halving converges.
     """
@@ -288,7 +357,8 @@ def _maximize_likelihood(likelihood: _Likelihood) -> tuple[Vector, Vector]:
         strength = strength + step
         value = likelihood.value(strength)
         step = newton.step(strength)
-    return strength, np.sqrt(newton.compute_variances(strength))
+    variances, factors = newton.compute_errors(strength)
+    return strength, np.sqrt(variances), factors
 
 
 @dataclass(frozen=True, slots=True)
@@ -371,8 +441,8 @@ class _NewtonSolver:
         step[self.hubs] = hub_step
         return step
 
-    def compute_variances(self, strength: Vector) -> Vector:
-        """Return each strength's variance, which is 0 for the anchor."""
+    def compute_errors(self, strength: Vector) -> tuple[Vector, _Covariance]:
+        """Return each strength's variance, which is 0 for the anchor, and their covariance."""
         system = self._eliminate_leaves(strength)
         covariance = np.zeros((len(self.hubs), len(self.hubs)))
         covariance[1:, 1:] = np.linalg.inv(system.among_hubs)
@@ -381,7 +451,15 @@ class _NewtonSolver:
         inherited = system.spread[one] * system.spread[other] * shared
         variance = 1 / system.own + self.likelihood.sum_by_player(self.link_leaf[one], inherited)
         variance[self.hubs] = np.diag(covariance)
-        return variance
+        own = 1 / system.own
+        own[self.hubs] = 0.0
+        return variance, _Covariance(
+            covariance,
+            own,
+            player=np.concatenate([self.link_leaf, self.hubs]),
+            hub=np.concatenate([self.link_hub, self.place[self.hubs]]),
+            weight=np.concatenate([system.spread, np.ones(len(self.hubs))]),
+        )
 
     def _eliminate_leaves(self, strength: Vector) -> _Information:
         games = self.likelihood

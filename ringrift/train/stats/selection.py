@@ -33,9 +33,10 @@ from ringrift.train.stats.rating import (
     ELO_PER_NAT,
     Match,
     Rating,
+    RatingFit,
     Vector,
     find_connected_players,
-    fit_ratings,
+    fit_jointly,
 )
 
 NEIGHBOURS = 12
@@ -79,6 +80,13 @@ def estimate_ratings(
     Returns:
         A rating for the anchor and every player in `matches`, as for `fit_ratings`.
     """
+    return estimate_jointly(matches, anchor, anchor_elo, ladder).ratings
+
+
+def estimate_jointly(
+    matches: Sequence[Match], anchor: str, anchor_elo: float, ladder: Mapping[str, Rating] | None
+) -> RatingFit:
+    """Estimate ratings as `estimate_ratings` does, and keep their covariance."""
     played = [match for match in matches if match.games]
     players = {name for match in played for name in (match.a, match.b)} - {anchor}
     known = {
@@ -91,16 +99,20 @@ def estimate_ratings(
     fixed = [match for match in played if not match.early]
     usable = list(_bound_one_sided_matches([*tests, *fixed], anchor, known))
 
-    def fit(shift: float) -> dict[str, Rating]:
+    def fit(shift: float) -> RatingFit:
         elos = {name: elo + shift * error for name, (elo, error) in known.items()}
-        return fit_ratings(usable, anchor, anchor_elo, virtual_games=False, fixed=elos)
+        return fit_jointly(usable, anchor, anchor_elo, elos, virtual_games=False)
 
-    ratings = fit(0)
+    fitted = fit(0)
     if not known:
-        return ratings
+        return fitted
     # Each baseline is calibrated against those below it, so their errors are treated as one.
-    shifted = fit(1)
-    return {name: _add_inherited_error(it, shifted[name]) for name, it in ratings.items()}
+    shifted = fit(1).ratings
+    shifts = {
+        name: (shifted[name].elo or 0.0) - (it.elo or 0.0) for name, it in fitted.ratings.items()
+    }
+    ratings = {name: _add_inherited_error(it, shifts[name]) for name, it in fitted.ratings.items()}
+    return replace(fitted, ratings=ratings, inherited=shifts)
 
 
 def _drop_saturated_matches(
@@ -118,11 +130,11 @@ def _drop_saturated_matches(
     return [match for match in matches if match.b != heuristic or match.a not in outgrown]
 
 
-def _add_inherited_error(rating: Rating, shifted: Rating) -> Rating:
+def _add_inherited_error(rating: Rating, shift: float) -> Rating:
     """Widen a rating's error by how far it follows a one-standard-error shift of the ladder."""
-    if rating.elo is None or rating.standard_error is None or shifted.elo is None:
+    if rating.elo is None or rating.standard_error is None:
         return rating
-    error = math.hypot(rating.standard_error, shifted.elo - rating.elo)
+    error = math.hypot(rating.standard_error, shift)
     return Rating(rating.elo, error, rating.games)
 
 
