@@ -6,9 +6,9 @@ A cluster's own matches never move them, so ratings are comparable between clust
 
 from collections.abc import Mapping
 from functools import cache
-from typing import Final
+from typing import Final, NamedTuple
 
-from ringrift.builtin.ladder import read_calibration
+from ringrift.builtin.ladder import BUILTIN_MATCHES_PATH, read_calibration
 from ringrift.train.stats.promotion import HEURISTIC
 from ringrift.train.stats.rating import Match, Rating, fit_ratings
 
@@ -24,6 +24,26 @@ def load_ladder(config: str) -> Mapping[str, Rating]:
         if match.config == config
     ]
     return fit_ratings(matches, HEURISTIC, HEURISTIC_ELO)
+
+
+class BuiltinRating(NamedTuple):
+    """A built-in model's rating, whose error excludes that of the anchor it played."""
+
+    sha256: str
+    rating: Rating
+    anchor_error: float
+
+
+@cache
+def load_builtin_rating(config: str) -> BuiltinRating | None:
+    """Return the packaged rating of a configuration's built-in model, if there is one."""
+    for played in read_calibration(BUILTIN_MATCHES_PATH):
+        anchor = load_ladder(config).get(played.others)
+        if played.config == config and anchor is not None and anchor.elo is not None:
+            match = Match.from_histogram(played.lone, played.others, played.histogram)
+            rating = fit_ratings([match], played.others, anchor.elo)[played.lone]
+            return BuiltinRating(played.lone, rating, anchor.standard_error or 0.0)
+    return None
 
 
 def find_nearest_anchor(config: str, elo: float) -> str:
