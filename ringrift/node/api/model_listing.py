@@ -47,7 +47,7 @@ async def build_models_response(view: ModelsView, query: ModelQuery, now: float)
     fields = asdict(replace(view, at=view.at + elapsed_s))
     del fields["models"]
     if query.config is not None:
-        for name in ("baselines", "counts"):
+        for name in ("baselines", "counts", "trends"):
             fields[name] = {key: it for key, it in fields[name].items() if key == query.config}
     models = (add_age(model, elapsed_s) for model in select_models(view, query))
     return await build_list_response(fields, "models", models)

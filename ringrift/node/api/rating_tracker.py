@@ -26,7 +26,8 @@ from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
 from ringrift.node.state.state import ClusterState
-from ringrift.wire.views import ModelsView, RatingView
+from ringrift.train.stats.rating import RatingFit
+from ringrift.wire.views import ModelsView
 
 MAX_REFRESH_INTERVAL_S = 60.0
 """How often the view is rebuilt when only the models' ages have changed."""
@@ -72,7 +73,7 @@ class RatingTracker:
     revision: int = 0
     fits: int = 0
     _catalog: ModelCatalog = field(default_factory=ModelCatalog)
-    _ratings: Ratings = field(default_factory=dict[str, dict[str, RatingView]])
+    _ratings: Ratings = field(default_factory=dict[str, RatingFit])
     _built_inputs: object = None
     _built_at: float = -math.inf
     _fitted_models: int | None = None

@@ -15,6 +15,7 @@ from ringrift.node.api.work_views import build_work_view, select_work_items
 from ringrift.node.health.candidates import build_candidate_views
 from ringrift.node.health.detectors.reported import find_ignored_loops
 from ringrift.node.health.fleet import FleetSummary, Hosting, summarize_fleet
+from ringrift.node.health.learning_verdict import add_learning_verdict
 from ringrift.node.health.observed import Observation
 from ringrift.node.health.queue.running import RunningWork
 from ringrift.node.health.queue.waiting import QueueExplainer, count_reasons
@@ -255,6 +256,18 @@ def build_status_view(
     sources = {} if settings is None else find_waiting_configs(state, settings)
     voters = observed.current_voters(state)
     responding = {node.id for node in nodes if node.alive and not node.silent}
+    configs = (
+        _build_config_view(
+            state,
+            row,
+            ratings,
+            observed,
+            stages,
+            throughput.configs[row.name],
+            sources.get(row.name),
+        )
+        for row in state.configs.rows.values()
+    )
     status = StatusView(
         **asdict(process),
         at=observed.now_ms / 1000,
@@ -277,18 +290,7 @@ def build_status_view(
         loops=observed.loops,
         members=_build_member_views(state, observed, fleet),
         nodes=nodes,
-        configs=tuple(
-            _build_config_view(
-                state,
-                row,
-                ratings,
-                observed,
-                stages,
-                throughput.configs[row.name],
-                sources.get(row.name),
-            )
-            for row in state.configs.rows.values()
-        ),
+        configs=tuple(add_learning_verdict(it, models, problems) for it in configs),
         work_counts={name: state.work.count(name) for name in WORK_STATES},
         work=tuple(
             build_work_view(item, observed, waiting) for item in select_work_items(state, running)

@@ -39,6 +39,7 @@ from ringrift.wire.views.models import (
     ArchivedVerdictView,
     CheckView,
     EvaluatorView,
+    GainView,
     MatchView,
     ModelQuery,
     ModelStatus,
@@ -47,6 +48,7 @@ from ringrift.wire.views.models import (
     RatingView,
     SeedView,
     TrainingView,
+    TrendView,
     VerdictView,
 )
 from ringrift.wire.views.nodes import (
@@ -102,6 +104,7 @@ __all__ = [
     "FeedbackName",
     "FeedbackView",
     "FixStep",
+    "GainView",
     "GameStatsView",
     "GpuView",
     "HealthView",
@@ -143,6 +146,7 @@ __all__ = [
     "StatusView",
     "Subject",
     "TrainingView",
+    "TrendView",
     "UpgradeView",
     "VerdictView",
     "View",

@@ -4,10 +4,11 @@ from typing import Literal
 
 from ringrift.wire.views.base import View
 from ringrift.wire.views.learning import ShareView
-from ringrift.wire.views.models import RatingView
+from ringrift.wire.views.models import RatingView, TrendView
 
 ConfigMode = Literal["active", "paused"]
 Bottleneck = Literal["self-play", "training", "evaluation"]
+LearningVerdict = Literal["improving", "no_gain", "worse", "not_training", "too_little_data"]
 
 
 class StageAgeView(View, frozen=True):
@@ -124,6 +125,8 @@ class ConfigView(View, frozen=True):
         candidates: The models that have no verdict yet.
         cpu_champion: The hash of the champion or, if that needs a GPU, of the best small model.
         cpu_champion_before: The model that a rollback of a separate CPU champion would restore.
+        learning: Whether training makes the models stronger. None from older nodes.
+        trend: The gain per doubling of games and over the built-in model, once ratings are fitted.
     """
 
     name: str
@@ -149,6 +152,8 @@ class ConfigView(View, frozen=True):
     candidates: tuple[PromotionTestView, ...] = ()
     cpu_champion: str | None = None
     cpu_champion_before: str | None = None
+    learning: LearningVerdict | None = None
+    trend: TrendView | None = None
 
     @property
     def current_games_per_s(self) -> float | None:

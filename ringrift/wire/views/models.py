@@ -36,6 +36,46 @@ class RatingView(View, frozen=True):
         return None if self.standard_error is None else STANDARD_ERRORS_95 * self.standard_error
 
 
+class GainView(View, frozen=True):
+    """An Elo difference. Its error excludes what the compared ratings share.
+
+    Attributes:
+        elo: The difference.
+        standard_error: One standard error, in Elo.
+    """
+
+    elo: float
+    standard_error: float
+
+    @property
+    def margin(self) -> float:
+        """The half-width of the 95% confidence interval."""
+        return STANDARD_ERRORS_95 * self.standard_error
+
+    @property
+    def is_significant(self) -> bool:
+        """Whether the 95% confidence interval excludes zero."""
+        return abs(self.elo) > self.margin
+
+
+class TrendView(View, frozen=True):
+    """How a game configuration's strength develops. Unknown values are None.
+
+    Attributes:
+        per_doubling: The recent gain per doubling of games.
+        from_games: The game count of the first model that `per_doubling` covers.
+        to_games: The game count of the last.
+        builtin: The built-in model's rating.
+        over_builtin: The champion's lead over the built-in model.
+    """
+
+    per_doubling: GainView | None = None
+    from_games: int | None = None
+    to_games: int | None = None
+    builtin: RatingView | None = None
+    over_builtin: GainView | None = None
+
+
 class MatchView(View, frozen=True):
     """The combined results of one model against one opponent.
 
@@ -203,6 +243,10 @@ class ModelView(View, frozen=True):
             omitted. None before the verdict, and from older nodes.
         evaluators: Each node's results against the champion, in a current or recent test.
         cpu_champion: Whether it is the best model that needs no GPU. None from older nodes.
+        track: Its training track, such as `gpu`. Empty for the main track, and from older nodes.
+        compute_s: The configuration's estimated slot time up to this model, if known.
+        smoothed: Its point on the Elo curve, which also uses the ratings of its neighbors.
+        champion_gap_error: For a recent champion, the standard error of the current one's lead.
     """
 
     sha256: str
@@ -230,6 +274,16 @@ class ModelView(View, frozen=True):
     certified: bool | None = None
     evaluators: tuple[EvaluatorView, ...] = ()
     cpu_champion: bool | None = None
+    track: str = ""
+    compute_s: float | None = None
+    smoothed: RatingView | None = None
+    champion_gap_error: float | None = None
+
+    @property
+    def was_champion(self) -> bool:
+        """Whether it holds or has held a title."""
+        promoted = self.verdict is not None and self.verdict.decision == "promoted"
+        return promoted or self.status == "champion"
 
     @property
     def is_cpu_champion(self) -> bool:
@@ -264,6 +318,7 @@ class ModelsView(View, frozen=True):
         baselines: Baseline ratings, by game configuration and baseline name.
         counts: The number of models of each game configuration, including those that the request
             did not select. Older nodes omit it.
+        trends: The trend of each game configuration. Older nodes omit it.
     """
 
     at: float
@@ -272,6 +327,7 @@ class ModelsView(View, frozen=True):
     models: tuple[ModelView, ...]
     baselines: dict[str, dict[str, RatingView]]
     counts: dict[str, int] = {}
+    trends: dict[str, TrendView] = {}
 
 
 class ModelQuery(View, frozen=True):

@@ -36,14 +36,14 @@ class Site:
         self.tracker = RatingTracker(
             self.ledger, dict, VirtualClock(), self._run_slowly, 0.5, lambda: self.leads
         )
-        solve = ratings.estimate_ratings
+        solve = ratings.estimate_jointly
 
         def count_and_solve(*arguments):
             self.solved += 1
             return solve(*arguments)
 
         ratings._compute_ratings.cache_clear()
-        monkeypatch.setattr(ratings, "estimate_ratings", count_and_solve)
+        monkeypatch.setattr(ratings, "estimate_jointly", count_and_solve)
 
     async def _run_slowly(self, function: Callable[[], T]) -> T:
         await trio.sleep(0.1)

@@ -1,10 +1,11 @@
 """Summarize resource usage and strength per network architecture."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ringrift.node.pipeline.models.growth import architecture_name
+from ringrift.node.state.models import Model
 from ringrift.node.state.state import ClusterState
 from ringrift.wire.views import ArchitectureView, RatingView
 
@@ -62,3 +63,21 @@ def summarize_architectures(
             for name, usage in sums.items()
         ]
     return tuple(views)
+
+
+def estimate_compute_s(models: Iterable[Model], game_s: float) -> Iterator[float]:
+    """Yield a configuration's cumulative slot time at each of its models, given oldest first.
+
+    The state keeps no history of self-play time, so every game counts as `game_s`. A removed model
+    counts with the training time of its successor.
+    """
+    games = 0
+    generation = 0
+    jobs_s = 0.0
+    for model in models:
+        games = max(games, model.games_seen)
+        if model.training is not None:
+            jobs_s += model.training.seconds * (model.generation - generation)
+        generation = model.generation
+        yield jobs_s + games * game_s
+        jobs_s += sum(match.seconds for match in model.matches.values())

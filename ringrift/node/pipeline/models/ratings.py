@@ -7,7 +7,7 @@ are unchanged.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache, partial
 
 import msgspec
@@ -15,8 +15,12 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ringrift.engine.config import CONFIGS
+from ringrift.node.pipeline.cluster.costs import estimate_seconds_per_game
+from ringrift.node.pipeline.cluster.tracks import find_track
+from ringrift.node.pipeline.models.architectures import estimate_compute_s
 from ringrift.node.pipeline.models.cpu_champions import find_cpu_champion
 from ringrift.node.pipeline.models.panel_views import build_panel_view
+from ringrift.node.pipeline.models.trends import analyze_ratings
 from ringrift.node.pipeline.models.verdict_views import add_verdict
 from ringrift.node.state.models import Model, Status
 from ringrift.node.state.panels import Panel
@@ -25,9 +29,9 @@ from ringrift.node.state.tallies import Tally
 from ringrift.node.state.work import RATING_PREFIX, EvaluationOutcome, TrainingOutcome
 from ringrift.train.stats.ladder import HEURISTIC_ELO, load_ladder
 from ringrift.train.stats.promotion import HEURISTIC
-from ringrift.train.stats.rating import Match
+from ringrift.train.stats.rating import Match, RatingFit
 from ringrift.train.stats.scores import Score, check_diversity, confidence_interval
-from ringrift.train.stats.selection import estimate_ratings
+from ringrift.train.stats.selection import estimate_jointly
 from ringrift.wire.views import (
     EvaluatorView,
     MatchView,
@@ -36,6 +40,7 @@ from ringrift.wire.views import (
     RatingView,
     SeedView,
     TrainingView,
+    TrendView,
 )
 
 ANCHOR = HEURISTIC
@@ -47,8 +52,8 @@ MATCH_CACHE_SIZE = 20_000
 _to_view = partial(msgspec.convert, from_attributes=True)
 """Convert an object to a view with the same field names."""
 
-Ratings = Mapping[str, Mapping[str, RatingView]]
-"""Ratings by configuration, then by model hash or baseline name."""
+Ratings = Mapping[str, RatingFit]
+"""Ratings by configuration. Their players are model hashes and baseline names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +69,8 @@ class RegistrySnapshot:
         names: The names of the nodes that can be panel members, by ID.
         tallies: The champion and each evaluator's results against it, for the recent tests.
         cpu_champions: The hashes of the CPU champions.
+        seconds_per_game: The slot time of a self-play game, by configuration, where it is known.
+        import_tracks: The track of each imported model, whose row does not record one.
     """
 
     models: dict[str, tuple[Model, ...]]
@@ -74,6 +81,8 @@ class RegistrySnapshot:
     names: dict[str, str]
     tallies: dict[str, tuple[str | None, tuple[Tally, ...]]]
     cpu_champions: frozenset[str] = frozenset()
+    seconds_per_game: Mapping[str, float] = field(default_factory=dict[str, float])
+    import_tracks: Mapping[str, str] = field(default_factory=dict[str, str])
 
 
 def snapshot_registry(
@@ -94,8 +103,18 @@ def snapshot_registry(
         tallies[candidate] = panel.terms.champion, state.list_tallies(state.models.rows[candidate])
     holders = (find_cpu_champion(state, row) for row in rows)
     cpu_champions = frozenset(model.sha256 for model in holders if model is not None)
+    imported = (model for config in models for model in state.models.list_imported(config))
     return RegistrySnapshot(
-        models, status, promoted, teachers, panels, names, tallies, cpu_champions
+        models,
+        status,
+        promoted,
+        teachers,
+        panels,
+        names,
+        tallies,
+        cpu_champions,
+        estimate_seconds_per_game(state, models),
+        {model.sha256: find_track(state, model) for model in imported},
     )
 
 
@@ -122,7 +141,9 @@ class ModelCatalog:
         self._names = registry.names
         views: list[ModelView] = []
         generations = {m.sha256: m.generation for rows in registry.models.values() for m in rows}
-        for models in registry.models.values():
+        for config, models in registry.models.items():
+            game_s = registry.seconds_per_game.get(config)
+            totals = iter(()) if game_s is None else estimate_compute_s(models, game_s)
             seeds = _find_seeds(models, generations)
             for model in models:
                 seed = seeds[model.sha256]
@@ -131,7 +152,7 @@ class ModelCatalog:
                 if view is None or row is not model or view.seed != seed or model.verdict is None:
                     view = _build_model_view(registry, model, seed)
                 self._described[model.sha256] = model, view
-                views.append(_add_current_status(view, registry, model, now_ms))
+                views.append(_add_current_status(view, registry, model, now_ms, next(totals, None)))
         return ModelsView(
             at=now_ms / 1000,
             anchor=ANCHOR,
@@ -153,28 +174,37 @@ def fit_config_ratings(matches: Mapping[str, tuple[Match, ...]]) -> Ratings:
 
 
 def apply_ratings(view: ModelsView, ratings: Ratings, teachers: Mapping[str, str]) -> ModelsView:
-    """Return a view with the ratings of its models and baselines.
+    """Return a view with the ratings of its models and baselines, and their trends.
 
     Args:
         view: The models.
         ratings: The fitted ratings, which may predate some of the models.
         teachers: The warm-start baseline of each configuration that used one.
     """
+    models = {model.sha256: model for model in view.models}
+    baselines: dict[str, dict[str, RatingView]] = {config: {} for config in view.baselines}
+    trends: dict[str, TrendView] = {}
+    for config, fit in ratings.items():
+        views = {
+            name: RatingView(it.elo, it.standard_error, it.games)
+            for name, it in fit.ratings.items()
+        }
+        # Retired models still appear as opponents, but are not baselines.
+        baselines[config] = {name: it for name, it in views.items() if len(name) < 64}
+        played = [
+            _add_rating(model, views[model.sha256], teachers.get(config))
+            for model in view.models
+            if model.sha256 in views
+        ]
+        rated = [model for model in played if model.rating.elo is not None]
+        rated, trends[config] = analyze_ratings(config, rated, fit)
+        models.update((model.sha256, model) for model in (*played, *rated))
+    return replace(view, models=tuple(models.values()), baselines=baselines, trends=trends)
 
-    def rate(model: ModelView) -> ModelView:
-        rating = ratings.get(model.config, {}).get(model.sha256)
-        if rating is None:
-            return model
-        if model.config in teachers and model.origin is None:
-            rating = replace(rating, warm_start=teachers[model.config])
-        return replace(model, rating=rating)
 
-    # Retired models still appear as opponents, but are not baselines.
-    baselines = {
-        config: {name: it for name, it in ratings.get(config, {}).items() if len(name) < 64}
-        for config in view.baselines
-    }
-    return replace(view, models=tuple(map(rate, view.models)), baselines=baselines)
+def _add_rating(model: ModelView, rating: RatingView, teacher: str | None) -> ModelView:
+    warm_start = teacher if model.origin is None else None
+    return replace(model, rating=replace(rating, warm_start=warm_start))
 
 
 def add_age(model: ModelView, elapsed_s: float) -> ModelView:
@@ -234,13 +264,12 @@ def _to_score(outcome: EvaluationOutcome) -> Score:
 
 
 @lru_cache(maxsize=len(CONFIGS))
-def _compute_ratings(config: str, matches: tuple[Match, ...]) -> dict[str, RatingView]:
-    fitted = estimate_ratings(matches, ANCHOR, ANCHOR_ELO, load_ladder(config))
-    return {name: _to_view(rating, RatingView) for name, rating in fitted.items()}
+def _compute_ratings(config: str, matches: tuple[Match, ...]) -> RatingFit:
+    return estimate_jointly(matches, ANCHOR, ANCHOR_ELO, load_ladder(config))
 
 
 def _add_current_status(
-    view: ModelView, registry: RegistrySnapshot, model: Model, now_ms: int
+    view: ModelView, registry: RegistrySnapshot, model: Model, now_ms: int, compute_s: float | None
 ) -> ModelView:
     """Fill in the fields that can change while a model's row does not."""
     promoted = registry.promoted.get(model.sha256, ())
@@ -248,6 +277,8 @@ def _add_current_status(
         view,
         status=registry.status[model.sha256],
         cpu_champion=model.sha256 in registry.cpu_champions,
+        track=registry.import_tracks.get(model.sha256, model.track),
+        compute_s=compute_s,
         age_s=max(0.0, (now_ms - model.at_ms) / 1000),
         promoted_s=tuple([max(0.0, (now_ms - at_ms) / 1000) for at_ms in promoted]),
     )

@@ -1,0 +1,102 @@
+"""Derive a configuration's Elo curve, trend and lead over the built-in model from its ratings."""
+
+import math
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+from msgspec.structs import replace
+
+from ringrift import builtin
+from ringrift.train.stats.curve import Checkpoint, Estimate, Slope, measure_slope, smooth_ratings
+from ringrift.train.stats.ladder import load_builtin_rating
+from ringrift.train.stats.rating import RatingFit
+from ringrift.wire.views import GainView, ModelView, RatingView, TrendView
+
+MAX_COMPARED_CHAMPIONS: Final = 200
+"""More champions than a day has. Their covariance matrix grows with the square."""
+_BUILTIN_ORIGIN: Final = f"imported from {builtin.NAME} by "
+
+
+class _Curve(NamedTuple):
+    smoothed: dict[str, Estimate]
+    slope: Slope | None
+
+
+_curves = WeakKeyDictionary[RatingFit, dict[tuple[Checkpoint, ...], _Curve]]()
+"""Views are rebuilt more often than ratings are fitted. An LRU cache would retain old fits."""
+
+
+def analyze_ratings(
+    config: str, rated: Sequence[ModelView], fit: RatingFit
+) -> tuple[list[ModelView], TrendView]:
+    """Return a configuration's rated models with their points on the curve, and its trend."""
+    champion = next((model for model in rated if model.status == "champion"), None)
+    trained = [model for model in rated if model.training is not None and model.games_seen > 0]
+    # Another architecture starts from other weights, so its models are not neighbors.
+    lineages: dict[tuple[str, str | None], list[ModelView]] = {}
+    for model in trained:
+        lineages.setdefault((model.track, model.architecture), []).append(model)
+    curves = {key: _fit_curve(fit, models) for key, models in lineages.items()}
+    smoothed = {name: it for curve in curves.values() for name, it in curve.smoothed.items()}
+    gap_errors: dict[str, float] = {}
+    if champion is not None:
+        former = [model.sha256 for model in rated if model.was_champion][-MAX_COMPARED_CHAMPIONS:]
+        gap_errors = dict(zip(former, fit.compute_gap_errors(champion.sha256, former), strict=True))
+
+    def annotate(model: ModelView) -> ModelView:
+        point = smoothed.get(model.sha256)
+        rating = None if point is None else RatingView(*point, games=model.rating.games)
+        return replace(model, smoothed=rating, champion_gap_error=gap_errors.get(model.sha256))
+
+    trend = _compare_with_builtin(config, rated, champion, fit)
+    leading = [model for model in trained if champion and model.track == champion.track] or trained
+    if leading and (slope := curves[leading[-1].track, leading[-1].architecture].slope):
+        gain = GainView(*slope.gain)
+        trend = replace(
+            trend, per_doubling=gain, from_games=slope.from_games, to_games=slope.to_games
+        )
+    return list(map(annotate, rated)), trend
+
+
+def _fit_curve(fit: RatingFit, models: Sequence[ModelView]) -> _Curve:
+    ordered = sorted(models, key=lambda model: model.games_seen)
+    points = tuple(Checkpoint(model.sha256, model.games_seen) for model in ordered)
+    known = _curves.setdefault(fit, {})
+    if points not in known:
+        smoothed = zip((it.name for it in points), smooth_ratings(fit, points), strict=True)
+        known[points] = _Curve(dict(smoothed), measure_slope(fit, points))
+    return known[points]
+
+
+def _compare_with_builtin(
+    config: str, rated: Sequence[ModelView], champion: ModelView | None, fit: RatingFit
+) -> TrendView:
+    """Use the built-in model that the cluster imported last, or else the packaged rating."""
+    own = next(
+        (it for it in reversed(rated) if (it.origin or "").startswith(_BUILTIN_ORIGIN)), None
+    )
+    if own is None:
+        return _compare_with_packaged(config, champion, fit)
+    if champion is None:
+        return TrendView(builtin=own.rating)
+    (error,) = fit.compute_gap_errors(champion.sha256, [own.sha256])
+    return _build_comparison(champion.rating, own.rating, error)
+
+
+def _compare_with_packaged(config: str, champion: ModelView | None, fit: RatingFit) -> TrendView:
+    packaged = load_builtin_rating(config)
+    if packaged is None:
+        return TrendView()
+    error = math.hypot(packaged.rating.standard_error or 0.0, packaged.anchor_error)
+    reference = RatingView(packaged.rating.elo, error, packaged.rating.games)
+    if champion is None:
+        return TrendView(builtin=reference)
+    shared = packaged.anchor_error * fit.inherited.get(champion.sha256, 0.0)
+    variance = (champion.rating.standard_error or 0.0) ** 2 + error**2 - 2 * shared
+    return _build_comparison(champion.rating, reference, math.sqrt(variance))
+
+
+def _build_comparison(champion: RatingView, reference: RatingView, error: float) -> TrendView:
+    assert champion.elo is not None and reference.elo is not None
+    return TrendView(builtin=reference, over_builtin=GainView(champion.elo - reference.elo, error))
