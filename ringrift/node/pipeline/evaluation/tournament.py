@@ -1,4 +1,4 @@
-"""Queue fixed-length rating matches for champions, mostly against the nearest anchor.
+"""Queue fixed-length rating matches for champions and the Elo curve, mostly against anchors.
 
 Matches are short and sequential, so that each one is chosen from current ratings and little is lost
 if it is cancelled. They stop when no available pairing would noticeably improve a rating.
@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from ringrift.engine.config import Config
 from ringrift.node.pipeline.cluster.costs import place_matches
+from ringrift.node.pipeline.cluster.tracks import find_track, iter_track
 from ringrift.node.pipeline.evaluation.budget import (
     can_afford_rating_match,
     is_automatic_rating_match,
@@ -51,6 +52,9 @@ MAX_WAIT_MS = 5_000
 """Time that a training job or another match may stay pending before rating matches yield."""
 BACKOFF_MS = {"cancelled": 300_000, "failed": 3_600_000}
 """Pause in a configuration's rating matches after one of them ended without a result."""
+CURVE_STEP = 1.25
+MAX_CURVE_GAP_MS = 12 * 3_600_000
+"""The Elo curve is due a point once the games have grown by a quarter, or after half a day."""
 _REFERENCE_GAMES = 40
 """Pairings are compared by how much a match of this length would reduce the variance."""
 _UNRATED_VARIANCE = 400.0**2
@@ -96,7 +100,7 @@ def schedule_rating_matches(
     if waiting or len(live) >= nodes or models is None or not settings.rating_precision:
         return []
     ratings = {model.sha256: model.rating for model in models.models}
-    for config in settings.configs:
+    for config in sorted(settings.configs, key=lambda name: _find_last_turn(state, name)):
         # A node plays one match per configuration at a time, so a test may be using the only node.
         is_reserved = nodes == 1 and any(state.work.live(config, "evaluation"))
         if is_reserved or not state.configs.is_active(config) or _is_busy(state, config, now_ms):
@@ -107,6 +111,12 @@ def schedule_rating_matches(
         if planned and (placed := place_matches(state, [planned], unreachable)):
             return placed
     return []
+
+
+def _find_last_turn(state: ClusterState, config: str) -> int:
+    """Return the ID of a configuration's latest automatic rating match, or 0 if it has none."""
+    matches = filter(is_automatic_rating_match, state.work.matching(config, "evaluation"))
+    return max((item.id for item in matches), default=0)
 
 
 def _is_busy(state: ClusterState, config: str, now_ms: int) -> bool:
@@ -125,10 +135,14 @@ def _plan_match(
     ratings: Ratings,
     settings: PipelineSettings,
 ) -> AddWork | None:
-    """Return the most valuable match of a champion among `frozen`, if the budget covers it."""
+    """Return the most valuable match of a model among `frozen`, if the budget covers it."""
     champion = state.configs.rows[config].champion
     champions = [model for model in frozen if model.promoted or model.sha256 == champion]
-    best = max(_list_pairings(state, champions, ratings, settings.rating_precision), default=None)
+    pairings = [
+        *_list_pairings(state, champions, ratings, settings.rating_precision),
+        *_list_curve_pairings(state, frozen, ratings),
+    ]
+    best = max(pairings, default=None)
     if best is None:
         return None
     opening_s = _estimate_seconds_per_opening(frozen)
@@ -198,6 +212,24 @@ def _list_pairings(
             reduction = _estimate_variance_reduction(model, rating, known)
             if reduction >= MIN_VARIANCE_REDUCTION:
                 yield Pairing(weight * reduction, model.sha256, opponent)
+
+
+def _list_curve_pairings(
+    state: ClusterState, frozen: Sequence[Model], ratings: Ratings
+) -> Iterator[Pairing]:
+    """Yield a match for each untested model that is a step beyond its track's last point."""
+    for model in frozen:
+        if model.matches or model.training is None or model.rolled_back:
+            continue
+        track = iter_track(state, model.config, find_track(state, model))
+        last = next((other for other in track if other.matches), None)
+        if last is None or last.sha256 not in ratings:
+            continue
+        has_grown = model.games_seen > CURVE_STEP * last.games_seen
+        is_due = has_grown or model.at_ms - last.at_ms >= MAX_CURVE_GAP_MS
+        if is_due and model.generation > last.generation:
+            anchor = _choose_anchor(state, model.config, ratings[last.sha256])
+            yield Pairing(_UNRATED_VARIANCE + model.generation, model.sha256, anchor)
 
 
 def _choose_anchor(state: ClusterState, config: str, rating: RatingView) -> str:

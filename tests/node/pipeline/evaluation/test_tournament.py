@@ -304,3 +304,32 @@ def test_self_play_earns_matches_by_its_gpu_time(cost_s, may_start):
     ledger.add(EvaluationWork(candidate, sha(11), 20, 8))
     play(ledger, seconds=100)
     assert may_start_match(ledger.state, ledger.state.models.rows[candidate], SETTINGS) == may_start
+
+
+def test_untested_models_are_rated_at_steps_of_games() -> None:
+    ledger = ledger_with_champions(1, selfplay_s=1_000_000)
+    rated = []
+    for games in range(1000, 1800, 100):
+        model = ledger.publish(games, games)
+        ledger.do(c.Reject(config=CONFIG, model=model, verdict=Verdict("undecided", None, (), "")))
+        while schedule(ledger):
+            play(ledger)
+        if get_view(ledger, games).smoothed is not None:
+            rated.append(games)
+    assert rated == [1000, 1300, 1700]
+
+
+def test_configurations_take_turns() -> None:
+    ledger = ledger_with_champions(4, selfplay_s=1_000_000)
+    other = "square8_2p"
+    ledger.do(c.SetConfigMode(config=other, mode="active", by="n"))
+    item, claim = ledger.add(config=other), ledger.claim().claim
+    ledger.clock_offset_ms += 10**9
+    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=SELFPLAY_DONE))
+    model = ledger.publish(99, config=other)
+    ledger.do(c.SetChampion(config=other, model=model, reason="test", by="n"))
+    turns = []
+    for _ in range(4):
+        turns += [it.config for it in schedule(ledger, replace(SETTINGS, configs=(CONFIG, other)))]
+        play(ledger)
+    assert turns == [CONFIG, other] * 2
