@@ -4,6 +4,7 @@ ringrift promote hex8_2p 3f9a1c
 ringrift promote hex8_2p 12
 ringrift rollback hex8_2p
 ringrift models list --config hex8_2p --all
+ringrift models list --config hex8_2p --curve
 ringrift models show hex8_2p:12
 ringrift models show square8_3p:builtin
 ringrift models transfer square19_2p --from hex8_2p:champion
@@ -61,21 +62,27 @@ def list_models(
     *,
     config: Annotated[str | None, Parameter(help="Only models of this configuration.")] = None,
     show_all: Annotated[bool, flag("Include older models. --json always does.", "--all")] = False,
+    curve: Annotated[bool, flag("Print the Elo curve as CSV, or as JSON with --json.")] = False,
     target: Target = LOCAL_NODE,
     as_json: AsJson = False,
 ) -> None:
     """List each configuration's champion, self-play model and newest models."""
+    from ringrift.present.curve_csv import format_curve_csv
     from ringrift.present.model_report import format_model_table
+    from ringrift.wire.views.curves import build_curve
 
     name = None if config is None else parse_config_name(config)
-    limit = None if show_all or as_json else RECENT_MODELS
+    limit = None if show_all or as_json or curve else RECENT_MODELS
     with open_registry(target) as registry:
         view = registry.list_models(
-            ModelQuery(config=name, limit=limit, current=True, details=as_json)
+            ModelQuery(config=name, limit=limit, current=True, details=as_json and not curve)
         )
     models = [model for model in view.models if name in (None, model.config)]
     if as_json:
-        print_json(models)
+        print_json(build_curve(view, name) if curve else models)
+        return
+    if curve:
+        print(format_curve_csv(build_curve(view, name)), end="")
         return
     if not models:
         print("No models yet. A model appears when a training job finishes.")

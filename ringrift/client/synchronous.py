@@ -58,6 +58,7 @@ from ringrift.wire.views import (
     StatusView,
     WorkView,
 )
+from ringrift.wire.views.curves import CurvePoint, build_curve
 
 T = TypeVar("T")
 _MAX_CACHED_MODEL_QUERIES = 4
@@ -140,6 +141,15 @@ class Client:
         if session is not None and session.is_outdated_by(status):
             run_inline(partial(session.remember, status))
         return resolve_remote_fixes(status, self.address)
+
+    def elo_curve(self, config: str | None = None) -> list[CurvePoint]:
+        """Return the rated models with their times, cumulative games and compute, oldest first.
+
+        Args:
+            config: Only this game configuration.
+        """
+        view = self.models(ModelQuery(config=config, details=False))
+        return build_curve(view, config)
 
     def models(self, query: ModelQuery | None = None) -> ModelsView:
         """Return models, reusing the previous response if they have not changed.

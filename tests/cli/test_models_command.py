@@ -50,6 +50,15 @@ def test_models_are_listed_and_shown(data: Path) -> None:
     assert "random-1" in run("models show", data).stdout
 
 
+def test_curve_is_exported_as_json_and_csv(data: Path) -> None:
+    points = run_json("models list --curve", data)
+    header, *rows = run("models list --curve", data).stdout.splitlines()
+    assert header.split(",") == list(points[0]) and len(rows) == len(points)
+    assert points[0]["sha256"] == CHAMPION and points[0]["low"] < points[0]["elo"]
+    assert run("models list --curve --config hex8_3p", data).stdout.splitlines() == [header]
+    run("models list --curve --config chess", data, 2)
+
+
 def test_export_has_metadata_and_replaces_a_file_only_with_force(data: Path) -> None:
     path = Path(run_json("models export", data)["path"])
     assert path.name == "hex8_2p-gen1.safetensors"
