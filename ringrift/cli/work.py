@@ -220,9 +220,8 @@ def _warn_if_paused(status: StatusView, config: str) -> None:
 
 def _pair_champions(models: Sequence[ModelView], config: str, count: int) -> list[tuple[str, str]]:
     """Return all (newer, older) pairs among the latest champions, or exit if there are too few."""
-    from ringrift.present.model_index import was_champion
 
-    champions = [model.sha256 for model in models if model.config == config and was_champion(model)]
+    champions = [model.sha256 for model in models if model.config == config and model.was_champion]
     if len(champions) < count:
         raise UserError(
             f"--round-robin {count} needs {count} champions, but {config} has {len(champions)}."

@@ -4,7 +4,6 @@ from typing import Final, Literal
 
 from ringrift.base.format import plural
 from ringrift.present import text
-from ringrift.present.model_index import was_champion
 from ringrift.wire.panels import Certificate
 from ringrift.wire.views import ModelView, PanelMemberView, PanelPhase, PanelView
 
@@ -22,7 +21,7 @@ def classify_promotion(model: ModelView) -> Literal["certified", "uncertified"] 
     """Return whether a panel certified a model's promotion, or None if it was never champion."""
     if model.is_certified:
         return "certified"
-    return "uncertified" if model.status == "champion" or was_champion(model) else None
+    return "uncertified" if model.status == "champion" or model.was_champion else None
 
 
 def describe_basis(model: ModelView) -> str:

@@ -1,7 +1,6 @@
 """Look up models, and measure how much stronger their champions have become."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from functools import cached_property
 from math import hypot
 from typing import Final
@@ -9,40 +8,17 @@ from typing import Final
 from msgspec.structs import replace
 
 from ringrift.present.text import player
-from ringrift.wire.views import MatchView, ModelsView, ModelView
-from ringrift.wire.views.models import STANDARD_ERRORS_95
+from ringrift.wire.views import GainView, MatchView, ModelsView, ModelView
 
 DAY_S: Final = 86_400
 
 
-@dataclass(frozen=True, slots=True)
-class Gain:
-    """An Elo difference and its standard error."""
-
-    elo: float
-    error: float
-
-    @property
-    def margin(self) -> float:
-        """The half-width of the 95% confidence interval."""
-        return STANDARD_ERRORS_95 * self.error
-
-    @property
-    def is_significant(self) -> bool:
-        """Whether the 95% confidence interval excludes zero."""
-        return abs(self.elo) > self.margin
-
-
-def average_gains(gains: Sequence[Gain]) -> Gain:
+def average_gains(gains: Sequence[GainView]) -> GainView:
     """Return the mean of one or more independent gains."""
     count = len(gains)
-    return Gain(sum(g.elo for g in gains) / count, hypot(*(g.error for g in gains)) / count)
-
-
-def was_champion(model: ModelView) -> bool:
-    """Return whether a model is or has been champion."""
-    promoted = model.verdict is not None and model.verdict.decision == "promoted"
-    return promoted or model.status == "champion"
+    return GainView(
+        sum(g.elo for g in gains) / count, hypot(*(g.standard_error for g in gains)) / count
+    )
 
 
 def label_matches(model: ModelView) -> list[tuple[str, MatchView]]:
@@ -95,20 +71,23 @@ class ModelIndex:
         return {config: champions for config, champions in found.items() if champions}
 
     @cached_property
-    def gains(self) -> dict[str, Gain]:
+    def gains(self) -> dict[str, GainView]:
         """Each configuration's Elo gain in 24 hours, or since its first champion if that is newer.
 
-        A configuration without an earlier champion to compare with is omitted.
+        A configuration without an earlier champion to compare with is omitted. An unchanged
+        champion has a gain and an error of 0, which is not a measurement.
         """
-        gains: dict[str, Gain] = {}
+        gains: dict[str, GainView] = {}
         for config, champions in self.recent_champions.items():
             then = champions[0].rating
             now = champions[-1].rating
             if champions[0] is not champions[-1]:
-                error = hypot(now.standard_error or 0.0, then.standard_error or 0.0)
-                gains[config] = Gain((now.elo or 0.0) - (then.elo or 0.0), error)
+                error = champions[0].champion_gap_error
+                if not error:  # From an older node, or fetched before the last promotion.
+                    error = hypot(now.standard_error or 0.0, then.standard_error or 0.0)
+                gains[config] = GainView((now.elo or 0.0) - (then.elo or 0.0), error)
             elif max(_list_promotion_ages(champions[0])) >= DAY_S:
-                gains[config] = Gain(0.0, 0.0)
+                gains[config] = GainView(0.0, 0.0)
         return gains
 
 
@@ -118,7 +97,7 @@ def _list_promotion_ages(model: ModelView) -> tuple[float, ...]:
 
 
 def _list_recent_champions(models: Iterable[ModelView]) -> list[ModelView]:
-    rated = [model for model in models if was_champion(model) and model.rating.elo is not None]
+    rated = [model for model in models if model.was_champion and model.rating.elo is not None]
     promotions = [(age_s, model) for model in rated for age_s in _list_promotion_ages(model)]
     promotions.sort(key=lambda promotion: -promotion[0])
     start = max((n for n, (age_s, _) in enumerate(promotions) if age_s >= DAY_S), default=0)

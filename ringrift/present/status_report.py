@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from rich.cells import cell_len
 
 from ringrift.base.format import plural
-from ringrift.present import text
+from ringrift.present import learning, text
 from ringrift.present.game_stats import format_game_stats
 from ringrift.present.nodes import build_display_names, format_conditions, format_raft_role
 from ringrift.present.problems import format_problem as format_full_problem
@@ -26,7 +26,7 @@ from ringrift.wire.fixes import format_fix
 from ringrift.wire.views import ConfigView, ProblemView, StatusView, WorkView
 
 LABEL_WIDTH = 11
-LINES_WITHOUT_FIX = 17
+LINES_WITHOUT_FIX = 18
 """The height of a report with one problem, configuration and job, apart from the problem's fix."""
 FIX_INDENT = " " * len("  cause   ")
 
@@ -93,6 +93,7 @@ def format_full_report(status: StatusView, work: Iterable[WorkView]) -> list[str
         summary.append(f"{topic.label:<{LABEL_WIDTH}}{' · '.join(facts)}")
     tables = (
         _format_configs(status, None),
+        _format_learning(status),
         format_game_stats(config for config in status.configs if config.game_stats),
         _format_running([item for item in work if item.state == "claimed"], names, None),
         _format_nodes(status, names),
@@ -202,6 +203,23 @@ def _format_configs(status: StatusView, width: int | None) -> Block:
         ),
         right=("GAMES", "SPEED", "GEN"),
         width=width,
+    )
+
+
+def _format_learning(status: StatusView) -> Block:
+    return format_table(
+        ("CONFIG", "LEARNING", "ELO PER DOUBLING", "NEXT DOUBLING", "VS BUILT-IN"),
+        (
+            (
+                config.name,
+                learning.format_learning(config),
+                learning.format_gain(learning.get_current_gain(config)),
+                learning.describe_doubling(status, config) or text.UNKNOWN,
+                learning.format_gain(learning.get_builtin_lead(config)),
+            )
+            for config in status.configs
+            if config.learning is not None
+        ),
     )
 
 

@@ -8,6 +8,7 @@ from ringrift.base.format import inflect, plural
 from ringrift.base.quorum import count_quorum
 from ringrift.present import text
 from ringrift.present.fleet import describe_cost, describe_upgrade, get_upgrade_label
+from ringrift.present.learning import summarize_learning
 from ringrift.present.nodes import (
     count_up,
     describe_join_request,
@@ -48,6 +49,7 @@ def list_topics(status: StatusView, names: Mapping[str, str]) -> list[Topic]:
         Topic("Joining", [describe_join_request(each) for each in status.join_requests or ()]),
         Topic(get_upgrade_label(status), describe_upgrade(status)),
         Topic("Self-play", list(_describe_throughput(status))),
+        Topic("Learning", summarize_learning(status)),
         Topic("Work", list(_describe_queue(status))),
         Topic("Pending", list(_describe_pending(status))),
         Topic("Promotion", list(_describe_candidates(status))),

@@ -34,6 +34,7 @@ class PageState:
         tables: The state of each table, by name.
         focus: The name of the table that receives keys. Defaults to the first table.
         alternate: Whether the page shows its alternative view, such as all events.
+        axis: The index of the Elo curve's horizontal axis.
         game: The game shown on the Games screen.
         step: The number of moves shown, or None until the user changes it.
         playing: Whether the game advances automatically.
@@ -42,6 +43,7 @@ class PageState:
     tables: dict[str, TableState] = field(default_factory=dict[str, TableState])
     focus: str | None = None
     alternate: bool = False
+    axis: int = 0
     game: GameSummaryView | None = None
     step: int | None = None
     playing: bool = False

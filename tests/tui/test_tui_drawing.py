@@ -12,7 +12,6 @@ from ringrift.tui.draw import charts, theme
 from ringrift.tui.draw.lines import Span, fit, measure, panel, to_plain
 from ringrift.tui.draw.table import Column, Table, TableState, TableView
 from ringrift.tui.panels.configs import get_stage_age
-from ringrift.tui.panels.curves import draw_elo_panel
 from ringrift.tui.panels.series import Window, list_time_ticks
 from ringrift.wire.views import DayView
 from tests.support import dashboard
@@ -100,14 +99,6 @@ def test_smoothing_reduces_noise_and_keeps_the_latest_value():
     points = [(x, x % 2) for x in range(40)]
     smoothed = charts.smooth(points)
     assert smoothed[-1] == points[-1] and all(0.3 < y < 0.7 for _, y in smoothed[1:-1])
-
-
-def test_stronger_models_are_drawn_higher():
-    lines = [
-        to_plain(line) for line in draw_elo_panel(ModelIndex(dashboard.MODELS), "hex8_2p", 60, 20)
-    ]
-    stars = [line.index("★") for line in lines[1:] if "★" in line]
-    assert len(stars) == 3 and stars == sorted(stars, reverse=True)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Draw bars, sparklines, large digits, and area and line charts. None is a gap in the data."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise
 from math import ceil, floor, isfinite, log10
@@ -240,12 +240,10 @@ def draw_lines(
         up = floor(4 * (axis.locate(max(low, min(high, point[1]))) + 0.5))
         return round(across * (2 * columns - 1)), max(0, min(4 * rows - 1, up))
 
-    cells: dict[tuple[int, int], tuple[int, str]] = {}
-    for each in series:
-        dots = [to_dot(point) for point in each.points if isfinite(point[1])]
-        for x, y in _connect(dots):
-            bits, _ = cells.get((x // 2, y // 4), (0, ""))
-            cells[x // 2, y // 4] = bits | _DOTS[x % 2][y % 4], each.style
+    cells = trace_paths(
+        ([to_dot(point) for point in each.points if isfinite(point[1])], each.style)
+        for each in series
+    )
     labels = {
         row: y_format.format(tick)
         for row, tick in axis.list_ticks().items()
@@ -253,12 +251,23 @@ def draw_lines(
     }
     lines: list[Line] = []
     for row in reversed(range(rows)):
-        found = (cells.get((column, row)) for column in range(columns))
-        drawn = [(chr(_BRAILLE + c[0]), c[1]) if c else (" ", theme.DIM) for c in found]
+        drawn = [cells.get((column, row), (" ", theme.DIM)) for column in range(columns)]
         label = labels.get(row, "")[: AXIS_WIDTH - 1].rjust(AXIS_WIDTH - 1)
         lines.append(join(dim(f"{label} "), merge_cells(drawn)))
     ticks = [tick for tick in choose_ticks(left, right, columns // 8) if tick == int(tick)]
     return [*lines, draw_x_axis([(to_dot((t, low))[0] // 2, f"{t:.0f}") for t in ticks], columns)]
+
+
+def trace_paths(
+    paths: Iterable[tuple[Sequence[tuple[int, int]], str]],
+) -> dict[tuple[int, int], tuple[str, str]]:
+    """Connect styled paths of braille dots. Return cells by column and row, from the bottom."""
+    cells: dict[tuple[int, int], tuple[int, str]] = {}
+    for dots, style in paths:
+        for x, y in _connect(dots):
+            bits, _ = cells.get((x // 2, y // 4), (0, ""))
+            cells[x // 2, y // 4] = bits | _DOTS[x % 2][y % 4], style
+    return {place: (chr(_BRAILLE + bits), style) for place, (bits, style) in cells.items()}
 
 
 def _connect(dots: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:

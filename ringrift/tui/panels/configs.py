@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from ringrift.present import text
+from ringrift.present import learning, text
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.charts import LEVELS, pick
 from ringrift.tui.draw.lines import Line, Span, accent, bad, dim, join
@@ -73,6 +73,12 @@ def format_bottleneck(config: ConfigView) -> Span:
     """Name the limiting stage. Self-play is dim, because a healthy pipeline waits for games."""
     stage = config.bottleneck
     return Span(stage) if stage in ("training", "evaluation") else dim(stage or text.UNKNOWN)
+
+
+def format_learning(config: ConfigView) -> Span:
+    """State whether a configuration is improving."""
+    styles = {"improving": theme.GOOD, "worse": theme.BAD, "no_gain": theme.AMBER}
+    return Span(learning.format_learning(config), styles.get(config.learning or "", theme.MUTED))
 
 
 def format_rating(rating: RatingView | None) -> Line:

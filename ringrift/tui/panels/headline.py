@@ -44,7 +44,7 @@ def _draw_health(data: ClusterData) -> list[Line]:
 
 def _draw_gain(data: ClusterData) -> list[Line]:
     gains = list(data.models.gains.values())
-    if not gains:
+    if not any(gain.standard_error for gain in gains):
         return _draw_first_champion(data)
     mean = average_gains(gains)
     style = theme.GOOD if mean.elo >= 0 else theme.AMBER

@@ -5,7 +5,7 @@ from typing import Final
 
 from ringrift.base.format import plural
 from ringrift.present import certification, text
-from ringrift.present.model_index import ModelIndex, was_champion
+from ringrift.present.model_index import ModelIndex
 from ringrift.present.models import format_role, format_status, format_value_loss
 from ringrift.tui.draw import theme
 from ringrift.tui.draw.lines import (
@@ -62,7 +62,7 @@ def explain_verdict(models: ModelIndex, model: ModelView) -> tuple[str, str]:
         result = f"It won {match.wins} of {match.games} against {models.describe(match.opponent)}."
     if model.status == "champion":
         return "Current champion.", result
-    if was_champion(model):
+    if model.was_champion:
         current = (m for m in models.by_config[model.config] if m.status == "champion")
         successor = next((models.describe(m.sha256) for m in current), None)
         return (

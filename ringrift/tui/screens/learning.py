@@ -25,7 +25,8 @@ from ringrift.tui.draw.lines import (
 from ringrift.tui.draw.table import Column, Table
 from ringrift.tui.page import Frame, Page, toggle_alternate
 from ringrift.tui.panels import configs, work
-from ringrift.tui.panels.curves import draw_elo_panel, draw_loss_panel
+from ringrift.tui.panels.curves import draw_loss_panel
+from ringrift.tui.panels.elo import draw_elo_panel
 from ringrift.tui.panels.feedback import build_feedback_table
 from ringrift.tui.panels.game_stats import draw_game_stats
 from ringrift.tui.panels.problems import format_problem_title
@@ -59,7 +60,7 @@ def draw(frame: Frame) -> list[Line]:
         widths = split_width(width, *[1] * (3 if frame.is_very_wide else 2))
         charts = _draw_losses(frame, widths[:2], min(height, MAX_CHART_LINES))
         if frame.is_very_wide:
-            elo = draw_elo_panel(data.models, frame.config, widths[2], min(height, MAX_CHART_LINES))
+            elo = draw_elo_panel(frame, frame.config, widths[2], min(height, MAX_CHART_LINES))
             charts.append((elo, widths[2]))
         return stack(lines, beside(*charts) if height >= MIN_CHART_LINES else [], status, gap=gap)
     *widths, last = split_width(width, 1, 1, 1.1)

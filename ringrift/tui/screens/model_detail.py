@@ -19,7 +19,7 @@ from ringrift.tui.draw.lines import (
 from ringrift.tui.draw.table import Column, Table
 from ringrift.tui.page import Frame, Page
 from ringrift.tui.panels.configs import format_rating
-from ringrift.tui.panels.curves import draw_elo_panel
+from ringrift.tui.panels.elo import draw_elo_panel
 from ringrift.tui.panels.models import (
     describe_panel_members,
     describe_training,
@@ -60,8 +60,8 @@ def draw(frame: Frame) -> list[Line]:
     if not frame.is_wide:
         lines = stack(lines, training, gap=gap)
         height = frame.height - len(lines) - gap
-        return stack(lines, draw_elo_panel(models, model.config, width, height, model), gap=gap)
-    chart = draw_elo_panel(models, model.config, left, frame.height - len(lines) - gap, model)
+        return stack(lines, draw_elo_panel(frame, model.config, width, height, model), gap=gap)
+    chart = draw_elo_panel(frame, model.config, left, frame.height - len(lines) - gap, model)
     return stack(lines, beside((chart, left), (training, right)), gap=gap)
 
 

@@ -1,10 +1,11 @@
 """The Models screen: one game configuration's models, their Elo curve and promotion verdicts."""
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from ringrift.base.format import plural
-from ringrift.present import text
+from ringrift.present import learning, text
 from ringrift.present.certification import classify_promotion
 from ringrift.tui import queries
 from ringrift.tui.draw import theme
@@ -22,9 +23,14 @@ from ringrift.tui.draw.lines import (
     stack,
 )
 from ringrift.tui.draw.table import Column, Table
-from ringrift.tui.page import Frame, Page, PageKey
-from ringrift.tui.panels.configs import format_rating
-from ringrift.tui.panels.curves import draw_elo_panel
+from ringrift.tui.page import Frame, Page, PageKey, toggle_alternate
+from ringrift.tui.panels.configs import (
+    CONFIG_TABLE,
+    format_config_name,
+    format_learning,
+    format_rating,
+)
+from ringrift.tui.panels.elo import AXIS_KEY, draw_elo_panel
 from ringrift.tui.panels.models import (
     describe_training,
     describe_verdict,
@@ -32,7 +38,7 @@ from ringrift.tui.panels.models import (
     format_score,
 )
 from ringrift.tui.state import ClusterData
-from ringrift.wire.views import MatchView, ModelView
+from ringrift.wire.views import ConfigView, GainView, MatchView, ModelView
 
 
 def draw(frame: Frame) -> list[Line]:
@@ -41,14 +47,50 @@ def draw(frame: Frame) -> list[Line]:
         tables = (frame.arrange(_build_table(data, config)) for config in data.configs)
         return stack(*(frame.draw(view, width, frame.height) for view in tables))
     frame.subjects["config"] = frame.config
+    if frame.state.alternate:
+        table = frame.draw(frame.arrange(_build_comparison(data)), width, frame.height)
+        chart = draw_elo_panel(frame, frame.config, width, frame.height - len(table) - gap)
+        return stack(table, chart, gap=gap)
     view = frame.arrange(_build_table(data, frame.config))
     table = frame.draw(view, width, max(5, frame.height * 3 // 10))
     lines = stack(_draw_selector(frame), table, gap=gap)
     model, height = view.current, frame.height - len(lines) - gap
     left, right = split_width(width, 1.1, 1)
-    chart = draw_elo_panel(data.models, frame.config, left, height, model)
+    chart = draw_elo_panel(frame, frame.config, left, height, model)
     details = [] if model is None else _draw_details(frame, model, right, height)
     return stack(lines, beside((chart, left), (details, right)), gap=gap)
+
+
+def _build_comparison(data: ClusterData) -> Table[ConfigView]:
+    def build_gain_column(
+        title: str, get_gain: Callable[[ConfigView], GainView | None]
+    ) -> Column[ConfigView]:
+        def get_elo(config: ConfigView) -> float | None:
+            gain = get_gain(config)
+            return None if gain is None else gain.elo
+
+        return Column(title, lambda c: learning.format_gain(get_gain(c)), get_elo, right=True)
+
+    return Table(
+        name=CONFIG_TABLE,
+        title="CONFIGURATIONS",
+        columns=[
+            Column("CONFIG", lambda config: format_config_name(data, config)),
+            build_gain_column("VS BUILT-IN", learning.get_builtin_lead),
+            Column("LEARNING", format_learning),
+            build_gain_column("PER DOUBLING", learning.get_current_gain),
+            Column(
+                "NEXT DOUBLING",
+                lambda c: learning.describe_doubling(data.status, c) or text.UNKNOWN,
+                drop=1,
+            ),
+        ],
+        rows=data.status.configs,
+        key=lambda config: config.name,
+        note="Elo ± 95% interval",
+        empty="No game configurations yet",
+        subjects=lambda config: {"config": config.name},
+    )
 
 
 def _draw_selector(frame: Frame) -> list[Line]:
@@ -172,7 +214,7 @@ def _select_config(step: int, frame: Frame) -> None:
 
 
 def _has_several_configs(frame: Frame) -> bool:
-    return len(frame.data.configs) > 1
+    return len(frame.data.configs) > 1 and not frame.state.alternate
 
 
 PAGE: Final = Page(
@@ -186,6 +228,8 @@ PAGE: Final = Page(
             ("right",), "← →", "configuration", partial(_select_config, 1), _has_several_configs
         ),
         PageKey(("left",), "", "previous configuration", partial(_select_config, -1)),
+        AXIS_KEY,
+        toggle_alternate("v", "compare"),
     ),
     json=("status", "models"),
 )

@@ -31,7 +31,8 @@ from ringrift.tui.draw.table import Column, Table, TableView
 from ringrift.tui.page import Frame, Page
 from ringrift.tui.panels import configs, nodes, work
 from ringrift.tui.panels.board import draw_recent_game
-from ringrift.tui.panels.curves import draw_elo_panel, draw_loss_panel
+from ringrift.tui.panels.curves import draw_loss_panel
+from ringrift.tui.panels.elo import draw_elo_panel
 from ringrift.tui.panels.events import build_event_table
 from ringrift.tui.panels.headline import draw_headline
 from ringrift.tui.panels.problems import build_problem_table
@@ -64,7 +65,7 @@ def _draw_wide(frame: Frame, height: int) -> list[Line]:
         return _draw_two_columns(frame, frame.width, height, has_chart_column=False)
     main_width, width = split_width(frame.width, 2, 1)
     main = _draw_two_columns(frame, main_width, height, has_chart_column=True)
-    elo = draw_elo_panel(frame.data.models, frame.config, width, max(10, height - 23))
+    elo = draw_elo_panel(frame, frame.config, width, max(10, height - 23))
     charts = stack(elo, draw_recent_game(frame, width, height - len(elo) - 1))
     return beside((main, main_width), (charts, width))
 
@@ -92,7 +93,7 @@ def _draw_two_columns(
         first = stack(events, draw_loss_panel(data.models, frame.config, "policy", left, chart))
         second = stack(jobs, draw_loss_panel(data.models, frame.config, "value", right, chart))
     else:
-        elo = draw_elo_panel(data.models, frame.config, left, rest - 8)
+        elo = draw_elo_panel(frame, frame.config, left, rest - 8)
         first = stack(elo, _draw_events(frame, left, rest - len(elo) - 1))
         jobs = _draw_work(data, right, max(4, rest - 20))
         second = stack(jobs, draw_recent_game(frame, right, rest - len(jobs) - 1))
@@ -113,7 +114,7 @@ def _draw_compact(frame: Frame, height: int) -> list[Line]:
         blocks.append(_draw_work(data, width, min(3 + 3 * gap, count_spare_lines() - 3)))
     if (chart := min(20, count_spare_lines() - 3 - gap)) >= 10:
         left, right = split_width(width, 0.55, 0.45)
-        elo = draw_elo_panel(data.models, frame.config, left, chart)
+        elo = draw_elo_panel(frame, frame.config, left, chart)
         blocks.append(beside((elo, left), (draw_recent_game(frame, right, chart), right)))
     return stack(*blocks, _draw_events(frame, width, count_spare_lines()), gap=gap)
 
@@ -124,7 +125,7 @@ def _build_config_table(data: ClusterData) -> Table[ConfigView]:
 
     def format_gain(config: ConfigView) -> Span:
         gain = gains.get(config.name)
-        if gain is None:
+        if gain is None or not gain.standard_error:
             return dim(f"{text.UNKNOWN} ")
         if not gain.is_significant:
             return dim(f"{gain.elo:+.0f}~")
@@ -158,6 +159,7 @@ def _build_config_table(data: ClusterData) -> Table[ConfigView]:
             Column(
                 "24 H ", format_gain, lambda c: gains[c.name].elo if c.name in gains else None, True
             ),
+            Column("LEARNING", configs.format_learning, drop=4),
             Column("TREND", draw_trend, drop=3),
             Column(
                 "GAMES/H",

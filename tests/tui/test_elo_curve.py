@@ -1,0 +1,117 @@
+"""The Elo curve and its verdict in the dashboard, in `status` and as CSV."""
+
+import csv
+from functools import cache
+
+import pytest
+from msgspec.structs import replace
+
+from benchmarks.experiments.curves import CurveRun
+from ringrift.node.health.learning_verdict import classify_trend
+from ringrift.node.pipeline.models import ratings
+from ringrift.present.curve_csv import format_curve_csv
+from ringrift.present.model_index import ModelIndex
+from ringrift.present.status_report import format_full_report, format_screen
+from ringrift.wire.views import GainView, TrendView
+from ringrift.wire.views.curves import build_curve
+from tests.support.tui.dashboard import PureDashboard
+from tests.support.tui.rated_cluster import RatedCluster
+from tests.support.tui.synthetic_cluster import SyntheticCluster
+
+
+@cache
+def simulate(gain: int, models: int = 12) -> CurveRun:
+    run = CurveRun(lambda doublings: 1500 + gain * doublings, seed=1)
+    for _ in range(models):
+        run.advance()
+    return run
+
+
+@pytest.mark.parametrize(
+    ("gain", "models", "idle_s", "verdict"),
+    [
+        (150, 12, 0, "improving: +"),
+        (150, 12, 160_000, "not training"),
+        (-150, 12, 0, "getting worse"),
+        (150, 2, 0, "too little data"),
+    ],
+)
+def test_dashboard_and_status_give_the_same_verdict(gain, models, idle_s, verdict):
+    cluster = RatedCluster(simulate(gain, models), idle_s)
+    screen = PureDashboard(cluster, "models", (80, 24)).text
+    assert verdict in screen and "vs built-in" in screen and "╌ built-in" in screen
+    assert verdict in "".join(format_screen(cluster.status(), 80, 24))
+
+
+@pytest.mark.parametrize(
+    ("error", "games", "verdict"),
+    [(10, 1000, "no_gain"), (50, 1000, "too_little_data"), (1, 3000, "too_little_data")],
+)
+def test_imprecise_or_outdated_trend_is_not_a_plateau(error, games, verdict):
+    assert classify_trend(TrendView(GainView(5, error), 500, 1000), games) == verdict
+
+
+def test_stopped_run_shows_no_daily_gain():
+    screen = PureDashboard(RatedCluster(simulate(150), 160_000), size=(160, 50)).text
+    assert "+0~" not in screen and "±0 " not in screen
+
+
+def test_daily_gain_excludes_the_shared_error():
+    index = ModelIndex(RatedCluster(simulate(150)).models())
+    first, *_, last = index.recent_champions["hex8_2p"]
+    assert index.gains["hex8_2p"].margin ** 2 < 0.9 * (
+        first.rating.margin**2 + last.rating.margin**2
+    )
+
+
+def test_comparison_prices_the_next_doubling():
+    cluster = RatedCluster(simulate(150))
+    board = PureDashboard(cluster, "models", (80, 24))
+    board.press("v")
+    for shown in (board.text, "".join(format_full_report(cluster.status(), ()))):
+        assert "VS BUILT-IN" in shown and "$15.00" in shown
+
+
+def test_curve_rises_on_every_labeled_axis():
+    board = PureDashboard(RatedCluster(simulate(150)), "models", (160, 50))
+    for label in ("self-play games", "compute hours", " ago", "generation", "self-play games"):
+        chart = [line[:83] for line in board.text.partition("─ ELO")[2].splitlines()[1:]]
+        assert any(label in line for line in chart)
+        stars = [line.index("★") for line in chart if "★" in line]
+        assert len(stars) > 2 and stars == sorted(stars, reverse=True)
+        board.press("x")
+
+
+def test_older_node_has_no_compute_axis():
+    board = PureDashboard(SyntheticCluster(), "models")
+    board.press("x")
+    assert "The compute of these models is unknown" in board.text
+
+
+def test_csv_has_cumulative_columns_and_absolute_times():
+    now, later = (
+        format_curve_csv(build_curve(RatedCluster(simulate(150), idle_s).models()))
+        for idle_s in (0, 5000)
+    )
+    assert now == later
+    for name in ("at", "games", "compute_hours"):
+        values = [float(row[name]) for row in csv.DictReader(now.splitlines())]
+        assert len(values) > 3 and values == sorted(set(values))
+
+
+@pytest.mark.parametrize("text", ["=1+1", "@x", "-1", "12e3", "1" * 64])
+def test_csv_text_stays_text(text):
+    point = replace(build_curve(simulate(150).view())[0], track=text, compute_hours=None, low=-5.0)
+    (row,) = csv.DictReader(format_curve_csv([point]).splitlines())
+    assert (row["track"], row["compute_hours"], row["low"]) == (f"'{text}", "", "-5.0")
+
+
+def test_imported_builtin_model_replaces_the_packaged_rating():
+    registry = ratings.snapshot_registry(simulate(150).state, {})
+    view = ratings.build_models_view(registry, 0, rated=False)
+    first = replace(view.models[0], origin="imported from builtin by n", training=None)
+    fits = ratings.fit_config_ratings(ratings.collect_registry_matches(registry))
+    view = ratings.apply_ratings(replace(view, models=(first, *view.models[1:])), fits, {})
+    trend = view.trends["hex8_2p"]
+    assert trend.builtin == view.models[0].rating
+    assert trend.over_builtin.elo > trend.over_builtin.margin
