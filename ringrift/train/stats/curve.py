@@ -23,6 +23,8 @@ MAX_POINTS: Final = 120
 """Points that are solved together. The cost is cubic, and distant points add little."""
 _OVERLAP: Final = 20
 _WALK_SCALES_ELO: Final = (25.0, 50.0, 100.0, 200.0)
+_BEND_ELO: Final = 100.0
+"""Typical change of the slope per doubling. A constant slope would flatten a run's steep start."""
 _VAGUE_ELO: Final = 1000.0
 _SURPRISE: Final = 3.0
 """Standard errors beyond which a jump or a slope is believed, although several were tried."""
@@ -96,16 +98,17 @@ def _fit_line(fit: RatingFit, points: Sequence[Checkpoint]) -> Estimate:
 
 
 def _smooth_block(fit: RatingFit, points: Sequence[Checkpoint]) -> list[Estimate]:
-    """Return the posterior under a random walk with drift, of the most likely scale."""
+    """Return the posterior under a random walk with changing drift, of the most likely scale."""
     doublings, elos, noise = _tabulate(fit, points)
     centered = elos - elos.mean()
     line = _VAGUE_ELO**2 * (1 + np.outer(doublings, doublings))
-    base = noise + line + MODEL_SPREAD_ELO**2 * np.eye(len(points))
     walk = np.minimum(doublings[:, None], doublings)
+    bend = _BEND_ELO**2 * walk**2 * (3 * np.maximum(doublings[:, None], doublings) - walk) / 6
+    base = noise + line + bend + MODEL_SPREAD_ELO**2 * np.eye(len(points))
 
     def measure_misfit(total: Vector) -> float:
         log_determinant: float = np.linalg.slogdet(total)[1]
-        return log_determinant + float(np.dot(centered, np.linalg.solve(total, centered)))
+        return log_determinant + float(centered @ np.linalg.inv(total) @ centered)
 
     total = min((base + scale**2 * walk for scale in _WALK_SCALES_ELO), key=measure_misfit)
     gain = noise @ _allow_jumps(np.linalg.inv(total).astype(np.float64), centered)
