@@ -22,7 +22,7 @@ from ringrift.node.runtime.disk_space import get_free_disk_bytes
 from ringrift.node.state.state import ClusterState
 from ringrift.node.worker.workspace import read_shard_facts
 from ringrift.ops.imports.deduplication import Deduplicator, ShardContents, UnverifiableError
-from ringrift.train.base.header import has_lookahead
+from ringrift.train.base.header import has_lookahead, read_lookahead_version
 from ringrift.train.data.archive.batches import Batch
 from ringrift.train.data.run_ids import derive_run_id
 from ringrift.train.data.shards import RecordError, ShardHeader, read_shard, write_shard
@@ -159,9 +159,12 @@ class Importer:
                 del files[state]
             return self._repair(files, f"this model as generation {known.generation}")
         lookahead = has_lookahead(model.path) or UNSET
+        version = 2 if read_lookahead_version(model.path) == 2 else UNSET
         with self._stage(files):
             reply = self.client.act(
-                ImportNetwork(model.config, model.sha256, source, model.parent, state, lookahead)
+                ImportNetwork(
+                    model.config, model.sha256, source, model.parent, state, lookahead, version
+                )
             )
         return _format_import_result(reply, f"model {model.sha256[:12]}", source)
 
