@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from ringrift.node.state import commands as c
 from ringrift.node.state.capacity import MissingCapability, find_missing_capability
-from ringrift.node.state.formats import CONCURRENT_TRACKS, EXCUSED_ABSENCES
+from ringrift.node.state.formats import CONCURRENT_MATCHES, CONCURRENT_TRACKS, EXCUSED_ABSENCES
 from ringrift.node.state.members import Member
 from ringrift.node.state.results import Claimed, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
@@ -25,7 +25,8 @@ EXCLUSIVE_KINDS: tuple[Kind, ...] = ("training", "evaluation")
 """Work kinds limited to one item per node and configuration, to spread them across nodes.
 
 From format 16, training is limited to one item per track, because the tracks share their samples,
-and matches that the leader assigned to the node are not limited.
+and matches that the leader assigned to the node are not limited. From format 17 no match is,
+because a cluster's only GPU node would play all of a configuration's tests in turn.
 """
 
 Rejection = Literal[
@@ -143,9 +144,12 @@ def find_rejection(tables: Tables, claimant: Claimant, item: Item) -> Rejection 
         return missing
     node = claimant.member.id
     if tracks := claimant.busy.get((item.config, item.kind)):
-        is_exclusive = tables.parameters.current.format < CONCURRENT_TRACKS
-        is_assigned_match = item.kind == "evaluation" and item.target is not None
-        if is_exclusive or (training_track(item.payload) in tracks and not is_assigned_match):
+        state_format = tables.parameters.current.format
+        is_exclusive = state_format < CONCURRENT_TRACKS
+        is_unlimited = item.kind == "evaluation" and (
+            item.target is not None or state_format >= CONCURRENT_MATCHES
+        )
+        if is_exclusive or (training_track(item.payload) in tracks and not is_unlimited):
             return "same"
     if node in item.excluded and not item.panel_task and _has_alternative_node(tables, item):
         return "excluded"

@@ -168,6 +168,9 @@ LOOKAHEAD_VERSION_2 = 17
 TITLES = 17
 """The CPU champion has the champion's history, panels, manual promotion and rollback."""
 
+CONCURRENT_MATCHES = 17
+"""A node can claim several matches of one configuration, even if they are not assigned to it."""
+
 NEWEST = 17
 """The newest format that this version supports."""
 

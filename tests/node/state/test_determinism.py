@@ -21,7 +21,7 @@ STEPS = 1_500
 @pytest.fixture(scope="module")
 def ledger() -> Ledger:
     ledger = Ledger.bootstrap(state_format=NEWEST)
-    apply_random_commands(ledger, random.Random(12), STEPS)
+    apply_random_commands(ledger, random.Random(27), STEPS)
     return ledger
 
 

@@ -185,8 +185,16 @@ def test_gpu_requirement_is_dropped_only_on_request() -> None:
     assert ledger.state.work.rows[item].needs.memory_bytes == 5
 
 
-def test_node_runs_one_evaluation_per_configuration_at_a_time() -> None:
+def test_node_plays_several_matches_of_a_configuration() -> None:
     ledger = Ledger.bootstrap()
+    model = ledger.publish(5)
+    matches = tuple(ledger.add(EvaluationWork(model, name, 20, 32)) for name in ("a", "b"))
+    assert ledger.claim(slots=5).items == matches
+
+
+@pytest.mark.compatibility
+def test_node_plays_one_match_per_configuration_in_format_16() -> None:
+    ledger = Ledger.bootstrap(state_format=16)
     ledger.do(join_command("m"))
     model = ledger.publish(5)
     games = ledger.add(priority=1)

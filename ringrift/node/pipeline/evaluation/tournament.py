@@ -101,7 +101,7 @@ def schedule_rating_matches(
         return []
     ratings = {model.sha256: model.rating for model in models.models}
     for config in sorted(settings.configs, key=lambda name: _find_last_turn(state, name)):
-        # A node plays one match per configuration at a time, so a test may be using the only node.
+        # On the only node, a test would wait for the rating match. See `may_start_match`.
         is_reserved = nodes == 1 and any(state.work.live(config, "evaluation"))
         if is_reserved or not state.configs.is_active(config) or _is_busy(state, config, now_ms):
             continue
