@@ -91,8 +91,8 @@ class Machine:
 class Fleet:
     """A cluster that is observed from "n", a voter that runs no jobs."""
 
-    def __init__(self) -> None:
-        ledger = self.ledger = Ledger.bootstrap()
+    def __init__(self, **options: int) -> None:
+        ledger = self.ledger = Ledger.bootstrap(**options)
         self.model = ledger.publish(7)
         ledger.do(c.SetConfigMode(config=OTHER_CONFIG, mode="active", by="n"))
         voter = make_boot(2, abilities=make_abilities(kinds=()))
@@ -214,9 +214,18 @@ async def test_reasons_agree_with_what_workers_claim(autojump_clock: MockClock) 
             assert any(it.worker._waiting_since is not None for it in fleet.machines.values()), seed
     assert seen.keys() == {
         "circuit_breaker", "dependency", "disk_pressure", "drained", "failed_on_node", "gpu_busy",
-        "memory_pressure", "no_gpu", "no_memory", "no_node", "no_slot", "one_per_node", "paused",
+        "memory_pressure", "no_gpu", "no_memory", "no_node", "no_slot", "paused",
         "preempting", "reserved", "retry_delay", "starting", "unreachable",
     }  # fmt: skip
+
+
+@pytest.mark.compatibility
+async def test_second_match_waits_for_the_first_in_format_16(autojump_clock: MockClock) -> None:
+    fleet = Fleet(state_format=16)
+    fleet.add_machine("worker", slots=4)
+    first, second = (fleet.add_item("evaluation") for _ in range(2))
+    assert await fleet.claim_all() == {first}
+    assert fleet.explain()[second].code == "one_per_node"
 
 
 def test_only_selfplay_is_preemptible() -> None:

@@ -90,12 +90,9 @@ class Model:
         row = self.items[item]
         capable = [n for n in NODES if n == GPU or not row.gpu]
         others = [n for n in capable if n not in self.draining and n not in row.excluded]
-        doing = {(r.kind, r.config) for r in self.items.values() if self._is_held_by(r, node)}
-        is_exclusive = row.kind == "evaluation" and row.target is None
         reasons = {
             "kind": row.kind not in kinds,
             "gpu": node not in capable,
-            "same": is_exclusive and (row.kind, row.config) in doing,
             "excluded": node in row.excluded and others != [],
             "target": row.target is not None and row.target != node,
             "paused": row.config in self.paused,
