@@ -72,8 +72,8 @@ class Evaluators:
     def list_capable(self, model: Model) -> list[Member]:
         """Return the nodes, present or not, that could finish a candidate's matches in time.
 
-        CPU nodes count for a GPU model only if there is no healthy GPU node, or too few for a
-        required panel. As a second opinion, they would take hours for a test of minutes.
+        CPU nodes are slow with a GPU model, so they count only if the GPU nodes do not suffice: for
+        a panel if consensus is required, or else for an evaluator other than the model's trainer.
         """
         state = self.state
         pipeline = self.settings.pipeline
@@ -97,8 +97,11 @@ class Evaluators:
         preferred = select(needs)
         if not needs.gpu:
             return preferred
-        required = MIN_PANEL_SIZE if self.settings.promotion.consensus == "required" else 1
-        is_enough = sum(map(self.is_healthy, preferred)) >= required
+        healthy = [row.id for row in preferred if self.is_healthy(row)]
+        if self.settings.promotion.consensus == "required":
+            is_enough = len(healthy) >= MIN_PANEL_SIZE
+        else:
+            is_enough = any(node != model.maker for node in healthy)
         return preferred if is_enough else select(replace(needs, gpu=False))
 
     def list_available(self, model: Model, seed: str = "") -> list[Member]:

@@ -300,17 +300,20 @@ def train_on_gpu(cluster: PanelCluster, strength: float) -> str:
     return sha(7)
 
 
-def test_required_consensus_keeps_the_only_gpu_node_from_promoting_its_weak_model() -> None:
-    cluster = PanelCluster(5, consensus="required")
+@pytest.mark.parametrize("cpu_nodes", [1, 5])
+def test_only_gpu_node_cannot_promote_its_own_weak_model(cpu_nodes: int) -> None:
+    cluster = PanelCluster(cpu_nodes)
     cluster.crown()
     model = train_on_gpu(cluster, 0.3)
     cluster.liars.add("gpu")
     assert cluster.run(model).decision == "rejected"
 
 
-def test_only_gpu_node_tests_a_gpu_model_without_the_cpus() -> None:
+def test_only_gpu_node_promotes_if_the_cpus_are_too_slow() -> None:
     cluster = PanelCluster(3)
     cluster.crown()
+    for node in cluster.keys:
+        cluster.boot(node, 2, abilities=replace(make_abilities(), core_gflops=1))
     verdict = cluster.run(train_on_gpu(cluster, STRONG), seconds=120)
     assert (verdict.decision, verdict.nodes) == ("promoted", 1)
 
