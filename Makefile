@@ -9,7 +9,7 @@ PYTEST = $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist worksteal
 # pip's arguments for the PyTorch build that suits the NVIDIA driver and GPUs. Empty for PyPI's build.
 TORCH ?= $(shell $(BIN)/python -m tools.select_software torch)
 
-.PHONY: up test test-extended test-arm integration check lint generate docs nightly soak soak-models wheel clean
+.PHONY: up test test-extended test-arm integration check lint generate docs nightly mutate soak soak-models wheel clean
 
 # The tests start hundreds of Python processes, which load faster from cached bytecode.
 test test-extended test-arm: export PYTHONDONTWRITEBYTECODE =
@@ -56,6 +56,9 @@ nightly: $(VENV)/.dev  ## run the slow tests, long cluster simulations and rando
 	$(BIN)/ringrift sim --seeds 1 --nodes 50 --tier pipeline --hours 48
 	$(BIN)/python -m tests.support.engine.fresh_games 2000
 	$(BIN)/python -m pytest -m slow
+
+mutate: $(VENV)/.dev  ## test a sample of mutants of the code that guards data and trust (Linux, bubblewrap)
+	@$(BIN)/python -m tools.mutation $(ARGS)
 
 soak: $(VENV)/.dev  ## train on a local cluster whose workers fail, lie and leave (20 to 60 minutes)
 	@$(BIN)/python -m pytest tests/soak/test_faulty_workers.py --capture=no --tb=short $(ARGS)

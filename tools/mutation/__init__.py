@@ -1,0 +1,1 @@
+"""Mutation testing for the code that guards data and trust. Run it with `make mutate`."""
