@@ -1,10 +1,7 @@
-"""Every planted bug is caught by a seed that passes without the bug.
-
-If these tests fail after a simulator change, run `python -m tests.support.node.sim.find_seeds`.
-"""
+"""Every planted bug is caught by a seed or scenario that passes without the bug."""
 
 from collections import Counter
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import get_args
 
@@ -13,29 +10,61 @@ import pytest
 from ringrift.node.sim.checkers.history import Violation
 from ringrift.node.sim.checkers.rules import Rule
 from ringrift.node.sim.faults import FAULT_PROBABILITIES
-from tests.support.node.sim.find_seeds import (
-    PAGE,
-    SEEDS,
-    find_violation,
-    parse_table,
-    replace_table,
-)
+from ringrift.node.sim.runner import run_seed
+from ringrift.node.state import commands as c
+from tests.support.node.sim.checkers import Cluster, expect_violation
 from tests.support.node.sim.mutants import MUTANTS, RARE
+from tests.support.node.sim.mutation import PAGE
 from tests.support.node.sim.script import retrace
+from tests.support.node.state.cluster import CONFIG, SELFPLAY, SELFPLAY_DONE
 
 SCRIPTS = Path(__file__).parent / "scripts"
-CATCHES = parse_table(PAGE.read_text())
+NODES = 5
+MAX_SEEDS = 300
+"""A bug that appears in one seed of 20 escapes these with a probability of 2e-7."""
+
+
+def expire_session_after_use() -> None:
+    cluster = Cluster.bootstrap()
+    leader = cluster.apply(c.OpenSession(owner="leader", boot=1), 0, 0).index
+    checked_at = cluster.state.sessions.rows[1].last_index
+    cluster.apply(c.SetConfigMode(config=CONFIG, mode="paused", by="n"), 1, 3)
+    cluster.apply(c.ExpireSession(session=1, last_index=checked_at), leader, 1)
+
+
+def use_replaced_claim(command_type: type, **fields: object) -> None:
+    cluster = Cluster.bootstrap()
+    add = c.AddWork(config=CONFIG, payload=SELFPLAY, priority=50, max_attempts=3, timeout_s=9)
+    claim = c.ClaimWork(node="n", boot=1, kinds=("selfplay",), slots=1)
+    item = cluster.apply(add, 1, 3).index
+    replaced = cluster.apply(claim, 1, 4).index
+    cluster.apply(c.ReturnWork(item=item, claim=replaced, reason="draining"), 1, 5)
+    cluster.apply(claim, 1, 6)
+    cluster.apply(command_type(item=item, claim=replaced, **fields), 1, 7)
+
+
+RACES = {
+    "session_expired_while_used": (expire_session_after_use, "a session in use stays open"),
+    "stale_claim_accepted": (
+        partial(use_replaced_claim, c.CompleteWork, outcome=SELFPLAY_DONE),
+        "stale claims are rejected",
+    ),
+    "later_claim_expires": (
+        partial(use_replaced_claim, c.ExpireClaim),
+        "stale claims are rejected",
+    ),
+}
 
 
 @cache
 def run_unmodified(seed: int) -> Violation | None:
-    return find_violation(seed)
+    return run_seed("core", seed, NODES).violation
 
 
-def test_docs_table_matches_mutants() -> None:
-    assert list(CATCHES) == list(MUTANTS)
-    assert replace_table(PAGE.read_text(), CATCHES) == PAGE.read_text()
-    assert all(catch.seed < SEEDS for catch in CATCHES.values())
+def test_docs_list_every_mutant() -> None:
+    page = PAGE.read_text().lower()
+    for mutant in (*MUTANTS.values(), *RARE.values()):
+        assert f"| {mutant.area} | `{mutant.name}`: {mutant.bug.lower()} |" in page
 
 
 @pytest.mark.parametrize("scenario", list(RARE))
@@ -43,7 +72,6 @@ def test_rare_mutant_changes_its_scenario_trace(scenario: str) -> None:
     expected = (SCRIPTS / f"{scenario}.txt").read_text()
     with RARE[scenario].active():
         assert retrace(expected) != expected
-    assert f"`{RARE[scenario].name}`" in PAGE.read_text()
 
 
 def test_docs_list_every_rule_and_fault() -> None:
@@ -59,14 +87,25 @@ def test_every_area_has_several_mutants() -> None:
     assert len(MUTANTS) >= 16 and min(areas.values()) >= 2
 
 
-@pytest.mark.parametrize("name", list(MUTANTS))
+@pytest.mark.parametrize("name", list(RACES))
+@pytest.mark.usefixtures("newest_format")
+def test_rare_race_violates_its_rule_only_with_the_mutant(name: str) -> None:
+    race, rule = RACES[name]
+    race()
+    with MUTANTS[name].active(), expect_violation(rule):
+        race()
+
+
+@pytest.mark.parametrize("name", [name for name in MUTANTS if name not in RACES])
 @pytest.mark.slow
 @pytest.mark.compatibility  # A violation can end a seed before it reaches the newest format.
-def test_mutant_is_caught_by_documented_seed(name: str) -> None:
-    catch = CATCHES[name]
-    violation = find_violation(catch.seed, MUTANTS[name])
+def test_mutant_is_caught_by_a_seed_that_otherwise_passes(name: str, record_property) -> None:
+    with MUTANTS[name].active():
+        results = (run_seed("core", seed, NODES) for seed in range(MAX_SEEDS))
+        caught = next((result for result in results if result.violation), None)
     # Do not assert the rule: which one fires first can change with the checkers.
-    assert violation is not None
+    assert caught is not None
+    record_property("seed", caught.seed)
     # These errors mean that the mutant no longer fits the code, not that it was caught.
-    assert "AttributeError" not in violation.text and "TypeError" not in violation.text
-    assert run_unmodified(catch.seed) is None
+    assert not any(error in caught.violation.text for error in ("AttributeError", "TypeError"))
+    assert run_unmodified(caught.seed) is None

@@ -15,7 +15,7 @@ from ringrift.node.sim.pipeline.simulation import run_plan
 from ringrift.node.sim.pipeline_coverage import COMMAND_NAMES, PipelineCounts
 from ringrift.node.sim.runner import run_seed
 from ringrift.node.state.formats import LOOKAHEAD_MODELS, NEWEST, PANELS, RELEASED
-from tests.support.node.sim.find_seeds import PAGE
+from tests.support.node.sim.mutation import PAGE
 from tests.support.node.sim.pipeline_mutants import PIPELINE_MUTANTS
 
 SEEDS_PER_MUTANT = 20

@@ -1,4 +1,4 @@
-"""Planted bugs that the simulator must catch. `find_seeds.py` finds a seed for each one.
+"""Planted bugs that the simulator must catch.
 
 Each mutant replaces one production function. Its docstring appears in tests/node/sim/README.md.
 """
@@ -52,7 +52,7 @@ _set_hard_state = Outbox.set_hard_state
 # Persistence.
 
 
-@mutant("persistence", Outbox, "set_hard_state")
+@mutant("persistence", Outbox, "set_hard_state", scenario="vote_survives_crash")
 def vote_not_persisted(outbox: Outbox, hard_state: HardState) -> None:
     """The term is persisted but the vote is not."""
     _set_hard_state(outbox, HardState(hard_state.term, None))
@@ -65,7 +65,7 @@ def term_not_persisted(outbox: Outbox, hard_state: HardState) -> None:
         _set_hard_state(outbox, hard_state)
 
 
-@mutant("persistence", Outbox, "send")
+@mutant("persistence", Outbox, "send", scenario="vote_waits_for_disk")
 def vote_sent_before_sync(outbox: Outbox, to: str, message: RaftMessage) -> None:
     """A vote is sent before it is durable."""
     outbox._next.send += (Envelope(to, message),)

@@ -7,6 +7,10 @@ from types import ModuleType
 from typing import Any, Literal, TypeVar
 from unittest import mock
 
+from tests.support.paths import ROOT
+
+PAGE = ROOT / "tests/node/sim/README.md"
+
 Area = Literal["persistence", "log", "snapshot", "membership", "reads", "sessions", "leases"]
 
 
