@@ -10,9 +10,10 @@ import pytest
 
 from ringrift.node.raft.log import Log
 from ringrift.node.runtime.disk import RealDisk
+from ringrift.node.state import commands as c
 from ringrift.node.state.formats import NEWEST
 from ringrift.node.state.results import Refused
-from tests.support.node.state.cluster import CLUSTER_ID, Ledger, apply_random_commands
+from tests.support.node.state.cluster import CLUSTER_ID, CONFIG, Ledger, draw_random_command, sha
 from tests.support.paths import ROOT
 
 STEPS = 1_500
@@ -20,8 +21,28 @@ STEPS = 1_500
 
 @pytest.fixture(scope="module")
 def ledger() -> Ledger:
+    return build_log(random.Random(0))
+
+
+def build_log(rng: random.Random) -> Ledger:
+    """Surround random commands with the events that they rarely reach, so that any seed will do."""
     ledger = Ledger.bootstrap(state_format=NEWEST)
-    apply_random_commands(ledger, random.Random(27), STEPS)
+    models = [ledger.publish(number, games=number) for number in range(101, 106)]
+    ledger.record(models[0], "random-1", 1, 2, 17)
+    for _ in range(STEPS):
+        command = draw_random_command(ledger, rng)
+        if not isinstance(command, c.ExpireSession) or command.session != 1:
+            ledger.do(command)
+    ledger.do(c.SetConfigMode(config=CONFIG, mode="active", by="n"))
+    for pending in [item.id for item in ledger.state.work.rows.values() if item.live]:
+        ledger.do(c.CancelWork(item=pending, by="n"))
+    item = ledger.add()
+    claim = ledger.claim().claim
+    ledger.register(200)
+    ledger.register(201)
+    ledger.do(c.RetireShards(config=CONFIG, shards=(sha(200),)))
+    for _ in range(2):  # The second report is refused.
+        ledger.do(c.FailWork(item=item, claim=claim, reason="crashed"))
     return ledger
 
 
