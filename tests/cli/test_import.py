@@ -3,6 +3,7 @@
 import dataclasses
 import gzip
 import lzma
+import os
 import shutil
 import signal
 import tarfile
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
 from ringrift.cli.imports import import_files
@@ -20,6 +22,7 @@ from ringrift.cli.main import exit_on_error
 from ringrift.cli.selfplay import selfplay
 from ringrift.client import node_socket_path
 from ringrift.engine import trace
+from ringrift.engine.config import Config
 from ringrift.node.api.actions import build_command
 from ringrift.node.data.blobs import BlobStore
 from ringrift.node.state import commands
@@ -30,6 +33,8 @@ from ringrift.ops.imports.index import INDEX_NAME, ImportIndex
 from ringrift.train.base.model_export import ExportMetadata, add_export_metadata
 from ringrift.train.data.archive.conversion import Converter
 from ringrift.train.data.shards import read_shard, write_shard
+from ringrift.train.network import initial_network
+from ringrift.train.network.weights import WeightsInfo, save_weights
 from ringrift.wire.actions import ImportGames, ImportNetwork
 from ringrift.wire.views import ErrorView
 from tests.support.cli import ringrift
@@ -482,3 +487,26 @@ def test_label_that_an_earlier_import_used_is_pointed_out(node, data, games, tmp
         path = write_jsonl(tmp_path / str(number) / "games.jsonl", [games[number]])
         assert run_import(path, data=data) == 0
         assert ("--from" in capsys.readouterr().out) == is_shared
+
+
+def test_import_waits_for_free_inodes(node, data, monkeypatch):
+    blocks = (4096, 4096, 10**9, 10**9, 10**9)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "statvfs", lambda _: os.statvfs_result((*blocks, 9999, 3, 3, 0, 255)))
+        assert run_import(SHARD, data=data) == 1
+    assert (stored_hashes(data), node.actions) == (set(), [])
+    assert run_import(SHARD, data=data) == 0
+
+
+@pytest.mark.parametrize(
+    ("preset", "version", "declared"),
+    [("tiny", 1, (UNSET, UNSET)), ("scout", 1, (True, UNSET)), ("scout", 2, (True, 2))],
+)
+def test_import_declares_the_features_that_older_nodes_cannot_load(
+    node, data, tmp_path, preset, version, declared
+):
+    network = initial_network(Config("hex8", 2), 1, preset, lookahead_version=version)
+    info = WeightsInfo(config="hex8_2p", architecture=network.architecture, parent=None, run_id="")
+    assert run_import(save_weights(tmp_path, network, info).path, data=data) == 0
+    (request,) = node.actions
+    assert (request.outlook, request.lookahead_version) == declared
