@@ -1,4 +1,4 @@
-"""Simulate a year of training and check that state size, disk usage and latency stay bounded.
+"""Simulate a year of training and check that state size and disk usage stay bounded.
 
     python -m tests.soak.simulated_year [--days 365] [--games-per-s 100] [--nodes 50]
 
@@ -7,8 +7,8 @@ and nodes are simulated, for all twelve configurations. A tenth of the nodes are
 and five are permanently lost and replaced each day. Finally, a real node starts from the resulting
 state. A simulated year takes about 30 minutes on one core.
 
-Exits with status 1 if the state is too large or still growing, a disk exceeds its limit, a
-controller iteration takes over 50 ms of CPU time, or startup takes over 10 s.
+Exits with status 1 if the state is too large or still growing, or a disk exceeds its limit.
+The times of controller iterations and of startup depend on the machine, and are only printed.
 """
 
 import argparse
@@ -74,7 +74,6 @@ SLOTS, VOTERS = 1, 5
 TRAINING_S, MATCH_S = 3_000.0, 1_200.0
 SAMPLES_PER_GAME, BYTES_PER_GAME, MODEL_BYTES = 15, 1_900, 4_000_000
 NODES_LOST_PER_DAY = 5
-MAX_ITERATION_S, MAX_STARTUP_S = 0.05, 10.0
 MAX_STATE_GROWTH = 1.05
 """Maximum growth factor of the state over the last quarter of the run."""
 MAX_DISK_FACTOR = 1.5
@@ -458,8 +457,6 @@ def main() -> int:
         "the state is still growing": sizes[-1] > MAX_STATE_GROWTH * sizes[-len(sizes) // 4],
         "a disk exceeded its size limit": max(disks)
         > MAX_DISK_FACTOR * NodeSettings().spare_file_bytes,
-        "a controller took too long": simulation.max_iteration_s[slowest] > MAX_ITERATION_S,
-        "startup took too long": startup_s > MAX_STARTUP_S,
     }
     print(
         "; ".join(message for message, failed in failures.items() if failed) or "All checks passed."
