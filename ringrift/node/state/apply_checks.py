@@ -6,7 +6,7 @@ and matches are played again. A repeated test uses part of the error budget, or 
 weak candidate promoted by failing on purpose.
 """
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from itertools import takewhile
 
 from msgspec import UNSET
@@ -22,6 +22,7 @@ from ringrift.node.state.passed_checks import PassedCheck
 from ringrift.node.state.results import Done, Effect, Refused
 from ringrift.node.state.tables import LogPosition, Tables
 from ringrift.node.state.titles import list_titles
+from ringrift.node.state.work import Item
 from ringrift.wire.events import AnyEvent, CandidateReopened, CheckFailed, NodeReleased
 
 
@@ -65,7 +66,12 @@ def fail_check(tables: Tables, command: c.FailCheck, position: LogPosition) -> E
         events += apply_quarantine.quarantine(tables, row, conduct, position, oldest_claim)
     for config in sorted(tables.configs.rows):
         events += _drop_games(tables, config, row.id, since, position)
-        events += _reject_models(tables, config, row.id, since, position)
+        resumed = _find_suspect_training(tables, config, row.id, since)
+        # Dropping the checkpoint is not enough: a node that resumed the job has saved its own.
+        events += tables.work.cancel_all(resumed.values(), position.at_ms)
+        # A cancelled item could be retried, and keeps the controllers from queuing its job again.
+        tables.work.evict(item.id for item in resumed.values() if item.state != "completed")
+        events += _reject_models(tables, config, row.id, since, resumed, position)
     events += _reopen_rejections(tables, row.id, since, oldest_claim)
     return Effect(Done.of("node_quarantined", node=row.id), tuple(events))
 
@@ -87,8 +93,22 @@ def _drop_games(
     return apply_files.drop_games(tables, drop, position).events
 
 
+def _find_suspect_training(tables: Tables, config: str, node: str, since: int) -> dict[int, Item]:
+    """Return the items, by ID, that build on a checkpoint that a node published after `since`."""
+    return {
+        item.id: item
+        for item in tables.work.matching(config, "training")
+        if any(author == node and index > since for author, index in item.checkpoint_authors or ())
+    }
+
+
 def _reject_models(
-    tables: Tables, config: str, node: str, since: int, position: LogPosition
+    tables: Tables,
+    config: str,
+    node: str,
+    since: int,
+    resumed: Container[int],
+    position: LogPosition,
 ) -> tuple[AnyEvent, ...]:
     """Reject the models that a node trained and their descendants, unless they were promoted."""
     row = tables.configs.rows[config]
@@ -97,7 +117,8 @@ def _reject_models(
     recent = takewhile(lambda model: model.index > since, tables.models.newest_first(config))
     rejected: set[str] = set()
     for model in reversed(list(recent)):
-        is_suspect = (model.maker == node and model.item != 0) or model.parent in rejected
+        has_trained = (model.maker == node and model.item != 0) or model.item in resumed
+        is_suspect = has_trained or model.parent in rejected
         if is_suspect and not model.promoted and model.sha256 not in champions:
             rejected.add(model.sha256)
     if not rejected:

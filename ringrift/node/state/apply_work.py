@@ -8,6 +8,7 @@ from ringrift.node.state import commands as c
 from ringrift.node.state.apply_claims import is_excused
 from ringrift.node.state.formats import (
     CHECKED_REPORTS,
+    CHECKPOINT_AUTHORS,
     FROZEN_MATCHES,
 )
 from ringrift.node.state.messages import Message
@@ -27,6 +28,8 @@ from ringrift.node.state.work import (
 from ringrift.wire.events import TrainingRolledBack
 
 SHA256_LENGTH = 64
+MAX_CHECKPOINT_AUTHORS = 32
+"""Bounds the size of an item that passes through many short-lived workers."""
 
 
 def add_work(tables: Tables, command: c.AddWork, position: LogPosition) -> Effect:
@@ -219,6 +222,13 @@ def end_claim(
         assert row.claim is not None, row
         node = row.claim.node
         tables.failures.record(node, row.kind, failure.reason, position.index, position.at_ms)
+    if failure.checkpoint is not UNSET and tables.parameters.current.format >= CHECKPOINT_AUTHORS:
+        assert row.claim is not None, row
+        authors = dict(row.checkpoint_authors or ()) | {row.claim.node: position.index}
+        if len(authors) <= MAX_CHECKPOINT_AUTHORS:
+            row = replace(row, checkpoint_authors=tuple(authors.items()))
+        else:  # The previous checkpoint stays, because the new one could not be withdrawn.
+            failure = Failure(failure.reason, failure.counts)
     return tables.work.release(row, position.at_ms, failure)
 
 

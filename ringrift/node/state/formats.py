@@ -171,6 +171,9 @@ TITLES = 17
 CONCURRENT_MATCHES = 17
 """A node can claim several matches of one configuration, even if they are not assigned to it."""
 
+CHECKPOINT_AUTHORS = 17
+"""A failed known-answer check also withdraws the training checkpoints that the node published."""
+
 NEWEST = 17
 """The newest format that this version supports."""
 

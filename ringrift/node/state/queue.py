@@ -300,6 +300,7 @@ class WorkQueue:
                 error=self._store(failure.reason),
                 excluded=excluded[-MAX_EXCLUDED:],
                 left=UNSET,
+                checkpoint_authors=UNSET,
             )
             if item.attempts >= item.max_attempts:
                 done = Done.of("item_failed", kind=item.kind, item=item.id)

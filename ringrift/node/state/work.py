@@ -445,6 +445,8 @@ class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True)
         excluded: Nodes on which it failed. They can claim it only if no other node can.
         retry_of: The finished item that this item retries.
         left: Hash of a checkpoint from which the next attempt can resume.
+        checkpoint_authors: Each node that has contributed to that checkpoint, with the log index
+            of its latest contribution.
     """
 
     id: int
@@ -466,6 +468,7 @@ class Item(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True)
     excluded: tuple[str, ...] = ()
     retry_of: int | None = None
     left: Sha256 | UnsetType = UNSET
+    checkpoint_authors: tuple[tuple[str, int], ...] | UnsetType = UNSET
 
     @property
     def kind(self) -> Kind:

@@ -9,7 +9,15 @@ from ringrift.node.state import tallies
 from ringrift.node.state.models import Verdict
 from ringrift.node.state.results import Done
 from tests.support.node.pipeline.panels import PanelCluster
-from tests.support.node.state.cluster import CONFIG, Ledger, join_command, sha, shard
+from tests.support.node.state.cluster import (
+    CONFIG,
+    Ledger,
+    join_command,
+    sha,
+    shard,
+    training,
+    training_outcome,
+)
 
 
 def fail(node: str = "n", boot: int = 1, started_at_index: int = 0) -> c.FailCheck:
@@ -139,3 +147,56 @@ def test_worker_reports_only_its_own_checks() -> None:
     for command in (fail("n1"), c.PassCheck(node="n1", boot=1)):
         assert authorize_proposal(state, "n1", 0, command) is None
         assert "another member" in authorize_proposal(state, "n2", 0, command)
+
+
+def leave_checkpoints(*nodes: str) -> tuple[Ledger, int]:
+    """Return a training item that each node in turn has released with a checkpoint."""
+    ledger = Ledger.bootstrap()
+    for node in sorted({"m", "other", *nodes}):
+        ledger.do(join_command(node))
+    ledger.register(1)
+    item = ledger.add(training((sha(1),)))
+    for number, node in enumerate(nodes):
+        claim = ledger.claim(node=node).claim
+        ledger.do(c.ReturnWork(item=item, claim=claim, reason="drain", left=sha(100 + number)))
+    return ledger, item
+
+
+@pytest.mark.parametrize("nodes", [("m",), ("m", "other")])
+@pytest.mark.parametrize("is_resumed", [False, True])
+def test_training_from_a_suspect_checkpoint_is_cancelled(nodes, is_resumed: bool) -> None:
+    ledger, item = leave_checkpoints(*nodes)
+    if is_resumed:
+        ledger.claim()
+    ledger.do(fail("m"))
+    assert not ledger.state.work.live(CONFIG, "training")
+    assert ledger.do(c.RetryWork(item=item, by="n")).code == "unknown_item"
+    ledger.state.check()
+
+
+def test_model_resumed_from_a_suspect_checkpoint_is_withdrawn() -> None:
+    ledger, item = leave_checkpoints("m")
+    claim = ledger.claim().claim
+    ledger.do(c.CompleteWork(item=item, claim=claim, outcome=training_outcome(sha(5))))
+    ledger.do(fail("m"))
+    assert ledger.state.models.rows[sha(5)].rolled_back
+
+
+@pytest.mark.parametrize("node", ["m", "other"])
+def test_checkpoint_of_another_node_or_before_a_pass_is_kept(node: str) -> None:
+    ledger, item = leave_checkpoints("m")
+    ledger.do(c.PassCheck(node="m", boot=1))
+    ledger.do(fail(node))
+    assert ledger.state.work.rows[item].live and ledger.state.work.rows[item].left == sha(100)
+
+
+def test_training_that_has_discarded_a_suspect_checkpoint_continues() -> None:
+    ledger, item = leave_checkpoints("m")
+    ledger.do(c.FailWork(item=item, claim=ledger.claim().claim, reason="crash"))
+    ledger.do(fail("m"))
+    assert ledger.state.work.rows[item].live
+
+
+def test_checkpoint_with_too_many_authors_is_ignored() -> None:
+    ledger, item = leave_checkpoints(*(f"w{number}" for number in range(33)))
+    assert ledger.state.work.rows[item].left == sha(131)

@@ -817,6 +817,14 @@ def cpu_title_history(log: Transcript) -> None:
 
 
 @since(16)
+def suspect_checkpoints(log: Transcript) -> None:
+    log.register(1)
+    item = log.add(training((sha(1),)))
+    log.do(c.ReturnWork(item=item, claim=log.claim().claim, reason="R", left=A))
+    log.do(c.FailCheck(node="n", boot=1, started_at_index=0, error="E"))
+
+
+@since(16)
 def known_answer_checks(log: Transcript) -> None:
     def play(node: str, work: EvaluationWork) -> None:
         item = log.add(work, target=node)
