@@ -58,7 +58,7 @@ _NODE_FILES: Rules = {
         "check": {r"ringrift-\w+": Owned.TREE},
         "kept": {r"[a-z0-9]+_[234]p|recent-games": Owned.TREE},
         **_TEMPORARY,
-        r"suspect|(template|gpu-[0-9a-f]{8})\.sock": Owned.FILE,
+        r"suspect|failed-check\.json|(template|gpu-[0-9a-f]{8})\.sock": Owned.FILE,
     },
     "reserve": {**_TEMPORARY, r"\d+\.reserve": Owned.FILE},
     "job-logs": {r"\d+\.(jsonl(\.1)?|failed)": Owned.FILE},

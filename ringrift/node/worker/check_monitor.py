@@ -1,8 +1,13 @@
 """Repeat the known-answer check while the node works, and report its results to the cluster."""
 
 import shutil
+from functools import partial
 from typing import Final
 
+import msgspec
+import structlog
+
+from ringrift.base.writing import write_private_file
 from ringrift.node.raft.replica import Replica
 from ringrift.node.runtime.clock import BlockingRunner, Clock
 from ringrift.node.runtime.loops import LoopReporter, Wakeup
@@ -13,6 +18,7 @@ from ringrift.node.worker.admission import Slots
 from ringrift.node.worker.answer_check import DIRECTORY, CheckFailure, check_answers, list_stages
 from ringrift.node.worker.attempt import Propose
 from ringrift.node.worker.workspace import JobRecovery, Workspace
+from ringrift.wire.decoding import json_decoder
 from ringrift.wire.problems import kinds
 from ringrift.wire.views import MetricValue
 
@@ -26,6 +32,10 @@ PROPOSAL_TIMEOUT_S: Final = 10.0
 """A pass vouches for all results before its log entry, so it must not be committed much later."""
 MIN_REPORTED_INCOMPLETE: Final = 3
 """One check that cannot finish is routine, as when a training job fills the GPU."""
+FAILURE_FILE: Final = "failed-check.json"
+"""Holds a failure until the cluster has recorded it, so that a restart does not lose it."""
+
+log: structlog.stdlib.BoundLogger = structlog.get_logger("worker")
 
 
 class CheckMonitor:
@@ -60,6 +70,7 @@ class CheckMonitor:
         self._clock = clock
         self._blocking = blocking
         self._timer = timer
+        self._failure_file = workspace.directory / FAILURE_FILE
         self._started_at_index: int | None = None
         self._due_at: float | None = None
         self._is_recorded = False
@@ -82,6 +93,7 @@ class CheckMonitor:
         """Check the node whenever a check is due, until cancelled."""
         if self._started_at_index is None:
             self._started_at_index = self._replica.state.index
+            await self._restore_failure()
         while True:
             if self.wrong_answer is not None:
                 await self._record_failure(self.wrong_answer)
@@ -137,6 +149,7 @@ class CheckMonitor:
             await self._submit(PassCheck(node=workspace.node_id, boot=workspace.boot))
         elif failure.cause == "wrong_answer":
             workspace.suspicion.error = failure.error
+            await self._save_failure(failure.error)
             await self._recovery.mark_files_suspect()
             await self._record_failure(failure.error)
         else:
@@ -155,13 +168,46 @@ class CheckMonitor:
     async def _record_failure(self, error: str) -> None:
         """Record the failure in the cluster state, unless that has been done."""
         if not self._is_recorded:
-            command = FailCheck(
-                node=self._workspace.node_id,
-                boot=self._workspace.boot,
-                started_at_index=self._started_at_index or 0,
-                error=error,
-            )
-            self._is_recorded = await self._submit(command)
+            self._is_recorded = await self._submit(self._build_failure(error))
+            if self._is_recorded:
+                await self._delete_saved_failure()
+
+    def _build_failure(self, error: str) -> FailCheck:
+        return FailCheck(
+            node=self._workspace.node_id,
+            boot=self._workspace.boot,
+            started_at_index=self._started_at_index or 0,
+            error=error,
+        )
+
+    async def _save_failure(self, error: str) -> None:
+        if not self._replica.state.features.known_answers:
+            return  # It cannot be recorded, so it would stop the node after every restart.
+        content = msgspec.json.encode(self._build_failure(error))
+        try:
+            await self._blocking(partial(write_private_file, self._failure_file, content))
+        except OSError as cause:
+            log.warning("cannot save the failed known-answer check", reason=str(cause))
+
+    async def _restore_failure(self) -> None:
+        """Treat a failure that an earlier boot could not record as a failure of this boot."""
+        try:
+            content = await self._blocking(self._failure_file.read_bytes)
+            saved = json_decoder(FailCheck).decode(content)
+        except FileNotFoundError:
+            return
+        except (OSError, msgspec.DecodeError) as cause:
+            log.warning("cannot read the failed known-answer check", reason=str(cause))
+            return
+        if self._accepts_mismatch or self._is_quarantined():
+            await self._delete_saved_failure()
+        else:
+            self._started_at_index = saved.started_at_index
+            self._workspace.suspicion.error = saved.error
+            await self._recovery.mark_files_suspect()
+
+    async def _delete_saved_failure(self) -> None:
+        await self._blocking(partial(self._failure_file.unlink, missing_ok=True))
 
     def _resume_if_released(self) -> None:
         row = self._replica.state.members.rows.get(self._workspace.node_id)

@@ -34,6 +34,7 @@ class Node:
         self.slots = Slots(1, 1, busy=1)
         self.failure: CheckFailure | None = None
         self.checks = 0
+        self.has_leader = True
         self.settings = WorkerSettings()
         self.record = LoopRecord()
 
@@ -48,6 +49,8 @@ class Node:
     @asynccontextmanager
     async def run(self, boot: int = 1):
         async def propose(command: c.Command):
+            if not self.has_leader:
+                await trio.sleep_forever()
             return self.ledger.apply(command)
 
         clock = VirtualClock()
@@ -209,3 +212,45 @@ async def test_accepted_mismatch_does_not_hide_a_crash(tmp_path: Path, monkeypat
     monkeypatch.setattr(answer_check, "run_stages", run_stages)
     failure = await check_answers((), ["network", "match"], tmp_path, [], accepts_mismatch=True)
     assert failure.cause == "crash"
+
+
+async def fail_without_a_leader(node: Node) -> None:
+    node.failure = NOISE
+    node.has_leader = False
+    async with node.run():
+        await trio.sleep(1)
+        node.ledger.register(2)
+        node.slots.busy = 0
+        await trio.sleep(FIRST_CHECK_S + 60)
+    node.failure = None
+    node.has_leader = True
+
+
+async def test_failure_is_recorded_after_a_restart(node: Node, autojump_clock) -> None:
+    node.ledger.register(1)
+    await fail_without_a_leader(node)
+    for boot, is_quarantined in ((2, True), (3, False), (4, False)):
+        node.ledger.do(join_command("n", boot))
+        async with node.run(boot):
+            await trio.sleep(10)
+        assert node.is_quarantined == is_quarantined
+        assert len(node.ledger.state.shards.dropped(CONFIG)) == 1
+
+
+@pytest.mark.compatibility
+@pytest.mark.parametrize("reason", ["recorded", "accepted", "old format", "damaged"])
+async def test_obsolete_failure_does_not_stop_the_node(node: Node, reason, autojump_clock) -> None:
+    if reason == "old format":
+        node.ledger = Ledger.bootstrap(KNOWN_ANSWERS - 1)
+    await fail_without_a_leader(node)
+    if reason == "recorded":
+        node.ledger.do(c.FailCheck(node="n", boot=1, started_at_index=0, error="noise"))
+    elif reason == "accepted":
+        node.settings = WorkerSettings(wrong_answers="warn")
+    elif reason == "damaged":
+        (node.directory / "failed-check.json").write_text("{")
+    for boot in (2, 3):
+        node.ledger.do(join_command("n", boot))
+        async with node.run(boot) as monitor:
+            await trio.sleep(10)
+            assert monitor.wrong_answer is None and not node.is_quarantined
